@@ -166,10 +166,15 @@ impl Kind {
         if found != expected {
             return Err(DecodeError::Damaged { what, found, expected });
         }
-        if level > supported.get() {
-            return Err(DecodeError::NewerLevel { what, level, supported: supported.get() });
-        }
+        self.understands(level, supported)?;
         Ok(&bytes[HEADER..])
+    }
+
+    fn understands(&self, level: FeatureLevel, supported: Supported) -> Result<(), DecodeError> {
+        if level > supported.get() {
+            return Err(DecodeError::NewerLevel { what: self.what, level, supported: supported.get() });
+        }
+        Ok(())
     }
 
     fn malformed(&self, source: postcard::Error) -> DecodeError {
@@ -217,6 +222,8 @@ impl State {
     /// If they are none that a build with this support can read.
     pub fn decode(bytes: &[u8], supported: Supported) -> Result<Self, DecodeError> {
         let (mut state, rest): (Self, _) = STATES.first(STATES.open(bytes, supported)?)?;
+        // The checksum doesn't cover the header, which says the level too.
+        STATES.understands(state.level(), supported)?;
         if rest.is_empty() {
             return Ok(state);
         }

@@ -141,6 +141,14 @@ fn a_snapshot_of_a_cluster_at_a_newer_level_is_not_read_by_the_level_before() {
     assert!(matches!(error, DecodeError::NewerLevel { what: "state", .. }), "{error}");
 }
 
+#[test]
+fn a_snapshot_is_of_the_level_that_its_state_has_whatever_its_header_says() {
+    let mut bytes = Log::at_level(2).state.encode();
+    bytes[5..13].copy_from_slice(&1_u64.to_le_bytes());
+    let error = State::decode(&bytes, Supported::level(FeatureLevel::new(1))).unwrap_err();
+    assert!(matches!(error, DecodeError::NewerLevel { what: "state", .. }), "{error}");
+}
+
 /// Writes the right checksum over a changed body, so that what reads the body is reached.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = xxh3_64(&bytes[HEADER..]);
