@@ -289,7 +289,8 @@ pub struct Rebalance {
 /// One plan's decisions: all are taken, or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assign {
-    /// The state's revision that was planned against.
+    /// The state's revision that was planned against: even spreads that were asked for until then are seen to. Zero, if this is only a first part of
+    /// the plan.
     pub planned_at: Revision,
     /// The new assignment of each topology that gets one.
     pub assignments: BTreeMap<TopologyName, Assignment>,

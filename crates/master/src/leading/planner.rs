@@ -93,10 +93,11 @@ impl Planning {
         let Made { input, plan, .. } = made;
         let mut decisions = in_turn(state, decisions(state, seen, in_line(state, plan.assignments)));
         decisions.moves.retain(|name, _| !self.setbacks.holds(name, now));
+        // Where only what is lost comes up, an even spread that was asked for is still to come.
+        let answered = if decisions.goals.is_empty() { planned_at } else { Revision::ZERO };
         let Decisions { now, moves, again, .. } = held_to_rules(&input, decisions);
-        let assign = |assignments| Assign { planned_at, assignments };
-        let at_once = (!now.is_empty()).then(|| Command::Assign(assign(now)));
-        let moves = (!moves.is_empty()).then(|| Command::Prepare(assign(moves)));
+        let at_once = (!now.is_empty()).then_some(Command::Assign(Assign { planned_at: answered, assignments: now }));
+        let moves = (!moves.is_empty()).then_some(Command::Prepare(Assign { planned_at, assignments: moves }));
         (at_once.into_iter().chain(moves).collect(), again)
     }
 }
@@ -425,4 +426,31 @@ pub(crate) fn planned_as_it_is(topology: &Deployed) -> plan::Topology {
     let mut planned = plan::Topology::new(topology.shape().checked(), topology.current().version, options);
     planned.current = topology.assignment().map(|it| (**it).clone());
     planned
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::Rebalance;
+
+    use super::*;
+    use crate::testing::{History, slot, topology, worker};
+
+    #[test]
+    fn an_even_spread_is_still_to_come_once_only_what_was_lost_has_come_up() {
+        let mut history = History::new(1);
+        let standings = [("w1", Standing::Dead), ("w2", Standing::Draining), ("w3", Standing::Open)];
+        let seen = BTreeMap::from(standings.map(|(name, standing)| {
+            history.registers(name, 1, &format!("{name}:7500"));
+            (worker(name), Seen { standing, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false })
+        }));
+        history.submits("a", None);
+        history.assigns("a", &[slot("w1", 0), slot("w2", 0)]);
+        let evenly = Rebalance { name: topology("a"), parallelism: BTreeMap::new(), max_slots: None, evenly: true };
+        history.done(Command::Rebalance(evenly));
+        let made = (Made::of(input(&history.state, &seen, UnixMillis::new(0))), history.state.revision());
+        let (commands, again) = Planning::default().propose(&history.state, &seen, made, Duration::ZERO);
+        assert!(again && matches!(commands[..], [Command::Assign(_)]), "{commands:?}");
+        commands.into_iter().for_each(|command| history.done(command));
+        assert!(history.state.topology(&topology("a")).unwrap().evenly_since().is_some());
+    }
 }
