@@ -18,6 +18,8 @@ struct Slots {
     reports: BTreeMap<u16, v1::SlotReport>,
     /// The life in which each ran last. One that never ran can have kept nothing.
     ran: BTreeMap<u16, Ran>,
+    /// The latest life that each has spoken of: between two lives it speaks of none.
+    latest: BTreeMap<u16, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,9 +45,9 @@ impl Reported {
                 Some(ran) => ran.is_of(report).then_some(ran.incarnation)?,
                 None => {
                     let ran = state.ran(&name, TopologyVersion::new(report.topology_version), &slot)?.get();
-                    let said = known.and_then(|known| known.reports.get(&slot.number));
+                    let latest = known.and_then(|known| known.latest.get(&slot.number));
                     // What has ended has ended once.
-                    said.is_none_or(|said| said.incarnation <= ran).then_some(ran)?
+                    latest.is_none_or(|latest| *latest <= ran).then_some(ran)?
                 }
             };
             (report.incarnation > before).then_some((slot, name))
@@ -89,6 +91,8 @@ impl Reported {
         known.ran.retain(|number, ran| new.get(number).is_none_or(|report| ran.is_the_last_of(report)));
         let running = new.iter().filter(|(_, report)| report.state() == v1::SlotState::Running);
         known.ran.extend(running.map(|(number, report)| (*number, Ran::of(report))));
+        let latest = |number| known.latest.get(number).copied().unwrap_or(0);
+        known.latest = new.iter().map(|(number, report)| (*number, report.incarnation.max(latest(number)))).collect();
         known.reports = new;
         moved
     }
@@ -249,7 +253,7 @@ mod tests {
         assert_eq!(recorded.len(), 1);
         recorded.into_iter().for_each(|command| history.done(command));
         assert!(first.begun(&history.state, &worker, &says(v1::SlotState::Running, 5)).is_empty(), "it is on record");
-        for lives in [[6, 6, 6], [0, 6, 6]] {
+        for lives in [[6, 6, 6], [0, 6, 6], [6, 0, 7]] {
             let mut next_leader = Reported::default();
             let lost = lives.map(|life| {
                 let report = says(v1::SlotState::Starting, life);
