@@ -209,7 +209,8 @@ fn asked(request: &v1::LogsRequest, slot: &SlotId, had: Option<&Marks>) -> ReadL
         follow: request.follow,
         grep: request.grep.clone(),
         since_ms: request.since_ms,
-        tail: if had.is_some() { Some(0) } else { request.tail },
+        // It counts for a file without a mark: nothing of that has been told.
+        tail: request.tail,
     }
 }
 
@@ -307,7 +308,7 @@ mod tests {
         request.after = vec![at(v1::LogSource::Stderr)];
         let had = had(&request);
         let again = asked(&request, &slot("w1", 3), had.get(&slot("w1", 3)));
-        assert_eq!((again.number, again.tail, again.stdout_after, again.stderr_after), (3, Some(0), None, Some(mark)));
+        assert_eq!((again.number, again.tail, again.stdout_after, again.stderr_after), (3, Some(5), None, Some(mark)));
         assert_eq!(asked(&request, &slot("w1", 4), had.get(&slot("w1", 4))).tail, Some(5));
     }
 }

@@ -163,7 +163,8 @@ impl Reader {
         let Some((path, length, mut at)) = oldest_first.into_iter().next() else { return Ok(None) };
         at.offset = match self.from {
             From::Since(since_ms) => written_before(&path, since_ms),
-            From::Mark(mark) if at.inode == mark.file && length >= mark.offset => mark.offset,
+            // A later file may have the number of one that is gone.
+            From::Mark(mark) if after.is_none() && at.inode == mark.file && length >= mark.offset => mark.offset,
             From::Mark(_) => 0,
         };
         at.file.seek(SeekFrom::Start(at.offset))?;
@@ -268,6 +269,19 @@ mod tests {
         for gone in [LogMark { file: 0, offset: 3 }, LogMark { offset: 1_000, ..mark }] {
             assert_eq!(lines(&mut Reader::after(log.clone(), gone)), ["1", "2", "half", "3"]);
         }
+    }
+
+    #[test]
+    fn a_later_file_with_the_number_of_the_one_that_reading_went_on_in_is_read_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, later) = (dir.path().join("log"), dir.path().join("later"));
+        add(&log, "1\n");
+        add(&later, "2\n3\n");
+        let mut reader = Reader::after(log.clone(), LogMark { file: later.metadata().unwrap().ino(), offset: 2 });
+        assert_eq!(lines(&mut reader), ["1"]);
+        std::fs::rename(&log, slot::earlier(&log, 1)).unwrap();
+        std::fs::rename(&later, &log).unwrap();
+        assert_eq!(lines(&mut reader), ["2", "3"]);
     }
 
     #[test]
