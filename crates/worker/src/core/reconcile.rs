@@ -219,8 +219,8 @@ fn tend(
     (number, port): (u16, u16),
 ) -> Vec<Effect> {
     if let (Phase::Stopping { kill_at }, Some(_)) = (&mut process.phase, word.wanted) {
-        // Another is to take its place by now, and can't before it is gone.
-        *kill_at = (*kill_at).min(now + patience.replaced);
+        // Another is to take its place by now, and can't before it is gone: it has as long as one that is replaced.
+        *kill_at = (*kill_at).min(now + patience.replaced + AGAIN);
     }
     match process.phase {
         Phase::Stopping { kill_at } if now >= kill_at => {

@@ -155,7 +155,9 @@ impl Core {
     /// Whether a process is none that the masters know of, nor one that they may end.
     fn is_kept(&self, process: &Process, wanted: Option<&Wanted>) -> bool {
         let is_wanted = wanted.is_some_and(|wanted| process.identity.program.may_become(&wanted.program));
-        !is_wanted && process.is_well() && !process.belongs(self.memory.cluster, self.memory.age.epoch)
+        // A daemon that has lost its memory can't tell before masters have spoken, and they move the work of what it calls kept.
+        let can_tell = self.memory.cluster.is_some();
+        can_tell && !is_wanted && process.is_well() && !process.belongs(self.memory.cluster, self.memory.age.epoch)
     }
 
     /// Processes here that no state decides over.

@@ -143,13 +143,21 @@ fn another_shape_of_the_topology_is_another_process() {
 }
 
 #[test]
+fn a_process_that_is_replaced_has_time_to_clean_up_once_it_has_drained() {
+    let mut core = running();
+    core.handle(ms(20), 0, with_executors(6, &[1], 7));
+    let killed = (21..5_000).find(|now| core.handle(ms(*now), 0, Event::Tick) == [Effect::Kill { number: 0 }]);
+    assert_eq!(killed, Some(1_270));
+}
+
+#[test]
 fn a_process_that_is_ending_makes_way_for_what_comes_back_to_its_slot() {
     let mut core = running();
     core.handle(ms(20), 0, Event::Desired(desired(1, 6, &[])));
     assert_eq!(core.handle(ms(100), 0, Event::Desired(desired(1, 7, &[(0, 1)]))), []);
-    assert_eq!(core.handle(ms(349), 0, Event::Tick), []);
-    assert_eq!(core.handle(ms(350), 0, Event::Tick), [Effect::Kill { number: 0 }]);
-    let effects = core.handle(ms(351), 0, exited(1_000));
+    assert_eq!(core.handle(ms(1_349), 0, Event::Tick), []);
+    assert_eq!(core.handle(ms(1_350), 0, Event::Tick), [Effect::Kill { number: 0 }]);
+    let effects = core.handle(ms(1_351), 0, exited(1_000));
     assert!(matches!(effects.as_slice(), [Effect::Start { .. }]), "{effects:?}");
 }
 
@@ -251,6 +259,17 @@ fn a_daemon_that_was_started_anew_takes_its_processes_over() {
     let found = Event::Found { number: 0, found: Some((77, identity)) };
     assert!(matches!(core.handle(ms(5_001), 0, found).as_slice(), [Effect::Order { .. }]));
     assert_eq!(report(&core, 5_001).incarnation, Some(life(1_000)));
+}
+
+#[test]
+fn a_daemon_that_has_lost_its_memory_calls_no_process_kept_before_masters_have_spoken() {
+    let identity =
+        Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
+    let mut core = Core::new(Patience::DEFAULT, ms(0), 2_000, Memory::default(), [0].into());
+    core.handle(ms(1), 0, Event::Found { number: 0, found: Some((77, identity)) });
+    assert_eq!((report(&core, 1).state, core.concerns()), (State::Starting, vec![]));
+    core.handle(ms(2), 0, Event::Desired(desired(2, 1, &[])));
+    assert_eq!(report(&core, 2).state, State::Kept);
 }
 
 #[test]
