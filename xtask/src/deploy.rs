@@ -14,15 +14,9 @@ const ANALYZE: [&str; 2] = ["/usr/bin/systemd-analyze", "/bin/systemd-analyze"];
 const STARTED: &str = "ExecStart=/usr/bin/squall ";
 const ANY: &str = "ExecStart=/bin/sh -c ";
 
-/// Has systemd check its units. Where it isn't installed, it is: that takes root, and a Debian.
+/// Has systemd check its units.
 pub fn run() -> Result<(), Error> {
-    let installed = || ANALYZE.iter().map(Path::new).find(|path| path.exists());
-    if installed().is_none() {
-        let apt = |args: &[&str]| Cmd::at(Path::new("apt-get"), args).run();
-        apt(&["update"])?;
-        apt(&["install", "--yes", "--no-install-recommends", "systemd"])?;
-    }
-    let analyze = installed().unwrap_or(Path::new(ANALYZE[0]));
+    let analyze = ANALYZE.iter().map(Path::new).find(|path| path.exists()).ok_or(Error::NoSystemd)?;
     let metadata = Metadata::read()?;
     let into = metadata.target_directory.join("units");
     let used = |path: &Path| {

@@ -63,6 +63,9 @@ pub enum Error {
     /// The history that is here has no commit of the feature level before.
     #[error("the history has no commit of the feature level before; fetch all of it, or name one with --from")]
     NoneOfBefore,
+    /// What checks the units isn't installed.
+    #[error("systemd-analyze isn't there to check the units; install systemd, or leave that out with --skip deploy")]
+    NoSystemd,
     /// Figures that must be met were not; the table names them.
     #[error("{0} figures are not met")]
     NotMet(usize),
