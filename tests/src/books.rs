@@ -18,6 +18,9 @@ const OFFERED: u64 = 2_000;
 /// How many bytes a message's number takes in a book: 13 digits, while a spout has had fewer than 8,000 lives, and the end of the line.
 const LINE: u64 = 14;
 
+/// How far apart the numbers of two lives of a spout begin. Each life numbers its messages from 1 on.
+const LIFE: i64 = 1_000_000_000;
+
 /// The oracle topology, running in a cluster.
 #[derive(Clone, Debug)]
 pub struct Oracle {
@@ -134,13 +137,7 @@ impl Oracle {
     }
 
     fn lines(&self, kind: &str) -> impl Iterator<Item = i64> + use<> {
-        let numbers = |path: PathBuf| {
-            let text = std::fs::read_to_string(path).expect("it can be read");
-            // The last line of a file may be half of one: its writer was killed.
-            let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-            whole.lines().map(|line| line.parse().expect("a number a line")).collect::<Vec<i64>>()
-        };
-        self.books(kind).into_iter().flat_map(numbers)
+        self.books(kind).into_iter().flat_map(|book| entries(&read(&book)).collect::<Vec<_>>())
     }
 
     /// How many the sink has seen so far, by the length of its books.
@@ -203,11 +200,30 @@ impl Oracle {
         assert_eq!(self.lines("seen").count(), self.numbers("seen").len(), "nothing was emitted twice");
     }
 
-    /// Nothing that was acked is missing.
+    /// Waits until each spout that lives has had all acked that it emitted before what was acked last. The timeout is ten minutes away, so what
+    /// was lost has to be failed at once, and emitted again.
     ///
     /// # Panics
-    /// If something is.
-    pub fn is_whole(&self) -> Balance {
+    /// If a message stays pending.
+    pub async fn leaves_none_behind(&self) {
+        for book in self.books("acked") {
+            let Some(last) = entries(&read(&book)).next_back() else { continue };
+            let none = || async {
+                match pending_before(last, &read(&book)) {
+                    0 => Ok(()),
+                    pending => Err(format!("{pending} before {last} are pending")),
+                }
+            };
+            until("an ack for each message", SOON, none).await;
+        }
+    }
+
+    /// Nothing stays pending, and nothing that was acked is missing.
+    ///
+    /// # Panics
+    /// If it isn't so.
+    pub async fn is_whole(&self) -> Balance {
+        self.leaves_none_behind().await;
         // What is acked was seen before: read in this order while both grow.
         let acked = self.numbers("acked");
         let lines = self.lines("seen").collect::<Vec<_>>();
@@ -217,5 +233,38 @@ impl Oracle {
         let missing: Vec<_> = acked.iter().filter(|it| seen.binary_search(it).is_err()).take(10).collect();
         assert!(missing.is_empty(), "of {} acked messages are missing: {missing:?} …", acked.len());
         Balance { acked: acked.len(), seen: seen.len(), again: written - seen.len() }
+    }
+}
+
+fn read(book: &Path) -> String {
+    std::fs::read_to_string(book).expect("it can be read")
+}
+
+fn entries(book: &str) -> impl DoubleEndedIterator<Item = i64> {
+    // The last line may be half of one: its writer was killed.
+    let whole = book.rfind('\n').map_or("", |end| &book[..end]);
+    whole.lines().map(|line| line.parse().expect("a number a line"))
+}
+
+/// How many messages of a life, up to this one, a spout's book of acks lacks. None, once another life writes in it: they have gone with the first.
+fn pending_before(last: i64, acked: &str) -> usize {
+    let is_of_life = |number: &i64| number / LIFE == last / LIFE;
+    if !entries(acked).next_back().is_some_and(|number| is_of_life(&number)) {
+        return 0;
+    }
+    let emitted = usize::try_from(last % LIFE).expect("numbers are positive");
+    // From the end, and no further than need be: books get long.
+    emitted - entries(acked).rev().filter(|number| is_of_life(number) && *number <= last).take(emitted).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_pending_until_it_is_acked_or_its_spout_lives_another_life() {
+        let pending = |more| pending_before(2_000_000_003, &format!("1000000002\n2000000001\n2000000003\n{more}"));
+        assert_eq!(["", "2000000004\n", "2000000002"].map(pending), [1; 3]);
+        assert_eq!(["2000000002\n", "3000000001\n"].map(pending), [0; 2]);
     }
 }

@@ -56,7 +56,8 @@ fn package(folder: &Path, turn: usize) -> Result<PathBuf, Error> {
     let path = folder.join(format!("flow-{turn}"));
     let size = std::fs::copy(beside("squall-bench-flow")?, &path).map_err(refused)?;
     let mut file = std::fs::File::options().append(true).open(&path).map_err(refused)?;
-    let mut bytes = vec![0; usize::try_from(SIZE.saturating_sub(size)).unwrap_or(0)];
+    // Some bytes are its own however large the program is, or workers would have it already.
+    let mut bytes = vec![0; usize::try_from(SIZE.saturating_sub(size)).unwrap_or(0).max(16)];
     squall_tests::Rng::new(turn as u64 + 1).fill(&mut bytes);
     file.write_all(&bytes).map_err(refused)?;
     Ok(path)

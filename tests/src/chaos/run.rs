@@ -224,6 +224,7 @@ impl Chaos {
             self.undrain(worker).await;
         }
         let back = self.goes_on(what, since).await;
+        self.oracle.leaves_none_behind().await;
         if self.idle() {
             // Who comes back has no work, and the next fault might be its.
             let spread = || async {
@@ -292,7 +293,7 @@ impl Chaos {
     async fn end(mut self) -> Report {
         let now = self.watch.now();
         self.is_well("the end", now).await;
-        self.report.balance = Some(self.oracle.is_whole());
+        self.report.balance = Some(self.oracle.is_whole().await);
         self.report
     }
 }

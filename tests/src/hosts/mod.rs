@@ -100,8 +100,10 @@ impl Hosts {
         self.machine(number).is_on()
     }
 
-    /// Cuts a host's power: all that runs there is gone, at once.
+    /// Cuts a host's power: all that runs there is gone, at once, and nobody is told.
     pub fn power_off(&mut self, number: u8) {
+        // The kernel, which lives on, would close the connections of what it ends.
+        self.unplug(number);
         self.machines[usize::from(number) - 1].cut_power();
         // The kernel takes its time to clear away the other end.
         let _ = on(&self.switch, &format!("ip link del v{number}"));

@@ -30,7 +30,7 @@ async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_i
     let gone =
         || async { if std::path::Path::new(&format!("/proc/{old}")).exists() { Err("it runs") } else { Ok(()) } };
     squall_tests::until("the end of the slot that was replaced", squall_tests::whole::SOON, gone).await;
-    field.is_whole();
+    field.is_whole().await;
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn a_cut_between_masters_and_workers_moves_nothing_one_way_or_both() {
     }
     field.nothing_has_moved().await;
     field.is_steady(began);
-    field.is_whole();
+    field.is_whole().await;
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both(
     }
     field.nothing_has_moved().await;
     field.is_steady(began);
-    field.is_whole();
+    field.is_whole().await;
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn a_leader_whose_cable_is_pulled_is_replaced_and_nothing_moves() {
     field.cluster.hosts().plug(host);
     field.nothing_has_moved().await;
     field.is_steady(began);
-    field.is_whole();
+    field.is_whole().await;
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn a_cut_between_two_workers_one_way_or_both_is_made_good_when_it_is_mende
         println!("back after {:?}", field.rate_is_back(mended).await);
     }
     field.nothing_has_moved().await;
-    field.is_whole();
+    field.is_whole().await;
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn slow_and_lossy_cables_move_nothing() {
         println!("back after {:?}", field.rate_is_back(field.watch.now()).await);
     }
     field.nothing_has_moved().await;
-    field.is_whole();
+    field.is_whole().await;
 }
 
 #[tokio::test]

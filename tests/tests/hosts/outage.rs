@@ -15,7 +15,9 @@ fn outage() -> Duration {
 #[tokio::test]
 async fn all_masters_may_die_twice_and_no_second_shows_it() {
     let Some(mut field) = Field::start().await else { return };
-    if std::env::var_os("SQUALL_OUTAGE_S").is_some() {
+    // Who asks for it has the machine to this test alone.
+    let is_measured = std::env::var_os("SQUALL_OUTAGE_S").is_some();
+    if is_measured {
         // What the machine itself does to the rate.
         let calm = field.watch.now();
         tokio::time::sleep(outage()).await;
@@ -35,8 +37,12 @@ async fn all_masters_may_die_twice_and_no_second_shows_it() {
     }
     field.nothing_has_moved().await;
     assert_eq!(field.streams_lost().await, lost);
-    field.is_steady(began);
-    field.is_whole();
+    if is_measured {
+        field.has_brought(0.95, began);
+    } else {
+        field.is_steady(began);
+    }
+    field.is_whole().await;
 }
 
 #[tokio::test]
@@ -55,5 +61,5 @@ async fn a_host_without_power_is_made_good_also_if_its_master_led() {
         field.worker_is(worker, "alive").await;
     }
     field.rate_is_back(on).await;
-    field.is_whole();
+    field.is_whole().await;
 }

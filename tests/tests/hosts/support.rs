@@ -124,9 +124,14 @@ impl Field {
 
     /// No second since a moment was short of what is offered by more than a fifth.
     pub fn is_steady(&self, since: Duration) {
+        self.has_brought(STEADY, since);
+    }
+
+    /// Each second since a moment has brought this share of what is offered.
+    pub fn has_brought(&self, share: f64, since: Duration) {
         let worst = self.watch.since(since).worst_second(since, self.watch.now());
         println!("{}", self.worst(since));
-        assert!(worst >= STEADY * self.rate(), "{worst} messages in a second");
+        assert!(worst >= share * self.rate(), "{worst} messages in a second");
     }
 
     /// Waits until a master leads that isn't on this host.
@@ -138,9 +143,9 @@ impl Field {
         until_at(PAUSE, "a leader elsewhere", SOON, elsewhere).await;
     }
 
-    /// Nothing that was acked is missing.
-    pub fn is_whole(&self) {
-        let balance = self.oracle.is_whole();
+    /// Nothing stays pending, and nothing that was acked is missing.
+    pub async fn is_whole(&self) {
+        let balance = self.oracle.is_whole().await;
         println!("{balance:?}");
     }
 }

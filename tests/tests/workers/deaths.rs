@@ -27,7 +27,7 @@ async fn a_slot_that_is_killed_comes_back_in_its_place() {
         .await;
     assert_eq!(on(&after, "worker-2"), on(&before, "worker-2"), "the other slot is not touched");
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn slots_outlive_their_daemon_and_the_next_one_takes_them_over() {
     let taken = |slots: &BTreeSet<SlotProcess>| *slots == before;
     cluster.slots_that("the same processes", "oracle", taken).await;
     oracle.goes_on(1_000).await;
-    oracle.is_whole();
+    oracle.is_whole().await;
     again.kill().expect("it runs");
     again.wait().expect("it has ended");
 }
@@ -61,7 +61,7 @@ async fn the_work_of_a_node_that_dies_moves_to_another() {
         })
         .await;
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 /// A running oracle, and the masters: first the one that leads.
@@ -96,7 +96,7 @@ async fn a_topology_that_is_paused_stays_so_whatever_dies() {
     assert_eq!(oracle.seen_by_length(), paused, "nothing is emitted");
     says("activate");
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 /// Ends a master and a worker with its slots, as if they stood on one node.
@@ -121,7 +121,7 @@ async fn a_node_that_dies_with_the_leader_on_it_is_made_good() {
     is_made_good(&cluster, "worker-2").await;
     println!("made good after {:?}", died.elapsed());
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 /// For how long the worker had been silent, as is on record.
@@ -152,7 +152,7 @@ async fn silence_from_before_the_election_counts_where_live_workers_have_witness
     assert!(silent > led_for_at_most, "{silent:?} of silence, and the leader has led for at most {led_for_at_most:?}");
     is_made_good(&cluster, "worker-2").await;
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn without_masters_slots_run_on_and_a_killed_one_comes_back() {
     oracle.goes_on(1_000).await;
     kill(on(&before, "worker-1").pid);
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ async fn a_stopped_slot_is_found_out_by_its_silence_and_replaced() {
     assert!(stopped.elapsed() >= Duration::from_secs(2), "silence was waited for");
     assert!(!is_alive(victim.pid));
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
     // Its sinks are keyed: what they might have kept is gone, and that is said.
     let told = || async {
         let said = events(&cluster);

@@ -38,7 +38,7 @@ async fn what_is_submitted_runs_on_all_workers_pauses_and_ends() {
         if alive { Err("a slot lives") } else { Ok(()) }
     };
     until("no process left", SOON + Duration::from_secs(5), gone).await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]

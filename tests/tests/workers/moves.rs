@@ -29,6 +29,14 @@ fn rebalance(cluster: &Whole, sinks: u32) {
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
 }
 
+/// Stops the spouts: each message was counted once, and nobody says otherwise.
+async fn has_kept_all(cluster: &Whole, oracle: &Oracle) {
+    assert!(cluster.squall(&["deactivate", "oracle"]).status.success());
+    oracle.is_counted().await;
+    oracle.is_whole().await;
+    assert_eq!(steps(cluster, "state-lost"), 0);
+}
+
 #[tokio::test]
 async fn executors_are_split_and_joined_under_load_and_not_one_message_is_counted_wrong() {
     let cluster = Whole::start(1, 2);
@@ -42,9 +50,7 @@ async fn executors_are_split_and_joined_under_load_and_not_one_message_is_counte
     }
     assert_eq!(steps(&cluster, "move-undone"), 0);
     assert_eq!(cluster.running("oracle").await, before, "no process was started anew");
-    assert!(cluster.squall(&["deactivate", "oracle"]).status.success());
-    oracle.is_counted().await;
-    oracle.is_whole();
+    has_kept_all(&cluster, &oracle).await;
 }
 
 #[tokio::test]
@@ -72,10 +78,7 @@ async fn whatever_the_number_of_executors_no_keyed_state_is_lost() {
     assert_eq!(to(wait, "count", 10)["version"], 2);
     assert_eq!(to(wait, "count", 5)["version"], 0);
     oracle.is_fast().await;
-    assert!(cluster.squall(&["deactivate", "oracle"]).status.success());
-    oracle.is_counted().await;
-    oracle.is_whole();
-    assert_eq!(steps(&cluster, "state-lost"), 0);
+    has_kept_all(&cluster, &oracle).await;
 }
 
 #[tokio::test]
@@ -89,10 +92,7 @@ async fn a_worker_that_is_told_to_end_hands_over_what_it_keeps_first() {
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker == "worker-2"), "{slots:?}");
     oracle.is_fast().await;
-    assert!(cluster.squall(&["deactivate", "oracle"]).status.success());
-    oracle.is_counted().await;
-    oracle.is_whole();
-    assert_eq!(steps(&cluster, "state-lost"), 0);
+    has_kept_all(&cluster, &oracle).await;
 }
 
 #[tokio::test]
@@ -114,11 +114,8 @@ async fn a_drained_worker_is_left_by_all_and_gets_its_share_again_when_that_is_a
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().any(|slot| slot.worker == "worker-1"), "{slots:?}");
     oracle.is_fast().await;
-    says(&["deactivate", "oracle"]);
     // Spouts move too, and none emits anything again for that.
-    oracle.is_counted().await;
-    oracle.is_whole();
-    assert_eq!(steps(&cluster, "state-lost"), 0);
+    has_kept_all(&cluster, &oracle).await;
 }
 
 #[tokio::test]
@@ -134,7 +131,13 @@ async fn executors_may_be_split_though_nobody_knows_yet_that_some_of_them_are_de
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker != "worker-2"), "{slots:?}");
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
+}
+
+/// What a death does to what is kept by key.
+enum KeyedState {
+    Stays,
+    MayBeLost,
 }
 
 /// Has executors split or joined while something dies that was chosen before, right when a step has been taken and the next hasn't. What is started
@@ -142,6 +145,7 @@ async fn executors_may_be_split_though_nobody_knows_yet_that_some_of_them_are_de
 async fn survives<V, T>(
     masters: usize,
     step: &str,
+    state: KeyedState,
     choose: impl FnOnce(&Whole) -> V,
     dies: impl AsyncFnOnce(&Whole, V) -> T,
 ) {
@@ -166,7 +170,10 @@ async fn survives<V, T>(
     reaches(&cluster, "move-finished", turn).await;
     cluster.running("oracle").await;
     oracle.is_fast().await;
-    oracle.is_whole();
+    match state {
+        KeyedState::Stays => has_kept_all(&cluster, &oracle).await,
+        KeyedState::MayBeLost => _ = oracle.is_whole().await,
+    }
 }
 
 fn a_slot(cluster: &Whole) -> i32 {
@@ -180,12 +187,12 @@ async fn slot_dies(_: &Whole, slot: i32) {
 
 #[tokio::test]
 async fn a_slot_may_die_while_a_move_is_prepared() {
-    survives(1, "move-prepared", a_slot, slot_dies).await;
+    survives(1, "move-prepared", KeyedState::MayBeLost, a_slot, slot_dies).await;
 }
 
 #[tokio::test]
 async fn a_slot_may_die_while_it_hands_over() {
-    survives(1, "move-switched", a_slot, slot_dies).await;
+    survives(1, "move-switched", KeyedState::MayBeLost, a_slot, slot_dies).await;
 }
 
 /// Has a worker emptied, and kills the process that was started elsewhere for its executors, right when a step of their move has been taken.
@@ -214,7 +221,7 @@ async fn a_new_slot_dies(step: &str) {
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker == heir && slot.pid != killed), "{slots:?}");
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]
@@ -240,12 +247,12 @@ fn all_slots(cluster: &Whole) -> Vec<SlotProcess> {
 
 #[tokio::test]
 async fn a_node_may_die_while_a_move_is_prepared() {
-    survives(1, "move-prepared", all_slots, node_dies).await;
+    survives(1, "move-prepared", KeyedState::MayBeLost, all_slots, node_dies).await;
 }
 
 #[tokio::test]
 async fn a_node_may_die_while_executors_hand_over() {
-    survives(1, "move-switched", all_slots, node_dies).await;
+    survives(1, "move-switched", KeyedState::MayBeLost, all_slots, node_dies).await;
 }
 
 async fn it_dies(cluster: &Whole, name: String) {
@@ -254,17 +261,17 @@ async fn it_dies(cluster: &Whole, name: String) {
 
 #[tokio::test]
 async fn the_leader_may_die_while_a_move_is_prepared() {
-    survives(3, "move-prepared", leader, it_dies).await;
+    survives(3, "move-prepared", KeyedState::Stays, leader, it_dies).await;
 }
 
 #[tokio::test]
 async fn the_leader_may_die_while_executors_hand_over() {
-    survives(3, "move-switched", leader, it_dies).await;
+    survives(3, "move-switched", KeyedState::Stays, leader, it_dies).await;
 }
 
 #[tokio::test]
 async fn all_masters_may_die_while_executors_hand_over_and_come_back() {
-    survives(3, "move-switched", |_| (), async |cluster, ()| all_masters_die(cluster)).await;
+    survives(3, "move-switched", KeyedState::Stays, |_| (), async |cluster, ()| all_masters_die(cluster)).await;
 }
 
 #[tokio::test]
@@ -284,17 +291,17 @@ async fn all_masters_may_die_while_a_move_is_prepared_and_come_back() {
     reaches(&cluster, "move-finished", 1).await;
     assert_eq!(cluster.running("oracle").await, slots, "no process was started anew");
     oracle.is_fast().await;
-    oracle.is_whole();
+    has_kept_all(&cluster, &oracle).await;
 }
 
 #[tokio::test]
 async fn a_workers_daemon_may_die_while_a_move_is_prepared_and_come_back() {
-    survives(1, "move-prepared", |_| (), a_daemon_dies).await;
+    survives(1, "move-prepared", KeyedState::Stays, |_| (), a_daemon_dies).await;
 }
 
 #[tokio::test]
 async fn a_workers_daemon_may_die_while_executors_hand_over_and_come_back() {
-    survives(1, "move-switched", |_| (), a_daemon_dies).await;
+    survives(1, "move-switched", KeyedState::Stays, |_| (), a_daemon_dies).await;
 }
 
 fn all_masters_die(cluster: &Whole) -> Started {

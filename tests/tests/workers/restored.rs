@@ -42,5 +42,5 @@ async fn what_came_after_the_backup_runs_on_and_keeps_its_place_until_somebody_e
     let process = rustix::process::Pid::from_raw(slot.pid).expect("pids aren't 0");
     rustix::process::kill_process(process, Signal::TERM).expect("it runs");
     lists(&cluster, slot.pid, false).await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }

@@ -24,7 +24,7 @@ async fn a_cluster_over_tls_runs_a_topology_and_a_killed_slot_is_let_in_again_wi
     let victim = before.iter().find(|slot| slot.worker == "worker-1").expect("it has a slot");
     kill(victim.pid);
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]
@@ -43,7 +43,7 @@ async fn a_new_daemon_takes_secured_slots_over_and_they_stay_who_they_are() {
         .slots_that("another life", "oracle", |slots| slots.iter().all(|slot| slot.state == "running" && newer(slot)))
         .await;
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
     again.kill().expect("it runs");
     again.wait().expect("it has ended");
 }
@@ -55,7 +55,7 @@ async fn one_process_with_a_certificate_runs_topologies_too() {
     cluster.running("oracle").await;
     oracle.is_fast().await;
     assert!(addresses(&cluster).iter().all(|address| !speaks_plain(address)));
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]

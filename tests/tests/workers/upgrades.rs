@@ -33,7 +33,7 @@ fn taken(said: &Output) {
 async fn is_counted(cluster: &Whole, oracle: &Oracle) {
     taken(&cluster.squall(&["deactivate", "oracle"]));
     oracle.is_counted().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 /// Whoever is in charge of the masters, by name.
@@ -121,7 +121,7 @@ async fn one_may_go_back_by_hand_while_the_old_version_waits() {
     happens(&cluster, "upgrade-finished", 1).await;
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before.clone()));
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
     // What it wrote is still to be read, and says that it ended in order.
     let said = String::from_utf8_lossy(&cluster.squall(&["logs", "oracle"]).stdout).into_owned();
     let elsewhere = |line: &&str| {
@@ -163,7 +163,7 @@ async fn a_program_with_the_sdk_of_before_outlives_its_daemon_moves_and_is_repla
     taken(&cluster.squall(&["undrain", "worker-2"]));
     taken(&oracle.of_today().version(&cluster, &["--update", "--in-place", "--wait"]));
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 /// Who dies.
@@ -219,7 +219,10 @@ async fn survives(victim: Victim, [step, next]: [&str; 2]) {
     .await;
     cluster.running("oracle").await;
     oracle.is_fast().await;
-    oracle.is_whole();
+    match victim {
+        Victim::Leader => is_counted(&cluster, &oracle).await,
+        Victim::OldSlot | Victim::NewSlot => _ = oracle.is_whole().await,
+    }
 }
 
 const PREPARED: [&str; 2] = ["upgrade-begun", "upgrade-draining"];
@@ -297,7 +300,7 @@ async fn without_room_beside_the_old_version_a_new_one_is_refused_or_takes_its_p
     taken(&oracle.version(&cluster, &["--update", "--in-place", "--wait"]));
     assert_eq!(version(&cluster), 2);
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 /// Puts a version in the oracle's place that can't be prepared, and whose processes end again and again.
@@ -321,7 +324,7 @@ async fn a_version_that_crashes_again_and_again_is_replaced_or_gone_back_from() 
     crashes(&cluster, &oracle);
     taken(&cluster.squall(&["rollback", "oracle", "--wait"]));
     oracle.is_fast().await;
-    oracle.is_whole();
+    oracle.is_whole().await;
 }
 
 #[tokio::test]
