@@ -42,6 +42,8 @@ impl Said {
 #[derive(Clone, Debug, Default)]
 pub struct History {
     slots: BTreeMap<Life, Said>,
+    /// Those that have fallen silent, and for how many looks they have been: most are heard again, by the next leader or daemon.
+    silent: BTreeMap<Life, (Said, u32)>,
     /// Some were heard before: who is new and old already was silent, or its leader new. What it did in all its life isn't of now.
     began: bool,
 }
@@ -49,15 +51,18 @@ pub struct History {
 /// A process that runs for less than this, in nanoseconds, has done all that it has counted just now.
 const YOUNG_NS: u64 = 3_000_000_000;
 
+/// For how many looks a slot that is silent is remembered.
+const REMEMBERED: u32 = 600;
+
 impl History {
-    /// What slots say now. Those that say nothing any more are forgotten.
+    /// What slots say now. Those that say nothing have no figures, and when they are heard again, those of the time between.
     pub fn take(&mut self, slots: Vec<v1::SlotStats>) {
         let mut known = std::mem::take(&mut self.slots);
         for now in slots {
             let slot = now.slot.clone().unwrap_or_default();
             let (topology, incarnation) = (now.topology.clone(), now.incarnation);
             let life = Life { topology, worker: slot.worker, number: slot.number, incarnation };
-            let said = match known.remove(&life) {
+            let said = match known.remove(&life).or_else(|| self.silent.remove(&life).map(|(said, _)| said)) {
                 // Masters tell it again until it has said something new.
                 Some(said) if said.now.at_ns >= now.at_ns => said,
                 Some(said) => Said { now, before: Some(said.now) },
@@ -66,6 +71,11 @@ impl History {
             };
             self.slots.insert(life, said);
         }
+        self.silent.extend(known.into_iter().map(|(life, said)| (life, (said, 0))));
+        self.silent.retain(|_, (_, looks)| {
+            *looks += 1;
+            *looks < REMEMBERED
+        });
         self.began |= !self.slots.is_empty();
     }
 
@@ -105,10 +115,20 @@ mod tests {
     }
 
     #[test]
-    fn what_a_slot_did_in_all_its_life_is_not_taken_for_what_it_does_now() {
+    fn a_slot_that_is_heard_again_has_the_figures_of_its_silence() {
         let mut history = History::default();
         history.take(vec![said(0, 1, 90_000_000_000)]);
         history.take(Vec::new());
+        assert_eq!(history.slots().count(), 0);
+        history.take(vec![said(0, 1, 93_000_000_000)]);
+        assert_eq!(seconds(&history), [3.0]);
+    }
+
+    #[test]
+    fn what_a_slot_did_in_all_its_life_is_not_taken_for_what_it_does_now() {
+        let mut history = History::default();
+        history.take(vec![said(0, 1, 90_000_000_000)]);
+        (0..REMEMBERED).for_each(|_| history.take(Vec::new()));
         history.take(vec![said(0, 1, 95_000_000_000)]);
         assert_eq!(history.slots().next().unwrap().1.before().at_ns, 95_000_000_000);
         history.take(vec![said(0, 1, 96_000_000_000)]);
