@@ -439,6 +439,13 @@ fn ends(pid: i32) {
 #[derive(Debug)]
 pub struct Started(Vec<Child>);
 
+impl Started {
+    /// Whether all have ended by themselves, and well.
+    pub fn have_succeeded(&mut self) -> bool {
+        self.0.iter_mut().all(|child| matches!(child.try_wait(), Ok(Some(status)) if status.success()))
+    }
+}
+
 impl Drop for Started {
     fn drop(&mut self) {
         for child in &mut self.0 {

@@ -59,7 +59,7 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("SQ8014"), "{refused:?}");
 
     let file = cluster.folder().join("followed");
-    let _following = cluster.start_verb(&["logs", "oracle", "-f", "--tail", "1"], &file);
+    let mut following = cluster.start_verb(&["logs", "oracle", "-f", "--tail", "1"], &file);
     let followed = || std::fs::read_to_string(&file).expect("it was made first");
     let of_all = || async {
         let said = followed();
@@ -76,6 +76,9 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
         if found { Ok(()) } else { Err(said) }
     };
     until("the word of the next life", SOON, next).await;
+    assert!(cluster.squall(&["kill", "oracle", "--after", "1s"]).status.success());
+    let over = || std::future::ready(following.have_succeeded().then_some(()).ok_or("it hasn't ended well"));
+    until("the end of the lines, with that of their topology", SOON, over).await;
 }
 
 /// The numbers that were followed so far, but for a line that is being written.

@@ -1,5 +1,6 @@
 //! `squall logs`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct LogsArgs {
     /// The topology
     topology: String,
-    /// Goes on with what comes, until Ctrl-C
+    /// Goes on with what comes, until Ctrl-C or the topology's end
     #[arg(short, long)]
     follow: bool,
     /// Only lines that this regular expression is found in
@@ -50,7 +51,8 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
         tail: args.tail,
         after: Vec::new(),
     };
-    let mut whole = true;
+    // Slots that can't be read. Masters say so each time that they try.
+    let mut missing = BTreeSet::new();
     loop {
         let call = |link| {
             let request = request.clone();
@@ -60,14 +62,13 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
         loop {
             let some = match stream.message().await {
                 Ok(Some(some)) => some,
-                Ok(None) => return Ok(if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
+                Ok(None) => return Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
                 // The master went, or leads no more: another goes on where this one stood.
                 Err(status) if args.follow && may_go_on(&status) => break,
                 Err(status) => return Err(broken(&status)),
             };
-            if !some.notice.is_empty() {
-                eprintln!("warning: slot {}: {}", named(&some), some.notice);
-                whole = false;
+            if let Some(news) = news(&mut missing, &some) {
+                eprintln!("{news}");
             }
             let text: String = some.lines.iter().map(|line| shown(&some, line, session.settings.output)).collect();
             if !write_on(&text)? {
@@ -77,6 +78,15 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
         }
         session.client.forget();
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// That a slot can't be read, or can again, if that is new.
+fn news(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Option<String> {
+    let slot = named(some);
+    match some.notice.as_str() {
+        "" => missing.remove(&slot).then(|| format!("slot {slot} is read again, from where it stood")),
+        why => missing.insert(slot.clone()).then(|| format!("warning: slot {slot}: {why}")),
     }
 }
 
@@ -122,5 +132,19 @@ fn shown(some: &v1::LogsResponse, line: &str, output: Output) -> String {
                 line.chars().map(|it| if it.is_control() && it != '\t' { '\u{fffd}' } else { it }).collect();
             format!("{} {source} {line}\n", named(some))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn that_a_slot_is_missing_is_said_once_and_so_is_that_it_is_back() {
+        let mut missing = BTreeSet::new();
+        let is_said = |notice: &str| {
+            news(&mut missing, &v1::LogsResponse { notice: notice.to_owned(), ..Default::default() }).is_some()
+        };
+        assert_eq!(["", "gone", "not linked", "", ""].map(is_said), [false, true, false, true, false]);
     }
 }

@@ -46,7 +46,9 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
         let checked = topology.shape().checked();
         for component in &request.components {
             if !checked.components().iter().any(|it| it.id.as_str() == component) {
-                return Err(Fault::field("components", format!("{name} has no component {component}")));
+                let cause = format!("components: {name} has no component {component}");
+                let next_step = format!("squall describe {name} lists those that it has");
+                return Err(Fault::new(tonic::Code::InvalidArgument, codes::BAD_REQUEST, cause, next_step));
             }
         }
     }
@@ -73,6 +75,7 @@ impl Reading {
         let (mut open, mut had) = (BTreeSet::new(), had(&self.request));
         let mut left = self.left().await?;
         loop {
+            let is_gone = self.core.read().topology(&self.name).is_none();
             let slots = self.slots().await?.into_iter().map(|it| (it, self.request.follow));
             for ((slot, way), goes_on) in slots.chain(std::mem::take(&mut left).into_iter().map(|it| (it, false))) {
                 if open.len() < MOST_SLOTS && open.insert(slot.clone()) {
@@ -97,7 +100,8 @@ impl Reading {
             tokio::pin!(until);
             loop {
                 tokio::select! {
-                    () = &mut until => break,
+                    // Its processes have had a moment for their last words.
+                    () = &mut until => if is_gone { return Ok(()) } else { break },
                     () = self.lines.closed() => return Ok(()),
                     Some(ended) = under_way.join_next() => {
                         if let Ok((slot, marks)) = ended {
@@ -269,7 +273,7 @@ async fn follow(
                 }
             }
             Ok(None) => return Ok(()),
-            Err(status) => return Err(format!("worker {} is lost: {}", slot.worker, status.message())),
+            Err(_) => return Err(format!("worker {} has ended, or can't be reached any more", slot.worker)),
         }
     }
 }
