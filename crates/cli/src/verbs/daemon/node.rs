@@ -89,7 +89,7 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     let env = Env::machine();
     let secured = (squall_master::Secured::of(&master, &env)?, squall_worker::Secured::of(&worker, now())?);
     let folders = [master.data_dir.clone(), worker.data_dir.clone()];
-    let data_dir = common(&folders);
+    let (data_dir, advertise) = (common(&folders), master.advertise.clone());
     let master = squall_master::Node::start(master, secured.0, env).await?;
     // It doesn't wait for the master: what runs in its slots is taken over at once, whether there is a quorum or not.
     let worker = squall_worker::Node::start(worker, secured.1).await?;
@@ -104,7 +104,7 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     let is_well = |readiness: &Readiness| !matches!(readiness, Readiness::Failed { .. });
     if is_well(&master.readiness().borrow()) && is_well(&worker.readiness().borrow()) {
         let [master_dir, worker_dir] = folders;
-        let all = [part::said(&master, master_dir), part::said(&worker, worker_dir)];
+        let all = [part::said(&master, master_dir).reached_at(advertise.as_ref()), part::said(&worker, worker_dir)];
         ready::say(&all, &data_dir, output)?;
     }
     tokio::select! {

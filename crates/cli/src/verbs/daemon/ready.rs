@@ -1,8 +1,10 @@
 //! The one line that a daemon says on stdout, once it can be used.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
+use squall_daemon::config::HostPort;
 
 use crate::client::Output;
 use crate::error::CliError;
@@ -23,6 +25,15 @@ impl Ready {
     pub(super) fn json(&self) -> Value {
         let Self { role, name, pid, grpc, http, data_dir } = self;
         json!({ "role": role, "name": name, "pid": pid, "grpc": grpc, "http": http, "data_dir": data_dir })
+    }
+
+    /// With the address by which others reach it, where it listens on all of its machine's: none of those is in its certificate.
+    pub(super) fn reached_at(mut self, advertised: Option<&HostPort>) -> Self {
+        let is_anywhere = self.grpc.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified());
+        if let Some(advertised) = advertised.filter(|_| is_anywhere) {
+            self.grpc = advertised.to_string();
+        }
+        self
     }
 
     /// Says it: who started the process reads a line and goes on.
@@ -59,5 +70,20 @@ pub(super) fn say(processes: &[Ready], data_dir: &std::path::Path, output: Outpu
             processes.len() - masters.len(),
             data_dir.display()
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_is_sent_to_the_address_that_stands_for_all() {
+        let reached = |grpc: &str| {
+            let (name, grpc, data_dir) = (String::new(), grpc.to_owned(), PathBuf::new());
+            let ready = Ready { role: "master", name, pid: 1, grpc, http: None, data_dir };
+            ready.reached_at(Some(&"node-1:7400".parse().unwrap())).grpc
+        };
+        assert_eq!(["0.0.0.0:7400", "127.0.0.1:7400"].map(reached), ["node-1:7400", "127.0.0.1:7400"]);
     }
 }

@@ -89,6 +89,7 @@ async fn serve(
     let (tls, listen, advertise) = (config.tls_files(), config.listen, config.advertise.clone());
     let started = master::start(config, &mut stop).await?;
     let Some((master, ready)) = started else { return Ok(ExitCode::SUCCESS) };
+    let ready = ready.reached_at(advertise.as_ref());
     let mut config = worker_config(&data_dir, master.address().into());
     let secured = match &tls {
         None => Secured::plain(),
