@@ -19,17 +19,22 @@ if [ ! -e "$certs" ]; then
     "$squall" certs issue user --name operator --role admin --dir "$certs"
 fi >/dev/null
 
-# Starts a daemon: its kind, its number, its address.
+# Starts a daemon, and says how: its kind, its number, its address, further flags.
 start() {
-    "$squall" "$1" --name "$1-$2" --listen "$3" --http-listen "" --masters "$masters" --data-dir "$dir/$1-$2" \
-        --tls-ca "$certs/ca.crt" --tls-cert "$certs/$1-$2.crt" --tls-key "$certs/$1-$2.key" >>"$dir/$1-$2.log" 2>&1 &
+    kind=$1 name=$1-$2 address=$3
+    shift 3
+    set -- "$squall" "$kind" --name "$name" --listen "$address" --http-listen= --masters "$masters" --data-dir "$dir/$name" \
+        --tls-ca "$certs/ca.crt" --tls-cert "$certs/$name.crt" --tls-key "$certs/$name.key" "$@"
+    "$@" >>"$dir/$name.log" 2>&1 &
+    echo "$name is process $!: $*" >&2
 }
 
 # Some may have been killed before: that is what one tries here.
 trap 'set +e; kill $workers 2>/dev/null; wait $workers; kill $all_masters 2>/dev/null; wait; exit 0' INT TERM
 workers='' all_masters=''
 for i in 1 2 3; do
-    start master "$i" "$net.1$i:7400"
+    # On loopback masters would ask nobody who calls.
+    start master "$i" "$net.1$i:7400" --tokens-required
     all_masters="$all_masters $!"
     start worker "$i" "$net.1$((i + 3)):7500"
     workers="$workers $!"

@@ -124,8 +124,11 @@ fn the_example_runs_on_a_single_machine_and_ends_when_it_is_told_to() {
         }
         assert!(std::time::Instant::now() < deadline, "{status}{}", String::from_utf8_lossy(&output.stderr));
     }
+    let nobody = client.iter().copied().filter(|(name, _)| !["SQUALL_CERT", "SQUALL_KEY"].contains(name));
+    let refused = Command::new(env!("CARGO_BIN_EXE_squall")).arg("list").envs(nobody).output().unwrap();
     assert!(Command::new("kill").arg(here.id().to_string()).status().unwrap().success());
     assert_eq!(here.wait().unwrap().code(), Some(0));
+    assert_eq!(refused.status.code(), Some(5), "who shows no certificate isn't let in");
 }
 
 /// Runs a line of shell as the image runs a worker.

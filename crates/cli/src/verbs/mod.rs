@@ -60,6 +60,7 @@ pub enum Verb {
     /// What topologies do right now: rates, latencies, queues
     Top(top::TopArgs),
     /// All topologies
+    #[command(alias = "list")]
     Topologies,
     /// Submit a topology, or a new version of one
     Submit(submit::SubmitArgs),

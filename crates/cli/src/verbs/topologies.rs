@@ -59,10 +59,10 @@ fn seconds(text: &str) -> Result<Duration, NotADuration> {
 pub struct RebalanceArgs {
     /// The topology's name
     pub name: String,
-    /// New numbers of executors
+    /// New numbers of executors, until the next version
     #[arg(long, value_name = "COMPONENT=N", value_parser = count)]
     pub parallelism: Vec<(String, u32)>,
-    /// Move executors so that workers are evenly filled, those that came back too
+    /// Spread each component's executors evenly, over workers that came back too
     #[arg(long)]
     pub evenly: bool,
     /// The most slots it may use from now on
@@ -103,7 +103,7 @@ fn versioned(text: &str) -> Result<(String, u64), &'static str> {
 fn count(text: &str) -> Result<(String, u32), &'static str> {
     let parts = text.split_once('=').filter(|(component, _)| !component.is_empty());
     let parsed = parts.and_then(|(component, count)| Some((component.to_owned(), count.parse().ok()?)));
-    parsed.filter(|&(_, count)| count > 0).ok_or("write COMPONENT=N, as in split=4")
+    parsed.filter(|&(_, count)| count > 0).ok_or("write COMPONENT=N with N of 1 or more, as in split=4")
 }
 
 impl RebalanceArgs {
