@@ -345,7 +345,7 @@ impl Known<'_> {
             let next_step = match seen.standing {
                 Standing::Open | Standing::Unheard | Standing::Draining => return None,
                 Standing::Left if !in_use => return None,
-                Standing::Quarantined => "see why it comes and goes: its log, its network, its load".to_owned(),
+                Standing::Quarantined => format!("see why it comes and goes: its log, its network, its load; once that is mended: squall undrain {name}"),
                 Standing::Suspect => "wait: it answers, or another worker finds it silent too and its work is moved".to_owned(),
                 Standing::CutOff => "start its daemon again if it is down, or mend its way to the masters: its slots run on. Should the whole machine be gone, another live worker has to find that: if there is none, start one".to_owned(),
                 Standing::Left => "nothing: its work is being moved".to_owned(),

@@ -232,8 +232,11 @@ impl Chaos {
                 if workers_of(&slots) == usize::from(WORKERS) && self.cluster.moving().is_none() {
                     return Ok(());
                 }
-                // One that was undone has to be asked for again.
                 if self.cluster.moving().is_none() {
+                    // Who has come back too often is in quarantine, each time for longer.
+                    for idle in (0..WORKERS).map(worker).filter(|it| slots.iter().all(|slot| slot.worker != *it)) {
+                        drop(self.cluster.squall(&["undrain", &idle]));
+                    }
                     drop(self.cluster.squall(&["rebalance", "oracle", "--evenly"]));
                 }
                 Err(format!("{slots:?}"))

@@ -119,6 +119,25 @@ async fn a_drained_worker_is_left_by_all_and_gets_its_share_again_when_that_is_a
 }
 
 #[tokio::test]
+async fn a_worker_that_comes_and_goes_gets_no_work_until_it_is_undrained() {
+    let cluster = Whole::start(1, 2);
+    let mut daemon = None;
+    cluster.kill("worker-1");
+    for comeback in 1..=3 {
+        drop(daemon.take());
+        daemon = Some(cluster.start_all_again(&["worker-1".to_owned()]));
+        reaches(&cluster, "worker-registered", 2 + comeback).await;
+    }
+    reaches(&cluster, "worker-quarantined", 1).await;
+    let _oracle = Oracle::submit(&cluster);
+    let has_work = async || cluster.running("oracle").await.iter().any(|slot| slot.worker == "worker-1");
+    assert!(!has_work().await);
+    cluster.json(&["undrain", "worker-1"]).expect("it is known");
+    cluster.json(&["rebalance", "oracle", "--evenly", "--wait"]).expect("it can be spread");
+    assert!(has_work().await);
+}
+
+#[tokio::test]
 async fn executors_may_be_split_though_nobody_knows_yet_that_some_of_them_are_dead() {
     let cluster = Whole::start(1, 3);
     let oracle = Oracle::submit(&cluster);

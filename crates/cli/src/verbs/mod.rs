@@ -86,7 +86,7 @@ pub enum Verb {
     Workers,
     /// Move a worker's work to others, and give it no new
     Drain(workers::DrainArgs),
-    /// Give a drained worker work again
+    /// Give a drained or quarantined worker work again
     Undrain(workers::WorkerArgs),
     /// Forget a worker that is gone for good
     Forget(workers::WorkerArgs),

@@ -94,7 +94,15 @@ impl Cluster for ClusterService {
     }
 
     async fn undrain(&self, request: Request<v1::UndrainRequest>) -> Result<Response<v1::Applied>, Status> {
-        self.change(request, |it| Ok((it.mutation, Command::Undrain(read::parsed("worker", &it.worker)?)))).await
+        let worker: WorkerName = read::parsed("worker", &request.get_ref().worker)?;
+        let opened = self.change(request, |it| Ok((it.mutation, Command::Undrain(worker.clone())))).await?;
+        let now = self.0.own_time();
+        let quarantine = self.0.read().worker(&worker).and_then(|it| it.quarantine);
+        // A command of its own, for masters of all releases have to make the same of the one above.
+        if quarantine.is_some_and(|it| now < it.until) {
+            self.0.decide(self.0.own(), Command::Quarantine { worker, until: None, strikes: 0 }).await?;
+        }
+        Ok(opened)
     }
 
     async fn forget_worker(&self, request: Request<v1::ForgetWorkerRequest>) -> Result<Response<v1::Applied>, Status> {
