@@ -35,7 +35,7 @@ fn build() -> PathBuf {
 /// If it can't be built.
 pub fn built(what: &[&str]) -> PathBuf {
     let mut command = cargo();
-    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--quiet", "--release", "--workspace", "--locked"]);
+    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--quiet", "--workspace", "--locked"]);
     let output =
         command.args(what).args(["--message-format", "json"]).output().expect("cargo runs, for it runs this test");
     let text = String::from_utf8_lossy(&output.stdout);
