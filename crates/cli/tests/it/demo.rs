@@ -1,0 +1,287 @@
+//! `squall demo` from the outside, in one process and on a cluster.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+/// Lines 3 to 6 are no posts, and 7 is blank.
+const POSTS: &[u8] = b"\
+{\"created_at\": \"2014-08-14T16:50:00Z\", \"text\": \"#ActOnClimate now\"}
+{\"created_at\": \"2014-08-14T16:50:01Z\", \"text\": \"again: #actonclimate! #ActOnClimate https://x.org/#no\"}
+{\"created_at\": \"2014-08-14T16:50:01Z\"}
+no JSON at all
+{\"created_at\": \"yesterday\", \"text\": \"#x\"}
+{\"created_at\": \"2014-08-14T16:50:01Z\", \"text\": \"\xFF\"}
+
+{\"created_at\": \"2014-08-14T19:30:00+02:00\", \"text\": \"\xEF\xBC\x83\xE6\x9D\xB1\xE4\xBA\xAC #SOTU\", \"user\": \"x\"}
+{\"created_at\": \"2014-08-14T17:30:02Z\", \"text\": \"#sotu\"}
+";
+
+fn demo() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_squall"));
+    command.args(["demo", "--local"]).stdin(Stdio::null());
+    command
+}
+
+fn ran(command: &mut Command) -> (Option<i32>, String, String) {
+    let Output { status, stdout, stderr } = command.output().unwrap();
+    (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
+}
+
+fn file(dir: &TempDir, content: &[u8]) -> PathBuf {
+    let path = dir.path().join("posts.jsonl");
+    fs::write(&path, content).unwrap();
+    path
+}
+
+/// The output without what is another in each run: the name of the file, latencies, and how long it took.
+fn stable(stdout: &str, path: &Path) -> String {
+    let mut stable = String::new();
+    for line in stdout.replace(&path.display().to_string(), "FILE").lines() {
+        let line = line.split_once("emit to merge").map_or(line, |(before, _)| before);
+        let line = line.strip_prefix("ended after ").map_or(line, |rest| rest.split_once(": ").unwrap().1);
+        stable.push_str(line.trim_end());
+        stable.push('\n');
+    }
+    stable
+}
+
+#[test]
+fn a_file_is_counted_to_its_end_and_the_books_balance() {
+    let dir = TempDir::new().unwrap();
+    let path = file(&dir, POSTS);
+    let (code, stdout, stderr) = ran(demo().arg(&path));
+    assert_eq!(stable(&stdout, &path), include_str!("../golden/demo.txt"));
+    assert_eq!(stderr, include_str!("../golden/demo.err"));
+    assert_eq!(code, Some(0));
+}
+
+#[test]
+fn a_file_can_be_given_by_name_or_as_an_option_or_piped_in() {
+    let dir = TempDir::new().unwrap();
+    let path = file(&dir, POSTS);
+    let golden = include_str!("../golden/demo.txt").replace("posts from FILE", "posts from standard input");
+    for args in [&["-"][..], &["--file", "-"]] {
+        let (code, stdout, _) = ran(demo().args(args).stdin(fs::File::open(&path).unwrap()));
+        assert_eq!((stable(&stdout, &path), code), (golden.clone(), Some(0)));
+    }
+    let (_, stdout, _) = ran(demo().arg("--file").arg(&path));
+    assert_eq!(stable(&stdout, &path), include_str!("../golden/demo.txt"));
+}
+
+#[test]
+fn an_input_that_can_t_be_read_is_an_error_before_anything_starts() {
+    let dir = TempDir::new().unwrap();
+    let missing = dir.path().join("missing.jsonl");
+    let (code, stdout, stderr) = ran(demo().arg(&missing));
+    let reason = fs::File::open(&missing).unwrap_err();
+    let first = format!("error[SQ3101]: can't open {}\ncause: {reason}\n", missing.display());
+    assert!(stderr.starts_with(&first), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (Some(1), ""));
+
+    let (code, stdout, stderr) = ran(demo().arg(dir.path()));
+    assert!(stderr.starts_with("error[SQ3102]: ") && stderr.contains("is a directory"), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (Some(1), ""));
+}
+
+#[test]
+fn a_window_that_can_t_be_cut_is_an_error_with_a_code() {
+    let (code, stdout, stderr) = ran(demo().args(["--for", "1ms", "--window", "10s", "--slide", "3s"]));
+    assert!(stderr.starts_with("error[SQ2311]: "), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (Some(2), ""));
+}
+
+#[test]
+fn a_wrong_command_line_is_refused_with_code_2() {
+    for args in [
+        &["--rate", "fast"][..],
+        &["--rate", "0"],
+        &["--rate", "nan"],
+        &["--speed", "10"],
+        &["--speed", "-1", "x"],
+        &["--top", "0"],
+        &["--parallelism", "0"],
+        &["--seed", "1", "posts.jsonl"],
+        &["--window", "60"],
+        &["x", "--file", "y"],
+    ] {
+        let (code, _, stderr) = ran(demo().args(["--for", "1ms"]).args(args));
+        assert_eq!(code, Some(2), "{args:?}: {stderr}");
+    }
+}
+
+#[test]
+fn an_empty_input_ends_at_once() {
+    let (code, stdout, stderr) = ran(demo().arg("-"));
+    assert!(stdout.ends_with(": 0 emitted, 0 acked, 0 failed, 0 timed out, 0 lost, 0 left\n"), "{stdout}");
+    assert_eq!((code, stderr.as_str()), (Some(0), ""));
+}
+
+#[test]
+fn garbage_is_counted_and_only_its_first_lines_are_shown() {
+    let garbage: Vec<u8> = (0..100_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    let lines = garbage.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).count();
+    let dir = TempDir::new().unwrap();
+    let (code, stdout, stderr) = ran(demo().arg(file(&dir, &garbage)));
+    assert!(stdout.contains(&format!("bad lines skipped {lines}\n")), "{lines} lines\n{stdout}");
+    assert_eq!(stderr.lines().count(), 5, "{stderr}");
+    assert!(stderr.ends_with("; further ones are only counted\n"), "{stderr}");
+    assert_eq!(code, Some(0));
+}
+
+#[test]
+fn made_up_posts_end_after_their_time_with_a_line_a_second() {
+    let (code, stdout, stderr) = ran(demo().args(["--for", "2500ms", "--rate", "1000"]));
+    let refreshes = stdout.lines().filter(|line| line.contains(" posts/s, emit to merge ")).count();
+    assert!((1..=3).contains(&refreshes), "{stdout}");
+    assert!(stdout.contains("#music") && stdout.contains("Over all posts") && !stdout.contains('\x1b'), "{stdout}");
+    let books = stdout.lines().last().unwrap();
+    assert!(books.starts_with("ended after ") && books.ends_with(" 0 failed, 0 timed out, 0 lost, 0 left"), "{books}");
+    assert_eq!((code, stderr.as_str()), (Some(0), ""));
+}
+
+#[test]
+fn a_replay_at_a_speed_takes_the_posts_time_divided_by_it_and_counts_the_same() {
+    let posts: String = (0..5)
+        .map(|second| format!("{{\"created_at\": \"2014-08-14T16:50:0{second}Z\", \"text\": \"#x\"}}\n"))
+        .collect();
+    let dir = TempDir::new().unwrap();
+    let path = file(&dir, posts.as_bytes());
+    let mut took = Vec::new();
+    for (speed, at_least) in [("1", 4_000), ("10", 400)] {
+        let began = Instant::now();
+        let (code, stdout, stderr) = ran(demo().arg(&path).args(["--speed", speed]));
+        took.push(began.elapsed());
+        assert!(began.elapsed() >= Duration::from_millis(at_least), "{took:?}");
+        assert!(stdout.contains("Over all posts\n  1            5  "), "{stdout}");
+        assert!(stdout.ends_with(": 5 emitted, 5 acked, 0 failed, 0 timed out, 0 lost, 0 left\n"), "{stdout}");
+        assert_eq!((code, stderr.as_str()), (Some(0), ""));
+    }
+    assert!(took[1] < took[0], "{took:?}");
+}
+
+/// The demo at work: posts have been merged. With what it has said so far.
+fn at_work(command: &mut Command) -> (Child, BufReader<ChildStdout>, String) {
+    let mut child = command.args(["--rate", "5000"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut said = String::new();
+    while !said.lines().any(|line| line.contains(" posts/s, emit to merge p50")) {
+        assert!(stdout.read_line(&mut said).unwrap() > 0, "it ended by itself:\n{said}");
+    }
+    (child, stdout, said)
+}
+
+fn signal(child: &Child, signal: &str) {
+    let told = Command::new("kill").args([&format!("-{signal}"), &child.id().to_string()]).status();
+    assert!(told.unwrap().success());
+}
+
+#[test]
+fn ctrl_c_drains_and_the_books_come_last() {
+    let here = || (demo(), &[][..]);
+    let on_a_cluster = || (on_its_cluster(), &["is up for it", "uploading"][..]);
+    for (signalled, (mut command, said_first)) in [("INT", here()), ("TERM", here()), ("INT", on_a_cluster())] {
+        let (child, mut stdout, mut said) = at_work(&mut command);
+        signal(&child, signalled);
+        stdout.read_to_string(&mut said).unwrap();
+        let output = child.wait_with_output().unwrap();
+        let books = said.lines().last().unwrap();
+        let emitted = books.split(": ").nth(1).and_then(|books| books.split(" emitted").next()).unwrap_or_default();
+        let drained = format!(": {emitted} emitted, {emitted} acked, 0 failed, 0 timed out, 0 lost, 0 left");
+        assert!(books.starts_with("drained in ") && books.ends_with(&drained) && emitted != "0", "{said}");
+        assert!(said.contains("\nposts "), "{said}");
+        assert_eq!(output.status.code(), Some(0));
+        let stderr: Vec<_> = text(&output.stderr).lines().collect();
+        let is_said = |(line, what): (&&str, &&str)| line.contains(what);
+        assert!(stderr.len() == said_first.len() && stderr.iter().zip(said_first).all(is_said), "{stderr:?}");
+    }
+}
+
+#[test]
+fn whoever_asks_a_cluster_s_demo_twice_to_end_has_the_books_at_once() {
+    let (mut child, mut stdout, mut said) = at_work(&mut on_its_cluster());
+    // Two that come before it has heard the first are one.
+    while child.try_wait().unwrap().is_none() {
+        signal(&child, "INT");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    stdout.read_to_string(&mut said).unwrap();
+    let books = said.lines().last().unwrap();
+    assert!(books.starts_with("not drained after ") && books.contains(" emitted, "), "{said}");
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+}
+
+#[test]
+fn what_went_wrong_is_said_before_the_books() {
+    // On one terminal both streams are one.
+    let script = "exec \"$0\" demo --local --for 1s --rate 5000 --panic-every 2000 2>&1";
+    let both = Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_squall")]).output().unwrap();
+    let said = text(&both.stdout);
+    assert!(said.contains("panic"), "{said}");
+    let books = said.lines().last().unwrap();
+    assert!(books.starts_with("ended after ") && books.ends_with(" 0 left") && !books.contains(" 0 failed"), "{said}");
+    assert_eq!(both.status.code(), Some(0), "each was emitted again");
+}
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).unwrap()
+}
+
+#[test]
+fn an_input_that_never_ends_is_ended_when_its_time_is_up() {
+    let mut child = demo().args(["-", "--for", "500ms"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut stdin = child.stdin.take().unwrap();
+    stdin.write_all(POSTS.split_inclusive(|byte| *byte == b'\n').next().unwrap()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(stdout.contains("Over all posts\n  1            1  ") && stdout.contains("#actonclimate"), "{stdout}");
+    assert!(stdout.ends_with(": 1 emitted, 1 acked, 0 failed, 0 timed out, 0 lost, 0 left\n"), "{stdout}");
+    assert_eq!(output.status.code(), Some(0));
+    drop(stdin);
+}
+
+/// The demo on a cluster that it starts: no setting leads to another.
+fn on_its_cluster() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_squall"));
+    command.env_clear().env("HOME", "/nowhere").arg("demo").stdin(Stdio::null());
+    command
+}
+
+#[test]
+fn on_a_cluster_of_its_own_a_file_is_counted_alike_and_nothing_is_left() {
+    let dir = TempDir::new().unwrap();
+    let path = file(&dir, POSTS);
+    let temp = TempDir::new_in("/tmp").unwrap();
+    let mut command = on_its_cluster();
+    command.env("TMPDIR", temp.path()).args(["posts.jsonl", "--workers", "2"]).current_dir(dir.path());
+    let (code, stdout, stderr) = ran(&mut command);
+    let stdout: String = stdout.split_inclusive('\n').filter(|line| !line.contains(" posts/s, ")).collect();
+    let golden = include_str!("../golden/demo.txt").replace("FILE", "posts.jsonl");
+    assert_eq!(stable(&stdout, &path), golden, "{stderr}");
+    let notes: String = stderr.split_inclusive('\n').filter(|line| line.starts_with("line ")).collect();
+    assert_eq!(notes, include_str!("../golden/demo.err"));
+    assert!(stderr.contains("a cluster of 1 master(s) and 2 worker(s) is up for it"), "{stderr}");
+    assert_eq!(code, Some(0));
+    assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0, "its folder is gone");
+}
+
+#[test]
+fn what_is_piped_in_is_counted_in_this_process_unless_a_cluster_is_asked_for() {
+    let dir = TempDir::new().unwrap();
+    let path = file(&dir, POSTS);
+    let golden = include_str!("../golden/demo.txt").replace("posts from FILE", "posts from standard input");
+    let (code, stdout, stderr) = ran(on_its_cluster().arg("-").stdin(fs::File::open(&path).unwrap()));
+    assert_eq!((stable(&stdout, &path), code), (golden, Some(0)));
+    let said = "only this process can read the posts: the demo runs in it, without a cluster\n";
+    assert_eq!(stderr, said.to_owned() + include_str!("../golden/demo.err"));
+
+    for cluster in [&["--workers", "1"][..], &["--masters", "1"], &["--connect", "127.0.0.1:1"]] {
+        let (code, stdout, stderr) = ran(on_its_cluster().arg("-").args(cluster));
+        assert!(stderr.starts_with("error[SQ3105]: ") && stderr.contains("add --local"), "{stderr}");
+        assert_eq!((code, stdout.as_str()), (Some(2), ""));
+    }
+}

@@ -1,0 +1,159 @@
+//! What `deploy/` has is read by the real loader, and started by verbs that there are.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+fn deploy() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy").canonicalize().unwrap()
+}
+
+fn squall(args: &[&str]) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_squall")).env_clear().env("HOME", "/nowhere").args(args).output().unwrap()
+}
+
+fn files(folder: &Path, extension: &str, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files(&path, extension, found);
+        } else if path.extension().is_some_and(|it| it == extension) {
+            found.push(path);
+        }
+    }
+}
+
+#[test]
+fn every_configuration_is_read_by_the_daemon_that_it_is_for() {
+    let mut configs = Vec::new();
+    files(&deploy(), "toml", &mut configs);
+    assert!(configs.len() >= 13, "{configs:?}");
+    for path in configs {
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        let role = ["master", "worker", "node"].into_iter().find(|role| name.starts_with(role)).unwrap();
+        let output = squall(&["config", "check", "--role", role, path.to_str().unwrap()]);
+        assert!(output.status.success(), "{}: {}", path.display(), String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
+fn a_configuration_that_is_wrong_is_not_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("node.toml");
+    std::fs::write(&path, "[worker.slots]\ncuont = 3\n").unwrap();
+    let output = squall(&["config", "check", "--role", "node", path.to_str().unwrap()]);
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(said.contains("slots.cuont") && said.contains("did you mean slots.count"), "{said}");
+    assert_eq!(output.status.code(), Some(2));
+}
+
+#[test]
+fn units_start_verbs_that_there_are_with_flags_that_they_take() {
+    let mut units = Vec::new();
+    files(&deploy(), "service", &mut units);
+    assert_eq!(units.len(), 3);
+    for path in units {
+        let unit = std::fs::read_to_string(&path).unwrap();
+        let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/squall ")).unwrap();
+        let words: Vec<_> = start.split(' ').collect();
+        let [verb, "--config", file] = words[..] else { panic!("{start}") };
+        assert!(file.starts_with("/etc/squall/"), "{file}");
+        let output = squall(&[verb, "--config", file]);
+        let said = String::from_utf8(output.stderr).unwrap();
+        // The verb and its flag are known: what is missing is the file.
+        assert!(said.contains(file) && said.contains("can't read"), "{said}");
+        let slots_outlive = unit.contains("\nKillMode=process\n");
+        assert_eq!(slots_outlive, verb != "master", "{}", path.display());
+    }
+}
+
+#[test]
+fn wherever_a_worker_runs_its_slots_run_as_somebody_else() {
+    let says = |path: &str, text: &str| std::fs::read_to_string(deploy().join(path)).unwrap().matches(text).count();
+    assert_eq!(says("systemd/squall-worker.service", "\nEnvironment=SQUALL_SLOTS_RUN_AS=squall-slots\n"), 1);
+    (1..=3).for_each(|node| {
+        assert_eq!(says(&format!("three-by-three/node-{node}.toml"), "\nrun_as = \"squall-slots\"\n"), 1);
+    });
+    assert_eq!(says("docker/compose.yaml", "SQUALL_SLOTS_RUN_AS: squall-slots"), 3);
+    assert_eq!(says("helm/squall/values.yaml", "\n  slotsRunAs: squall-slots\n"), 1);
+    // Only root can have another user's processes started.
+    for unit in ["squall-worker", "squall-node"] {
+        assert_eq!(says(&format!("systemd/{unit}.service"), "\nUser="), 0);
+    }
+}
+
+#[test]
+fn the_example_s_certificates_are_made_for_each_daemon_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(deploy().join("three-by-three/certs.sh"))
+        .arg(dir.path().join("certs"))
+        .env("SQUALL", env!("CARGO_BIN_EXE_squall"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    for name in ["master-1", "master-3", "worker-1", "worker-3", "operator"] {
+        assert!(
+            dir.path().join(format!("certs/{name}.crt")).exists()
+                && dir.path().join(format!("certs/{name}.key")).exists()
+        );
+    }
+}
+
+#[test]
+fn the_example_runs_on_a_single_machine_and_ends_when_it_is_told_to() {
+    let dir = tempfile::tempdir().unwrap();
+    // Addresses that no other run has.
+    let id = std::process::id();
+    let mut here = Command::new(deploy().join("three-by-three/here.sh"));
+    here.arg(dir.path().join("all")).env("SQUALL", env!("CARGO_BIN_EXE_squall"));
+    here.env("NET", format!("127.{}.{}", 1 + (id >> 8) % 250, id % 256)).stdout(Stdio::piped());
+    let mut here = here.spawn().unwrap();
+    let mut said = BufReader::new(here.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let exports = said.next().unwrap();
+    let client = exports.strip_prefix("export ").unwrap().split(' ').map(|it| it.split_once('=').unwrap());
+    let client: Vec<_> = client.collect();
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    loop {
+        let mut status = Command::new(env!("CARGO_BIN_EXE_squall"));
+        let output = status.args(["status", "--check"]).envs(client.clone()).output().unwrap();
+        let status = String::from_utf8_lossy(&output.stdout).into_owned();
+        if output.status.success() && ["masters    3 of 3", "workers    3 of 3"].iter().all(|it| status.contains(it)) {
+            break;
+        }
+        assert!(std::time::Instant::now() < deadline, "{status}{}", String::from_utf8_lossy(&output.stderr));
+    }
+    let nobody = client.iter().copied().filter(|(name, _)| !["SQUALL_CERT", "SQUALL_KEY"].contains(name));
+    let refused = Command::new(env!("CARGO_BIN_EXE_squall")).arg("list").envs(nobody).output().unwrap();
+    assert!(Command::new("kill").arg(here.id().to_string()).status().unwrap().success());
+    assert_eq!(here.wait().unwrap().code(), Some(0));
+    assert_eq!(refused.status.code(), Some(5), "who shows no certificate isn't let in");
+}
+
+/// Runs a line of shell as the image runs a worker.
+fn kept(line: &str, folder: &Path) -> Command {
+    let mut keep = Command::new("sh");
+    keep.arg(deploy().join("docker/keep.sh")).args(["sh", "-c", line, "squall", "worker"]).current_dir(folder);
+    keep
+}
+
+#[test]
+fn in_the_image_a_worker_that_is_killed_is_started_again_and_one_that_ends_is_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let killed_once = "if [ -e once ]; then exit 7; fi; touch once; kill -KILL $$";
+    let output = kept(killed_once, dir.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(7), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("ended by signal 9"), "{output:?}");
+    assert_eq!(kept("exit 2", dir.path()).status().unwrap().code(), Some(2));
+}
+
+#[test]
+fn in_the_image_a_worker_is_told_to_stop_and_has_the_time_that_it_takes() {
+    let dir = tempfile::tempdir().unwrap();
+    let leaves = "trap 'echo leaving; sleep 0.2; echo left; exit 0' TERM; echo up; while :; do sleep 0.02; done";
+    let mut keep = kept(leaves, dir.path()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(keep.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(said.next().unwrap(), "up");
+    assert!(Command::new("kill").arg(keep.id().to_string()).status().unwrap().success());
+    assert_eq!(said.collect::<Vec<_>>(), ["leaving", "left"]);
+    assert_eq!(keep.wait().unwrap().code(), Some(0));
+}

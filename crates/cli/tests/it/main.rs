@@ -1,0 +1,9 @@
+//! Integration tests of the `squall` binary, in one binary so that they link once.
+
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+mod cluster;
+mod demo;
+mod deploy;
+mod new;
+mod verbs;

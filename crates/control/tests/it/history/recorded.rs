@@ -1,0 +1,95 @@
+//! Histories as builds of earlier feature levels wrote and applied them. Masters of two releases apply the same log while they are upgraded: if a
+//! new build comes to another state than the old one did, their states part.
+//!
+//! Each file is written by the last build that has its level as the newest, `SQUALL_WRITE_GOLDEN=1`, and never again.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+use super::*;
+
+/// The first level that there is a recorded history of.
+const FIRST: u64 = 3;
+/// How many steps are recorded.
+const STEPS: usize = 190;
+
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
+}
+
+/// A line for each command: the digest of the state behind it, what it came to, and its bytes.
+fn line(state: &mut State, envelope: &Envelope) -> String {
+    let outcome = state.apply(state.revision().next(), envelope);
+    let came = match &outcome.reply {
+        Err(refusal) => refusal.code().to_string(),
+        Ok(_) if outcome.repeated => "again".to_owned(),
+        Ok(_) => "done".to_owned(),
+    };
+    let mut line = format!("{:016x} {came} ", state.digest());
+    for byte in envelope.encode().unwrap() {
+        write!(line, "{byte:02x}").unwrap();
+    }
+    line
+}
+
+/// A history of this build, in whose middle the level is raised to its own.
+fn record() -> String {
+    let steps = proptest::collection::vec(step(), STEPS).new_tree(&mut TestRunner::deterministic()).unwrap().current();
+    let (mut log, mut envelopes) = (Log::at_level(1), Vec::new());
+    let newest = Supported::NEWEST;
+    for (number, step) in steps.iter().enumerate() {
+        if number == STEPS / 2 {
+            let seats: Vec<_> = log.state.members().iter().map(|(id, it)| (*id, it.seat.clone())).collect();
+            let report = |(raft_id, seat): (_, Seat)| Command::ReportMember {
+                raft_id,
+                name: seat.name,
+                address: seat.address,
+                level: newest,
+            };
+            for command in seats.into_iter().map(report).chain([Command::RaiseLevel(newest)]) {
+                let envelope = log.envelope(command);
+                log.apply(&envelope);
+                envelopes.push(envelope);
+            }
+        }
+        write(step, &mut log, &mut envelopes);
+    }
+    let mut state = State::new(seed(1));
+    envelopes.iter().map(|envelope| line(&mut state, envelope) + "\n").collect()
+}
+
+/// All that are recorded, by level.
+fn recorded() -> BTreeMap<u64, String> {
+    let files = std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
+    let level = |file: &Path| file.file_stem()?.to_str()?.strip_prefix("history-")?.parse().ok();
+    files.filter_map(|file| Some((level(&file)?, std::fs::read_to_string(&file).unwrap()))).collect()
+}
+
+#[test]
+fn histories_of_builds_of_earlier_levels_lead_to_the_states_that_they_led_to_there() {
+    let newest = Supported::NEWEST.get();
+    if crate::common::writes_golden() {
+        std::fs::write(folder().join(format!("history-{newest}.txt")), record()).unwrap();
+    }
+    let recorded = recorded();
+    for level in FIRST..newest {
+        assert!(recorded.contains_key(&level), "no history of level {level}: have the last build of it write one");
+    }
+    for (level, text) in recorded {
+        // A build that is held at the level reads the same as one of that level did.
+        let held = Supported::level(FeatureLevel::new(level));
+        let mut state = State::new(seed(1));
+        for (number, written) in text.lines().enumerate() {
+            let bytes = unhex(written.rsplit(' ').next().unwrap());
+            let envelope = Envelope::decode(&bytes, held).unwrap();
+            assert_eq!(line(&mut state, &envelope), written, "line {} of level {level}: {envelope:?}", number + 1);
+            assert_eq!(State::decode(&state.encode(), held).unwrap(), state);
+        }
+        assert_eq!(state.level().get(), level, "something of each level up to this is in it");
+    }
+}
+
+fn unhex(text: &str) -> Vec<u8> {
+    text.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+}

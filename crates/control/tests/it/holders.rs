@@ -1,0 +1,117 @@
+//! Which master has which package, whatever is stored, lost, referred to and forgotten.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::common::{Log, blob, raft_id, seat, store, with_package};
+use proptest::prelude::*;
+use squall_control::{Command, State, Supported};
+use squall_types::cluster::Revision;
+use squall_types::codes;
+
+#[derive(Clone, Debug)]
+enum Act {
+    Store(u8, u64),
+    Lose(u64, BTreeSet<u8>),
+    Leave(u64),
+    Collect(u8),
+}
+
+fn act() -> impl Strategy<Value = Act> {
+    let package = || 1_u8..4;
+    prop_oneof![
+        4 => (package(), 1_u64..5).prop_map(|(package, master)| Act::Store(package, master)),
+        4 => (1_u64..5, prop::collection::btree_set(1_u8..5, 0..4)).prop_map(|(master, lost)| Act::Lose(master, lost)),
+        1 => (1_u64..4).prop_map(Act::Leave),
+        1 => package().prop_map(Act::Collect),
+    ]
+}
+
+/// Masters, and the holders of each package.
+struct Model {
+    masters: BTreeSet<u64>,
+    holders: BTreeMap<u8, BTreeSet<u64>>,
+}
+
+impl Model {
+    /// Does it to the log too. The kinds of what happened, and of what was to; none where it was refused, or is no command.
+    fn carry_out(&mut self, act: &Act, log: &mut Log) -> (Option<Vec<&'static str>>, Option<Vec<&'static str>>) {
+        let (command, expected) = match act {
+            Act::Store(package, master) => {
+                let expected = self.masters.contains(master).then(|| {
+                    let is_new = !self.holders.contains_key(package);
+                    self.holders.entry(*package).or_default().insert(*master);
+                    if is_new { vec!["blob-stored"] } else { vec![] }
+                });
+                (store(*package, &[*master]), expected)
+            }
+            Act::Lose(master, lost) => {
+                let mut held = self.holders.iter_mut().filter(|(package, _)| lost.contains(package));
+                let expected = self.masters.contains(master).then(|| {
+                    let lost = held.by_ref().filter_map(|(_, holders)| holders.remove(master).then_some("blob-lost"));
+                    lost.collect()
+                });
+                let ids = lost.iter().map(|package| blob(*package)).collect();
+                (Command::LoseBlobs { master: raft_id(*master), ids }, expected)
+            }
+            Act::Leave(master) => {
+                if self.masters.len() > 1 && self.masters.remove(master) {
+                    self.holders.values_mut().for_each(|holders| holders.retain(|it| it != master));
+                    let members = self.masters.iter().map(|id| (raft_id(*id), seat(&format!("m{id}"), true))).collect();
+                    log.revision += 1;
+                    log.state.members_changed(Revision::new(log.revision), &members);
+                }
+                return (None, None);
+            }
+            Act::Collect(package) => {
+                // All but the first are unused, and old enough after this.
+                log.passes(3_700);
+                let expected = (*package > 1 && self.holders.remove(package).is_some()).then(|| vec!["blob-collected"]);
+                (Command::CollectBlobs([blob(*package)].into()), expected)
+            }
+        };
+        let outcome = log.run(command);
+        (outcome.reply.ok().map(|_| outcome.events.iter().map(squall_control::Event::kind).collect()), expected)
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_package_is_held_by_whom_it_was_stored_by_and_who_has_not_lost_it(
+        acts in prop::collection::vec(act(), 0..40),
+    ) {
+        let mut log = Log::at_level(4);
+        log.done(store(1, &[1]));
+        log.done(with_package("words", 1, false));
+        let mut model = Model { masters: [1, 2, 3].into(), holders: [(1, [1].into())].into() };
+        for act in &acts {
+            let (seen, expected) = model.carry_out(act, &mut log);
+            prop_assert_eq!(seen, expected, "{:?}", act);
+            let holders = |of: &BTreeSet<u64>| of.iter().map(|id| raft_id(*id)).collect::<BTreeSet<_>>();
+            let held: BTreeMap<_, _> = log.state.blobs().iter().map(|(id, it)| (*id, it.held_by.clone())).collect();
+            prop_assert_eq!(held, model.holders.iter().map(|(id, of)| (blob(*id), holders(of))).collect());
+            let lost: Vec<_> = model.holders.iter().filter(|(_, of)| of.is_empty()).map(|(id, _)| blob(*id)).collect();
+            prop_assert_eq!(log.state.lost_blobs().map(|(id, _)| id).collect::<Vec<_>>(), lost);
+            for master in &model.masters {
+                let lacks = |(_, of): &(&u8, &BTreeSet<u64>)| !of.is_empty() && !of.contains(master);
+                let missing: Vec<_> = model.holders.iter().filter(lacks).map(|(id, _)| blob(*id)).collect();
+                prop_assert_eq!(log.state.missing_blobs(raft_id(*master)).map(|(id, _)| id).collect::<Vec<_>>(), missing);
+            }
+            prop_assert_eq!(&State::decode(&log.state.encode(), Supported::newest()).unwrap(), &log.state);
+        }
+    }
+}
+
+#[test]
+fn a_package_that_its_last_holder_has_lost_is_still_referred_to_and_comes_back_with_who_stores_it() {
+    let mut log = Log::at_level(4);
+    log.done(store(1, &[2]));
+    log.done(with_package("words", 1, false));
+    log.done(Command::LoseBlobs { master: raft_id(2), ids: [blob(1)].into() });
+    assert_eq!(log.state.lost_blobs().count(), 1);
+    log.passes(4_000);
+    assert_eq!(log.refused(Command::CollectBlobs([blob(1)].into())).code(), codes::BLOB_IN_USE);
+    log.done(with_package("words", 1, true));
+    log.done(store(1, &[3]));
+    assert_eq!(log.state.lost_blobs().count(), 0);
+    assert_eq!(log.state.blobs()[&blob(1)].used_by.len(), 2);
+}

@@ -1,0 +1,24 @@
+//! Integration tests of the control plane, in one binary so that they link once.
+
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+mod assign;
+mod begun;
+mod cluster;
+mod codec;
+mod common;
+mod events;
+mod history;
+mod holders;
+mod lifecycle;
+mod moves;
+mod moving;
+mod planned;
+mod rebirth;
+mod refusals;
+mod requests;
+mod scenarios;
+mod script;
+mod shape;
+mod topologies;
+mod upgrades;

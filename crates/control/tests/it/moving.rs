@@ -1,0 +1,295 @@
+//! Histories of moves, against a model of what may become of each topology: what is taken, what is refused, and where it leads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::common::{Log, kill, name, next_assignment, parallel, register, slot, submit, update, words, worker};
+use proptest::prelude::*;
+use squall_control::{Advance, Assign, Command, Deployed, Rebirth, State, Supported};
+use squall_types::cluster::{AssignmentVersion, ExecutorId, Revision, SlotId, Step, TopologyName, TopologyVersion};
+
+const TOPOLOGIES: [&str; 3] = ["a", "b", "c"];
+const WORKERS: [&str; 2] = ["w0", "w1"];
+const SLOTS: u16 = 2;
+
+/// What is done next.
+#[derive(Clone, Debug)]
+enum Act {
+    Submit(usize),
+    Update(usize),
+    RollBack(usize),
+    Scale(usize, u32),
+    Kill(usize),
+    Finish(usize),
+    Register(usize),
+    Forget(usize),
+    Reborn,
+    /// A plan for these topologies, each with slots by number: holding at once, or prepared.
+    Plan {
+        prepare: bool,
+        goals: BTreeMap<usize, BTreeSet<u16>>,
+    },
+    Advance {
+        of: usize,
+        to: Advance,
+        stale: bool,
+    },
+}
+
+fn act() -> impl Strategy<Value = Act> {
+    let of = || 0..TOPOLOGIES.len();
+    let all = SLOTS * u16::try_from(WORKERS.len()).unwrap();
+    let goals = prop::collection::btree_map(of(), prop::collection::btree_set(0..all, 1..3), 1..3);
+    let to =
+        prop::sample::select(vec![Advance::Switch, Advance::Switch, Advance::Finish, Advance::Finish, Advance::Undo]);
+    prop_oneof![
+        3 => of().prop_map(Act::Submit),
+        1 => of().prop_map(Act::Update),
+        1 => of().prop_map(Act::RollBack),
+        1 => (of(), 1_u32..4).prop_map(|(of, executors)| Act::Scale(of, executors)),
+        1 => of().prop_map(Act::Kill),
+        1 => of().prop_map(Act::Finish),
+        1 => (0..WORKERS.len()).prop_map(Act::Register),
+        1 => (0..WORKERS.len()).prop_map(Act::Forget),
+        1 => Just(Act::Reborn),
+        12 => (any::<bool>(), goals).prop_map(|(prepare, goals)| Act::Plan { prepare, goals }),
+        9 => (of(), to, prop::bool::weighted(0.1)).prop_map(|(of, to, stale)| Act::Advance { of, to, stale }),
+    ]
+}
+
+/// Where executors are, and of which version.
+#[derive(Clone, Debug, PartialEq)]
+struct Side {
+    topology: TopologyVersion,
+    places: BTreeMap<ExecutorId, SlotId>,
+}
+
+impl Side {
+    fn slots(&self) -> impl Iterator<Item = &SlotId> {
+        self.places.values()
+    }
+}
+
+/// One topology, as the model has it.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Run {
+    head: AssignmentVersion,
+    versions: u64,
+    killed: bool,
+    now: Option<Side>,
+    change: Option<(Step, Side)>,
+}
+
+impl Run {
+    fn slots(&self) -> impl Iterator<Item = &SlotId> {
+        self.now.iter().chain(self.change.iter().map(|(_, other)| other)).flat_map(Side::slots)
+    }
+
+    /// The slots that it has still once a plan is carried out.
+    fn kept(&self, prepare: bool) -> impl Iterator<Item = &SlotId> {
+        let other = self.change.iter().filter(|(step, _)| *step == Step::Switch).map(|(_, other)| other);
+        self.now.iter().filter(move |_| prepare).chain(other).flat_map(Side::slots)
+    }
+
+    /// What was about the version before is no more.
+    fn renew(&mut self) {
+        self.versions += 1;
+        self.change = None;
+    }
+
+    fn advance(&mut self, to: Advance) -> bool {
+        let Some((step, other)) = self.change.take() else { return false };
+        match (step, to) {
+            (Step::Prepare, Advance::Switch) => self.change = self.now.replace(other).map(|was| (Step::Switch, was)),
+            (Step::Prepare, Advance::Undo) | (Step::Switch, Advance::Finish) => {}
+            (step, _) => {
+                self.change = Some((step, other));
+                return false;
+            }
+        }
+        self.head = self.head.next();
+        true
+    }
+}
+
+/// What should be.
+#[derive(Clone, Debug, Default)]
+struct Model {
+    runs: BTreeMap<usize, Run>,
+    retired: AssignmentVersion,
+    workers: BTreeSet<usize>,
+}
+
+impl Model {
+    fn running(&mut self, of: usize) -> Option<&mut Run> {
+        self.runs.get_mut(&of).filter(|it| !it.killed)
+    }
+
+    /// Whether the plan can be taken, judged slot by slot.
+    fn takes(&self, prepare: bool, goals: &BTreeMap<usize, Side>) -> bool {
+        let is_ready = |of: &usize| {
+            self.runs.get(of).is_some_and(|it| {
+                let runs = it.now.as_ref().is_some_and(|now| now.topology == TopologyVersion::new(it.versions));
+                !prepare || (it.change.is_none() && runs)
+            })
+        };
+        let is_there = |slot: &SlotId| self.workers.iter().any(|it| WORKERS[*it] == slot.worker.as_str());
+        let is_others = |of: usize, slot: &SlotId| {
+            self.runs.iter().any(|(other, run)| {
+                let has = match goals.get(other) {
+                    Some(goal) => goal.slots().chain(run.kept(prepare)).any(|it| it == slot),
+                    None => run.slots().any(|it| it == slot),
+                };
+                *other != of && has
+            })
+        };
+        goals.keys().all(is_ready)
+            && goals.iter().all(|(of, goal)| goal.slots().all(|slot| is_there(slot) && !is_others(*of, slot)))
+    }
+
+    fn plan(&mut self, prepare: bool, goals: BTreeMap<usize, Side>) -> bool {
+        let takes = self.takes(prepare, &goals);
+        for (of, goal) in goals.into_iter().filter(|_| takes) {
+            let run = self.runs.get_mut(&of).unwrap();
+            run.head = run.head.next();
+            if prepare {
+                run.change = Some((Step::Prepare, goal));
+            } else {
+                run.now = Some(goal);
+                run.change = run.change.take().filter(|(step, _)| *step == Step::Switch);
+            }
+        }
+        takes
+    }
+
+    fn submit(&mut self, of: usize) -> bool {
+        let new = Run { head: self.retired, versions: 1, ..Run::default() };
+        let is_free = !self.runs.contains_key(&of);
+        self.runs.entry(of).or_insert(new);
+        is_free
+    }
+
+    fn finish(&mut self, of: usize) -> bool {
+        let gone = self.runs.get(&of).is_some_and(|it| it.killed);
+        if gone {
+            self.retired = self.retired.max(self.runs.remove(&of).unwrap().head);
+        }
+        gone
+    }
+
+    fn forget(&mut self, of: usize) -> bool {
+        let is_used = self.runs.values().flat_map(Run::slots).any(|slot| slot.worker.as_str() == WORKERS[of]);
+        !is_used && self.workers.remove(&of)
+    }
+}
+
+/// What the state has, as the model would have it.
+fn seen(state: &State) -> BTreeMap<usize, Run> {
+    let side = |it: &squall_control::Assignment| Side { topology: it.topology, places: it.places.clone() };
+    let run = |(name, it): (&TopologyName, &Deployed)| {
+        let run = Run {
+            head: it.parent(),
+            versions: it.current().version.get(),
+            killed: matches!(it.lifecycle(), squall_control::Lifecycle::Killed { .. }),
+            now: it.assignment().map(|it| side(it)),
+            change: state.change(name).map(|change| (change.step, side(&change.other))),
+        };
+        (TOPOLOGIES.iter().position(|it| *it == name.as_str()).unwrap(), run)
+    };
+    state.topologies().iter().map(run).collect()
+}
+
+/// Goals on these slots, of the versions and executors that topologies have; of those that aren't there, as another has them.
+fn goals(log: &Log, wanted: &BTreeMap<usize, BTreeSet<u16>>) -> BTreeMap<TopologyName, squall_control::Assignment> {
+    let goal = |(of, numbers): (&usize, &BTreeSet<u16>)| {
+        let slots: Vec<_> = numbers.iter().map(|it| slot(WORKERS[usize::from(*it / SLOTS)], *it % SLOTS)).collect();
+        let absent = || log.state.topologies().values().next();
+        let deployed = log.state.topology(&name(TOPOLOGIES[*of])).or_else(absent);
+        deployed.map(|it| (name(TOPOLOGIES[*of]), next_assignment(it, &slots)))
+    };
+    wanted.iter().filter_map(goal).collect()
+}
+
+fn number(name: &TopologyName) -> usize {
+    TOPOLOGIES.iter().position(|it| *it == name.as_str()).unwrap()
+}
+
+/// Does it to the log and to the model. Whether the log took it, and whether it was to.
+fn carry_out(act: &Act, log: &mut Log, model: &mut Model) -> (bool, bool) {
+    let (command, expected) = match act {
+        Act::Submit(of) => (submit(TOPOLOGIES[*of]), model.submit(*of)),
+        Act::Update(of) => {
+            let taken = model.submit(*of) || model.running(*of).map(Run::renew).is_some();
+            (update(TOPOLOGIES[*of], &words(2)), taken)
+        }
+        Act::RollBack(of) => {
+            let run = model.running(*of).filter(|it| it.versions > 1);
+            (Command::Rollback { name: name(TOPOLOGIES[*of]), to: None }, run.map(Run::renew).is_some())
+        }
+        Act::Scale(of, executors) => {
+            let is_still = model.running(*of).is_some_and(|it| it.change.is_none());
+            (parallel(TOPOLOGIES[*of], "count", *executors), is_still)
+        }
+        Act::Kill(of) => {
+            let run = model.runs.get_mut(of);
+            (kill(TOPOLOGIES[*of], 0), run.map(|it| it.killed = true).is_some())
+        }
+        Act::Finish(of) => (Command::FinishKill(name(TOPOLOGIES[*of])), model.finish(*of)),
+        Act::Register(of) => {
+            model.workers.insert(*of);
+            (register(WORKERS[*of], 1, SLOTS), true)
+        }
+        Act::Forget(of) => (Command::ForgetWorker(worker(WORKERS[*of])), model.forget(*of)),
+        Act::Reborn => (Command::BeginEpoch(Rebirth::Recovered), true),
+        Act::Plan { prepare, goals: wanted } => {
+            let assignments = goals(log, wanted);
+            let side = |it: &squall_control::Assignment| Side { topology: it.topology, places: it.places.clone() };
+            let taken = model.plan(*prepare, assignments.iter().map(|(of, it)| (number(of), side(it))).collect());
+            let assign = Assign { planned_at: Revision::new(log.revision), assignments };
+            (if *prepare { Command::Prepare(assign) } else { Command::Assign(assign) }, taken)
+        }
+        Act::Advance { of, to, stale } => {
+            let head = model.runs.get(of).map_or(model.retired, |it| it.head);
+            let parent = if *stale { head.next() } else { head };
+            let taken = !stale && model.runs.get_mut(of).is_some_and(|it| it.advance(*to));
+            (Command::Advance { name: name(TOPOLOGIES[*of]), parent, to: *to }, taken)
+        }
+    };
+    (log.run(command).reply.is_ok(), expected)
+}
+
+/// A cluster with both workers and two topologies that run.
+fn begun() -> (Log, Model) {
+    let (mut log, mut model) = (Log::at_level(4), Model::default());
+    let goal = |of, slot| Act::Plan { prepare: false, goals: [(of, [slot].into())].into() };
+    for act in [Act::Register(0), Act::Register(1), Act::Submit(0), Act::Submit(1), goal(0, 0), goal(1, 2)] {
+        assert_eq!(carry_out(&act, &mut log, &mut model), (true, true), "{act:?}");
+    }
+    (log, model)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+
+    #[test]
+    fn whatever_happens_while_executors_move_leads_where_it_should(
+        acts in prop::collection::vec((act(), prop::bool::weighted(0.2)), 1..60),
+    ) {
+        let (mut log, mut model) = begun();
+        for (at, (act, restores)) in acts.iter().enumerate() {
+            let before = log.state.clone();
+            let (taken, expected) = carry_out(act, &mut log, &mut model);
+            prop_assert_eq!(taken, expected, "{}: {:?} after {:?}", at, act, seen(&before));
+            prop_assert_eq!(&seen(&log.state), &model.runs, "{}: {:?}", at, act);
+            let owned = model.runs.iter().flat_map(|(of, run)| run.slots().map(|it| (it.clone(), name(TOPOLOGIES[*of]))));
+            let owners: BTreeSet<_> = owned.collect();
+            let slots: BTreeMap<_, _> = owners.iter().cloned().collect();
+            prop_assert_eq!(owners.len(), slots.len(), "{}: a slot belongs to two after {:?}", at, act);
+            prop_assert_eq!(log.state.slots(), &slots);
+            if *restores {
+                let restored = State::decode(&log.state.encode(), Supported::newest()).unwrap();
+                prop_assert_eq!(&restored, &log.state);
+                log.state = restored;
+            }
+        }
+    }
+}

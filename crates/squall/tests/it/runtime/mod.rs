@@ -1,0 +1,13 @@
+//! The runtime over the public API: what a topology promises, held with real threads.
+
+mod async_bolts;
+mod direct;
+mod failures;
+mod figures;
+mod groupings;
+mod lifecycle;
+mod marks;
+mod pressure;
+mod spouts;
+mod state;
+mod tokens;

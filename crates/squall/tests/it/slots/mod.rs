@@ -1,0 +1,16 @@
+//! A topology in several slots: what it promises, held with real threads and an in-memory network between the slots.
+
+#[allow(dead_code, reason = "shared with the tests of one slot; not all of it is used by both")]
+mod cluster;
+mod dialling;
+mod failover;
+mod flow;
+mod losses;
+mod marks;
+mod moving;
+mod pressure;
+mod random;
+mod replayed;
+mod replays;
+mod sockets;
+mod upgrades;

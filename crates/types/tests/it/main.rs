@@ -1,0 +1,8 @@
+//! Integration tests of the shared types, in one binary so that they link once.
+
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+mod error_pages;
+mod ids;
+mod rows;
+mod values;

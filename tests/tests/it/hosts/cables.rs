@@ -1,0 +1,152 @@
+//! Cables that are pulled, cut and spoilt.
+
+use squall_tests::hosts::Spoilt;
+
+use crate::hosts::support::{Field, MASTERS, WORKERS};
+
+#[tokio::test]
+async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_is_back() {
+    let Some(field) = Field::start().await else { return };
+    let cut = field.watch.now();
+    field.cluster.hosts().unplug(WORKERS[0]);
+    let slots = field
+        .cluster
+        .slots_that("its work on others", "oracle", |slots| {
+            slots.iter().all(|slot| slot.worker != "worker-1" && slot.state == "running")
+        })
+        .await;
+    // Those that were not cut off are in the lives that they were in.
+    for slot in field.slots.iter().filter(|slot| slot.worker != "worker-1") {
+        assert!(slots.contains(slot), "{slot:?} among {slots:?}");
+    }
+    println!("back after {:?}", field.rate_is_back(cut).await);
+    field.worker_is("worker-1", "dead").await;
+    let plugged = field.watch.now();
+    field.cluster.hosts().plug(WORKERS[0]);
+    field.worker_is("worker-1", "alive").await;
+    field.rate_is_back(plugged).await;
+    // What ran there ends, and nothing of it comes back.
+    let old = field.slots.iter().find(|slot| slot.worker == "worker-1").expect("it had one").pid;
+    let gone =
+        || async { if std::path::Path::new(&format!("/proc/{old}")).exists() { Err("it runs") } else { Ok(()) } };
+    squall_tests::until("the end of the slot that was replaced", squall_tests::whole::SOON, gone).await;
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn a_cut_between_masters_and_workers_moves_nothing_one_way_or_both() {
+    let Some(field) = Field::start().await else { return };
+    let began = field.watch.now();
+    let hosts = field.cluster.hosts();
+    for (forth, back) in [(true, true), (true, false), (false, true)] {
+        for (master, worker) in MASTERS.iter().flat_map(|master| WORKERS.map(|worker| (*master, worker))) {
+            if forth {
+                hosts.cut(worker, master);
+            }
+            if back {
+                hosts.cut(master, worker);
+            }
+        }
+        field.worker_is("worker-1", "cut-off").await;
+        field.worker_is("worker-3", "cut-off").await;
+        hosts.reunite(&MASTERS, &WORKERS);
+        field.worker_is("worker-1", "alive").await;
+        field.worker_is("worker-3", "alive").await;
+    }
+    field.nothing_has_moved().await;
+    field.is_steady(began);
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both() {
+    let Some(field) = Field::start().await else { return };
+    let began = field.watch.now();
+    let hosts = field.cluster.hosts();
+    for (forth, back) in [(true, true), (true, false), (false, true)] {
+        for master in MASTERS {
+            if forth {
+                hosts.cut(WORKERS[1], master);
+            }
+            if back {
+                hosts.cut(master, WORKERS[1]);
+            }
+        }
+        field.worker_is("worker-2", "cut-off").await;
+        hosts.reunite(&MASTERS, &[WORKERS[1]]);
+        field.worker_is("worker-2", "alive").await;
+    }
+    field.nothing_has_moved().await;
+    field.is_steady(began);
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_cable_is_pulled_is_replaced_and_nothing_moves() {
+    let Some(field) = Field::start().await else { return };
+    let began = field.watch.now();
+    let leader = field.cluster.leader().await;
+    let host = field.cluster.host_of(&leader);
+    field.cluster.hosts().unplug(host);
+    field.leads_without(host).await;
+    for worker in ["worker-1", "worker-2", "worker-3"] {
+        field.worker_is(worker, "alive").await;
+    }
+    field.cluster.hosts().plug(host);
+    field.nothing_has_moved().await;
+    field.is_steady(began);
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn a_cut_between_two_workers_one_way_or_both_is_made_good_when_it_is_mended() {
+    let Some(field) = Field::start().await else { return };
+    let hosts = field.cluster.hosts();
+    for (forth, back) in [(true, true), (true, false), (false, true)] {
+        if forth {
+            hosts.cut(WORKERS[0], WORKERS[1]);
+        }
+        if back {
+            hosts.cut(WORKERS[1], WORKERS[0]);
+        }
+        field.is_concerned("SQ8021").await;
+        let mended = field.watch.now();
+        hosts.reunite(&[WORKERS[0]], &[WORKERS[1]]);
+        println!("back after {:?}", field.rate_is_back(mended).await);
+    }
+    field.nothing_has_moved().await;
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn slow_and_lossy_cables_move_nothing() {
+    let Some(field) = Field::start().await else { return };
+    let hosts = field.cluster.hosts();
+    let ways = [
+        Spoilt { lost_of_16: 1, kbit: None },
+        Spoilt { lost_of_16: 0, kbit: Some(4_000) },
+        Spoilt { lost_of_16: 1, kbit: Some(8_000) },
+    ];
+    for how in ways {
+        WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.spoil(*host, how));
+        field.oracle.goes_on(5_000).await;
+        WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.mend(*host));
+        println!("back after {:?}", field.rate_is_back(field.watch.now()).await);
+    }
+    field.nothing_has_moved().await;
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn the_command_line_needs_no_master_in_particular() {
+    let Some(field) = Field::start().await else { return };
+    for host in MASTERS {
+        field.cluster.hosts().unplug(host);
+        // It is asked until the masters that are left have a leader; then nothing is in its way.
+        field.leads_without(host).await;
+        let said = field.cluster.json(&["workers"]);
+        assert!(said.is_ok(), "{said:?}");
+        field.cluster.hosts().plug(host);
+    }
+    field.nothing_has_moved().await;
+}

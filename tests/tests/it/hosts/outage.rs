@@ -1,0 +1,65 @@
+//! No masters.
+
+use std::time::Duration;
+
+use crate::hosts::support::Field;
+
+const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
+
+/// How long there are no masters: `SQUALL_OUTAGE_S=60` for a minute.
+fn outage() -> Duration {
+    let seconds = std::env::var("SQUALL_OUTAGE_S").map_or(8, |text| text.parse().expect("a number of seconds"));
+    Duration::from_secs(seconds)
+}
+
+#[tokio::test]
+async fn all_masters_may_die_twice_and_no_second_shows_it() {
+    let Some(mut field) = Field::start().await else { return };
+    // Who asks for it has the machine to this test alone.
+    let is_measured = std::env::var_os("SQUALL_OUTAGE_S").is_some();
+    if is_measured {
+        // What the machine itself does to the rate.
+        let calm = field.watch.now();
+        tokio::time::sleep(outage()).await;
+        println!("while all is well: {}", field.worst(calm));
+    }
+    let (began, lost) = (field.watch.now(), field.streams_lost().await);
+    for _ in 0..2 {
+        println!("killed at {:?}", field.watch.now());
+        MASTERS.iter().for_each(|name| field.cluster.kill_and_wait(name));
+        // Longer than anybody is waited for.
+        tokio::time::sleep(outage()).await;
+        println!("back at {:?}", field.watch.now());
+        MASTERS.iter().for_each(|name| field.cluster.revive(name));
+        for worker in ["worker-1", "worker-2", "worker-3"] {
+            field.worker_is(worker, "alive").await;
+        }
+    }
+    field.nothing_has_moved().await;
+    assert_eq!(field.streams_lost().await, lost);
+    if is_measured {
+        field.has_brought(0.95, began);
+    } else {
+        field.is_steady(began);
+    }
+    field.is_whole().await;
+}
+
+#[tokio::test]
+async fn a_host_without_power_is_made_good_also_if_its_master_led() {
+    let Some(mut field) = Field::start_in_threes().await else { return };
+    let leader = field.cluster.leader().await;
+    let host = field.cluster.host_of(&leader);
+    let cut = field.watch.now();
+    field.cluster.power_off(host);
+    let back = field.rate_is_back(cut).await;
+    println!("back after {back:?}");
+    assert!(back < Duration::from_secs(10), "{back:?}");
+    let on = field.watch.now();
+    field.cluster.power_on(host);
+    for worker in ["worker-1", "worker-2", "worker-3"] {
+        field.worker_is(worker, "alive").await;
+    }
+    field.rate_is_back(on).await;
+    field.is_whole().await;
+}

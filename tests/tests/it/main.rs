@@ -1,0 +1,8 @@
+//! Integration tests of clusters of real processes, in one binary so that they link once.
+
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+mod chaos;
+mod hosts;
+mod processes;
+mod workers;

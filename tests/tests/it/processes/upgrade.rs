@@ -1,0 +1,118 @@
+//! Masters of two releases in one cluster, while it is upgraded one by one. The older release is this one, held at the level before; or, as
+//! `cargo xtask upgrade` runs it, a build of the last commit of that level.
+
+use std::fs;
+use std::path::PathBuf;
+
+use squall_control::Supported;
+use squall_daemon::Sha256;
+use squall_proto::v1::blobs_client::BlobsClient;
+use squall_proto::v1::cluster_client::ClusterClient;
+use squall_proto::v1::put_blob_request::Part;
+use squall_proto::v1::{GetBlobRequest, ListBlobsRequest, PutBlobHeader, PutBlobRequest, StatusRequest};
+use squall_tests::cluster::SOON;
+use squall_tests::{Cluster, binary, until};
+use squall_types::cluster::BlobId;
+use squall_types::codes;
+
+use crate::processes::support::{is_there, said, submit};
+
+/// The last feature level at which an index can't say that a copy of a package is lost.
+const BEFORE_LOST_COPIES: u64 = 3;
+
+async fn level(cluster: &Cluster, asked: usize) -> u64 {
+    let status = ClusterClient::new(cluster.channel(asked)).status(StatusRequest {}).await.unwrap();
+    status.into_inner().feature_level
+}
+
+/// Uploads a package, and returns its id.
+async fn upload(cluster: &Cluster, bytes: &[u8]) -> String {
+    let id = BlobId::from_bytes(Sha256::of(bytes)).to_string();
+    let header = Part::Header(PutBlobHeader { id: id.clone(), size: bytes.len() as u64, offset: 0 });
+    let parts = [header, Part::Chunk(bytes.to_vec().into())].map(|part| PutBlobRequest { part: Some(part) });
+    BlobsClient::new(cluster.channel(0)).put(tokio_stream::iter(parts)).await.unwrap();
+    id
+}
+
+/// Waits until all masters are said to have a package.
+async fn is_everywhere(cluster: &Cluster, id: &str) {
+    let look = || async {
+        let listed =
+            BlobsClient::new(cluster.channel(0)).list(ListBlobsRequest {}).await.map_err(|it| it.to_string())?;
+        let masters = listed.into_inner().blobs.into_iter().find(|blob| blob.id == id).map(|blob| blob.masters);
+        if masters.as_ref().is_some_and(|it| it.len() == 3) { Ok(()) } else { Err(format!("{masters:?} have it")) }
+    };
+    until("a package on all disks", SOON, look).await;
+}
+
+fn file(cluster: &Cluster, master: usize, id: &str) -> PathBuf {
+    cluster.data_dir(master).join("blobs").join(id)
+}
+
+/// A master is asked for a package that is gone from its disk: it gives another's, and has it again soon.
+async fn loses_and_gets_again(cluster: &Cluster, master: usize, id: &str, bytes: &[u8]) {
+    fs::remove_file(file(cluster, master, id)).unwrap();
+    let request = GetBlobRequest { id: id.to_owned(), offset: 0 };
+    let mut chunks = BlobsClient::new(cluster.channel(master)).get(request).await.unwrap().into_inner();
+    let mut found = Vec::new();
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        found.extend_from_slice(&chunk.data);
+    }
+    assert_eq!(found, bytes);
+    let look = || async { fs::metadata(file(cluster, master, id)) };
+    until("a package that is fetched again", SOON, look).await;
+    is_everywhere(cluster, id).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masters_are_upgraded_one_by_one_and_what_only_new_ones_know_waits_for_the_last() {
+    let new = Supported::NEWEST.get();
+    let old = new - 1;
+    let mut cluster = Cluster::start_at_level(3, old).await;
+    let mut client = cluster.client(1, SOON);
+    submit(&mut client, "before").await;
+    let package = vec![7; 100_000];
+    let id = upload(&cluster, &package).await;
+    is_everywhere(&cluster, &id).await;
+    let raised = || async {
+        let is = level(&cluster, 0).await;
+        if is == old { Ok(()) } else { Err(format!("the level is {is}")) }
+    };
+    until("the level of the old build", SOON, raised).await;
+
+    cluster.hold(None);
+    for master in 0..3 {
+        assert_eq!(level(&cluster, master).await, old, "not all are upgraded");
+        cluster.terminate(master);
+        assert!(cluster.ended(master, SOON).await.success());
+        submit(&mut client, &format!("without-{master}")).await;
+        cluster.run(master).await;
+        cluster.formed().await;
+        submit(&mut client, &format!("with-{master}")).await;
+    }
+    let raised = || async {
+        let is = level(&cluster, 0).await;
+        if is == new { Ok(()) } else { Err(format!("the level is {is}")) }
+    };
+    until("the level of the new build", SOON, raised).await;
+    for topology in ["before", "without-0", "with-0", "without-1", "with-1", "without-2", "with-2"] {
+        assert!(is_there(&mut client, topology).await, "{topology} is gone");
+    }
+
+    // The index says that a copy is lost.
+    loses_and_gets_again(&cluster, 1, &id, &package).await;
+
+    // There is no way back any more to who doesn't know what has been written since: it says so, and doesn't guess. The build of the level
+    // before knows all that this cluster has come to need, so one of before lost copies is taken; there is none such to be run for real.
+    if binary::of_before().is_none() {
+        cluster.terminate(2);
+        assert!(cluster.ended(2, SOON).await.success());
+        cluster.hold(Some(BEFORE_LOST_COPIES));
+        cluster.launch(2);
+        assert!(!cluster.ended(2, SOON).await.success());
+        said(&cluster, 2, &codes::WRITTEN_BY_NEWER.to_string()).await;
+        cluster.hold(None);
+        cluster.run(2).await;
+        cluster.formed().await;
+    }
+}
