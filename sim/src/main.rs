@@ -2,7 +2,7 @@
 //! did not hold; `squall-sim many` does it for many seeds.
 
 #[cfg(not(tokio_unstable))]
-compile_error!("build this in its own folder, where .cargo/config.toml sets --cfg tokio_unstable");
+compile_error!("the simulation needs `--cfg tokio_unstable`: add it to RUSTFLAGS, or unset RUSTFLAGS");
 
 mod cli;
 mod clients;

@@ -20,17 +20,20 @@ pub struct Options {
     rate: u64,
 }
 
-/// Builds what it takes, and runs it.
+impl Options {
+    /// The run that is part of `cargo xtask soak`.
+    pub const SOAK: Self = Self { seed: None, time: 300, rate: 1_000 };
+}
+
+/// Builds and runs the chaos driver.
 pub fn run(options: &Options) -> Result<(), Error> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seed = options.seed.unwrap_or(since.as_secs());
     println!("seed {seed}");
-    // As the tests are built: nothing is built twice.
-    let build = ["build", "--release", "--locked", "--workspace", "--bin", "squall", "--bin", "squall-chaos"];
-    Cmd::cargo(&build).arg("--example").arg("oracle").run()?;
-    let built = Metadata::read()?.target_directory.join("release");
+    crate::testing::build_programs()?;
+    let built = Metadata::read()?.target_directory.join("debug");
     let settings = [("--seed", seed), ("--seconds", options.time), ("--rate", options.rate)];
-    let cmd = Cmd::at(&built.join("squall-chaos"), &[]).env("SQUALL_BINARY_UNDER_TEST", built.join("squall"));
+    let cmd = Cmd::at(&built.join("squall-chaos"), &[]);
     settings.into_iter().fold(cmd, |cmd, (flag, value)| cmd.arg(flag).arg(value.to_string())).run()
 }
 

@@ -60,9 +60,25 @@ pub enum Error {
         /// The names there are.
         known: String,
     },
-    /// The history that is here has no commit of the feature level before.
-    #[error("the history has no commit of the feature level before; fetch all of it, or name one with --from")]
-    NoneOfBefore,
+    /// The workspace has no crate of this name.
+    #[error("unknown crate `{name}`; choose one of: {known}")]
+    NoCrate {
+        /// The name that was given.
+        name: String,
+        /// The valid names.
+        known: String,
+    },
+    /// A system package is missing and could not be installed.
+    #[error("the tests need the package {package}; install it and run them again")]
+    MissingPackage {
+        /// The Debian package name.
+        package: &'static str,
+        /// The failed installation.
+        source: Box<Error>,
+    },
+    /// The commit to upgrade from is missing, or has no feature level.
+    #[error("cannot read the feature level of commit {0}; in a shallow clone, run `git fetch --unshallow`")]
+    NoCommit(String),
     /// What checks the units isn't installed.
     #[error("systemd-analyze isn't there to check the units; install systemd, or leave that out with --skip deploy")]
     NoSystemd,

@@ -4,19 +4,23 @@ use std::fs;
 
 use crate::error::Error;
 use crate::shell::Cmd;
-use crate::sim;
 use crate::structure::errors;
 use crate::workspace::{Metadata, read_files};
 
 /// Refreshes Cargo.lock, mends lints, formats, and writes the index of error pages.
 pub fn run() -> Result<(), Error> {
     Cmd::cargo(&["update", "--workspace"]).run()?;
-    Cmd::cargo(&["clippy", "--release", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"])
-        .run()?;
+    Cmd::cargo(&[
+        "clippy",
+        "--all-features",
+        "--workspace",
+        "--all-targets",
+        "--fix",
+        "--allow-dirty",
+        "--allow-staged",
+    ])
+    .run()?;
     Cmd::cargo(&["fmt", "--all"]).run()?;
-    sim::cargo(&["update", "--workspace"])?.run()?;
-    sim::cargo(&["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"])?.run()?;
-    sim::cargo(&["fmt", "--all"])?.run()?;
     write_index()
 }
 

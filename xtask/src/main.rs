@@ -1,15 +1,20 @@
-//! The project's own checks and chores, as `cargo xtask …`.
+//! Squall's development tasks, as `cargo xtask …`.
 
 mod bench;
 mod chaos;
 mod deploy;
+mod dist;
 mod error;
 mod fix;
+mod install;
 mod shell;
 mod sim;
+mod soak;
 mod source;
+mod steps;
 mod structure;
 mod testing;
+mod tools;
 mod upgrade;
 mod verify;
 mod workspace;
@@ -18,17 +23,17 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// The project's own checks and chores.
+/// Squall's development tasks.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 struct Cli {
     #[command(subcommand)]
-    chore: Chore,
+    task: Task,
 }
 
 #[derive(Subcommand)]
-enum Chore {
-    /// Check everything that must hold, changing nothing.
+enum Task {
+    /// Run all checks without changing any file.
     Verify {
         /// Run this step alone; may be given several times.
         #[arg(long, value_name = "STEP")]
@@ -37,29 +42,43 @@ enum Chore {
         #[arg(long, value_name = "STEP")]
         skip: Vec<verify::Step>,
     },
-    /// Run every test, and every example once.
-    Test,
-    /// Simulate clusters of masters, seed by seed.
+    /// Run the tests of the workspace or of one crate.
+    Test(testing::Options),
+    /// Run the long tests: chaos, fresh seeds, injected bugs, installation and upgrade.
+    Soak {
+        /// Run only these steps.
+        #[arg(value_name = "STEP")]
+        only: Vec<soak::Step>,
+    },
+    /// Build a release tarball.
+    Dist,
+    /// Run a deterministic simulation.
     Sim(sim::Options),
-    /// Have faults happen to a real cluster, on hosts of its own; takes root.
+    /// Inject faults into a real cluster in network namespaces. Needs root.
     Chaos(chaos::Options),
-    /// Upgrade masters one by one from a build of the feature level before.
-    Upgrade(upgrade::Options),
-    /// Mend what a machine can mend: Cargo.lock, lints, format, the index of error pages.
+    /// Test a rolling upgrade from an earlier commit.
+    Upgrade {
+        /// The commit to upgrade from.
+        #[arg(long, value_name = "COMMIT", default_value = upgrade::RELEASED)]
+        from: String,
+    },
+    /// Fix Cargo.lock, lints, formatting and the index of error pages.
     Fix,
-    /// Measure, and compare with the probes.
+    /// Run the benchmarks.
     Bench(bench::Options),
 }
 
 fn main() -> ExitCode {
-    let result = match Cli::parse().chore {
-        Chore::Verify { only, skip } => verify::run(&only, &skip),
-        Chore::Test => testing::run(),
-        Chore::Sim(options) => sim::run(&options),
-        Chore::Chaos(options) => chaos::run(&options),
-        Chore::Upgrade(options) => upgrade::run(&options),
-        Chore::Fix => fix::run(),
-        Chore::Bench(options) => bench::run(&options),
+    let result = match Cli::parse().task {
+        Task::Verify { only, skip } => verify::run(&only, &skip),
+        Task::Test(options) => testing::run(&options),
+        Task::Soak { only } => soak::run(&only),
+        Task::Dist => dist::build().map(|tarball| println!("{}", tarball.display())),
+        Task::Sim(options) => sim::run(&options),
+        Task::Chaos(options) => chaos::run(&options),
+        Task::Upgrade { from } => upgrade::run(&from),
+        Task::Fix => fix::run(),
+        Task::Bench(options) => bench::run(&options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::fmt;
-use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -10,6 +9,7 @@ use std::time::{Duration, Instant};
 use crate::error::Error;
 
 /// A command: a program, its arguments and what is added to its environment. Displays as it would be typed.
+#[derive(Clone)]
 pub struct Cmd {
     program: OsString,
     shown: String,
@@ -49,6 +49,11 @@ impl Cmd {
         self
     }
 
+    /// Adds several arguments.
+    pub fn args(self, args: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
+        args.into_iter().fold(self, Self::arg)
+    }
+
     /// With this variable set.
     pub fn env(mut self, name: &'static str, value: impl Into<OsString>) -> Self {
         self.env.push((name, value.into()));
@@ -74,17 +79,9 @@ impl Cmd {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Runs it, printing its stdout line by line and showing each line to `see`.
-    pub fn tee(&self, mut see: impl FnMut(&str)) -> Result<(), Error> {
-        let mut child = self.std().stdout(Stdio::piped()).spawn().map_err(|source| self.unstartable(source))?;
-        if let Some(stdout) = child.stdout.take() {
-            for line in BufReader::new(stdout).lines() {
-                let line = line.map_err(|source| self.unstartable(source))?;
-                println!("{line}");
-                see(&line);
-            }
-        }
-        self.judge(child.wait().map_err(|source| self.unstartable(source))?)
+    /// Runs the command silently and returns whether it succeeded.
+    pub fn succeeds(&self) -> bool {
+        self.std().output().is_ok_and(|output| output.status.success())
     }
 
     /// Runs it, and stops it if it has not ended by itself within `limit`.
@@ -96,28 +93,8 @@ impl Cmd {
         }
     }
 
-    /// Runs it with the processor time that others leave. Returns what it printed, on either output, and how it ended.
-    pub fn run_aside(&self) -> (String, Result<(), Error>) {
-        let mut text = Vec::new();
-        let result = self.gather_aside(&mut text).map_err(|source| self.unstartable(source));
-        (String::from_utf8_lossy(&text).into_owned(), result.and_then(|status| self.judge(status)))
-    }
-
-    fn gather_aside(&self, text: &mut Vec<u8>) -> std::io::Result<ExitStatus> {
-        let (mut reader, writer) = std::io::pipe()?;
-        let mut command = Command::new("nice");
-        command.args(["-n", "19"]).arg(&self.program);
-        let mut child = self.complete(command).stdout(writer.try_clone()?).stderr(writer).spawn()?;
-        // The command, and with it our ends of what it writes to, is gone by now: the text ends when its programs have.
-        reader.read_to_end(text)?;
-        child.wait()
-    }
-
     fn std(&self) -> Command {
-        self.complete(Command::new(&self.program))
-    }
-
-    fn complete(&self, mut command: Command) -> Command {
+        let mut command = Command::new(&self.program);
         command.args(&self.args).envs(self.env.iter().map(|(name, value)| (name, value)));
         // What cargo tells this program about itself. `ring` is built again wherever that differs, and with it most of what there is: so by
         // turns, whoever calls cargo by hand too.
@@ -188,21 +165,7 @@ mod tests {
         let fails = Cmd::at(Path::new("false"), &[]);
         assert!(matches!(fails.run(), Err(Error::Failed { .. })));
         assert!(matches!(fails.output(), Err(Error::Failed { .. })));
-        assert!(matches!(fails.tee(|_| ()), Err(Error::Failed { .. })));
+        assert!(!fails.succeeds());
         assert!(matches!(fails.run_within(Duration::from_secs(60)), Err(Error::Failed { .. })));
-    }
-
-    #[test]
-    fn what_ran_aside_is_told_in_order_and_how_it_ended() {
-        let (text, result) = Cmd::at(Path::new("sh"), &["-c", "echo a; echo b >&2; nice; exit 3"]).run_aside();
-        assert_eq!(text, "a\nb\n19\n");
-        assert!(matches!(result, Err(Error::Failed { .. })), "{result:?}");
-    }
-
-    #[test]
-    fn tee_shows_every_line() {
-        let mut seen = Vec::new();
-        Cmd::at(Path::new("printf"), &["a\\nb\\n"]).tee(|line| seen.push(line.to_owned())).unwrap();
-        assert_eq!(seen, ["a", "b"]);
     }
 }

@@ -1,100 +1,67 @@
-//! `cargo xtask sim`: the deterministic simulation, which is a workspace of its own.
+//! `cargo xtask sim`: runs the deterministic simulations.
 
-use std::path::PathBuf;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::Error;
 use crate::shell::Cmd;
-use crate::workspace::Metadata;
+use crate::workspace::{Metadata, SHARED_FEATURES};
 
-/// The folder of that workspace.
-const FOLDER: &str = "sim";
+/// The simulation of masters, and that of workers and slots.
+pub const PACKAGES: [&str; 2] = ["squall-sim", "squall-sim-slots"];
+/// Enables the simulations' targets, and the hooks they need in Squall.
+pub const FEATURE: &str = "--features=simulation";
 
-/// How many fresh seeds the tests run, of masters and of slots.
-const TESTED: u64 = 100;
-const TESTED_SLOTS: u64 = 50;
+const DEFAULT_SEEDS: u64 = 100;
 
-/// What to simulate.
-#[derive(clap::Args)]
+/// Selects the simulation and its seeds.
+#[derive(clap::Args, Default)]
 pub struct Options {
-    /// How many seeds to run.
-    #[arg(long, default_value_t = TESTED)]
+    /// Number of seeds to run.
+    #[arg(long, default_value_t = DEFAULT_SEEDS)]
     seeds: u64,
-    /// The first of them; without it they are fresh.
+    /// First seed [default: a fresh one].
     #[arg(long, value_name = "SEED")]
     from: Option<u64>,
-    /// Print everything that happens in the first seed, and run no other.
+    /// Run only the first seed, and print every event.
     #[arg(long)]
     trace: bool,
-    /// Plant bugs instead, one after the other, and fail if one isn't found.
+    /// Inject each known bug in turn, and fail if one is not detected.
     #[arg(long, conflicts_with_all = ["seeds", "from", "trace"])]
     hunt: bool,
-    /// Workers and slots, where masters are simulated without.
+    /// Simulate workers and slots instead of masters.
     #[arg(long)]
     slots: bool,
-    /// Optimise all of it first: takes longer to build, and pays from a thousand seeds on.
+    /// Use an optimised build, which is worth its build time from about a hundred seeds.
     #[arg(long)]
     release: bool,
 }
 
-/// A command of cargo within the simulation's workspace.
-pub fn cargo(args: &[&str]) -> Result<Cmd, Error> {
-    Ok(Cmd::cargo(args).within(folder()?))
+/// Makes a cargo command build both simulations.
+pub fn select(cargo: Cmd) -> Cmd {
+    cargo.args(PACKAGES.map(|name| format!("--package={name}"))).args([FEATURE, SHARED_FEATURES])
 }
 
-fn folder() -> Result<PathBuf, Error> {
-    Ok(Metadata::read()?.workspace_root.join(FOLDER))
-}
-
-/// Simulates what the options ask for.
+/// Builds and runs a simulation.
 pub fn run(options: &Options) -> Result<(), Error> {
-    // All of it, as the tests do: a package alone has other features, and most would be built again.
-    let build = cargo(&["build", "--quiet", "--locked", "--workspace"])?;
-    let build = if options.release { build.arg("--release") } else { build };
-    build.run()?;
-    simulate(options)
+    let (profile, folder) = if options.release { ("sim", "sim") } else { ("dev", "debug") };
+    select(Cmd::cargo(&["build", "--locked", "--bins", "--profile", profile])).run()?;
+    let program = Metadata::read()?.target_directory.join(folder).join(PACKAGES[usize::from(options.slots)]);
+    let (from, seeds) = (options.from.unwrap_or_else(fresh_seed).to_string(), options.seeds.to_string());
+    let args: &[&str] = match (options.trace, options.hunt) {
+        (true, _) => &["run", &from, "--trace"],
+        (false, true) => &["hunt"],
+        (false, false) => &["many", "--from", &from, "--seeds", &seeds],
+    };
+    Cmd::at(&program, args).run()
 }
 
-/// Runs what has been built, and says how long it took.
-fn simulate(options: &Options) -> Result<(), Error> {
-    let began = Instant::now();
-    command(options)?.run()?;
-    println!("in {:.0} s", began.elapsed().as_secs_f64());
-    Ok(())
+/// Runs fresh seeds of both simulations on the optimised build.
+pub fn run_fresh_seeds() -> Result<(), Error> {
+    let simulate = |slots| run(&Options { seeds: DEFAULT_SEEDS, slots, release: true, ..Options::default() });
+    simulate(false).and(simulate(true))
 }
 
-/// What has been built, with its arguments.
-fn command(options: &Options) -> Result<Cmd, Error> {
-    let from = options.from.unwrap_or_else(fresh).to_string();
-    let seeds = options.seeds.to_string();
-    let program = if options.slots { "squall-sim-slots" } else { "squall-sim" };
-    let profile = if options.release { "release" } else { "debug" };
-    let built = Metadata::of(folder()?)?.target_directory.join(profile).join(program);
-    let cmd = Cmd::at(&built.with_extension(std::env::consts::EXE_EXTENSION), &[]);
-    Ok(match (options.trace, options.hunt) {
-        (true, _) => cmd.arg("run").arg(from).arg("--trace"),
-        (false, true) => cmd.arg("hunt"),
-        (false, false) => cmd.arg("many").arg("--from").arg(from).arg("--seeds").arg(seeds),
-    })
-}
-
-/// The simulation's own tests, which build all of it; then fresh seeds of slots.
-pub fn tests() -> Result<[Cmd; 2], Error> {
-    Ok([cargo(&["test", "--quiet", "--locked", "--workspace"])?, command(&fresh_seeds(TESTED_SLOTS, true))?])
-}
-
-/// Runs fresh seeds of masters, once the tests have built what runs them.
-pub fn seeds() -> Result<(), Error> {
-    simulate(&fresh_seeds(TESTED, false))
-}
-
-fn fresh_seeds(seeds: u64, slots: bool) -> Options {
-    Options { seeds, from: None, trace: false, hunt: false, slots, release: false }
-}
-
-/// A seed that nobody has run before: the time.
-fn fresh() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    // Room for a thousand seeds a second, and readable.
-    since.as_secs() * 1_000
+/// Derives a seed from the time, leaving room for a thousand seeds per second.
+fn fresh_seed() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() * 1_000
 }

@@ -1,126 +1,109 @@
-//! `cargo xtask test`: every test, every example run once, and fresh seeds of the simulation.
+//! `cargo xtask test`: the first test tier, which every change must pass.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::error::{Error, print_chain};
+use crate::error::Error;
 use crate::shell::Cmd;
-use crate::sim;
-use crate::workspace::Metadata;
+use crate::steps::Steps;
+use crate::workspace::{Metadata, SHARED_FEATURES};
+use crate::{sim, tools};
 
-/// The crate whose examples are run.
 const SDK: &str = "squall";
+const PROCESS_TESTS: &str = "squall-tests";
+const CLI: &str = "squall-cli";
 
-/// An example must have ended by itself after this long.
+/// An example must exit within this time.
 const EXAMPLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs all of them, whatever fails, and closes with what ran. The simulation, which has a clock of its own, takes the processor
-/// time that is left by tests that wait.
-pub fn run() -> Result<(), Error> {
-    let simulation = sim::tests()?;
-    let aside = std::thread::spawn(move || in_turn(&simulation));
-    let tested = tests_and_examples();
-    println!("\nthe simulation, which runs beside the tests:");
-    let (said, simulated) = aside.join().expect("it doesn't panic");
-    print!("{said}");
-    // Alone, as they are bound by the processor: so it shows what they take.
-    let simulated = simulated.and_then(|()| sim::seeds());
-    match (tested, simulated) {
-        (Ok(closing), Ok(())) => {
-            println!("\n{closing}");
-            Ok(())
-        }
-        (Err(error), Err(other)) => {
-            print_chain(&other);
-            Err(error)
-        }
-        (Err(error), Ok(())) | (Ok(_), Err(error)) => Err(error),
-    }
+/// Selects the tests to run.
+#[derive(clap::Args, Default)]
+pub struct Options {
+    /// Test only this crate, such as `engine`, `cli`, `sim` or `tests` (clusters of real processes).
+    #[arg(value_name = "CRATE")]
+    name: Option<String>,
+    /// Run only the tests whose name contains this text.
+    filter: Option<String>,
+    /// More arguments for nextest, such as `--lib` or `--no-capture`.
+    #[arg(last = true, value_name = "NEXTEST_ARGS")]
+    extra: Vec<String>,
 }
 
-/// What the commands have printed, up to the first that fails.
-fn in_turn(commands: &[Cmd]) -> (String, Result<(), Error>) {
-    let mut said = String::new();
-    for command in commands {
-        let began = Instant::now();
-        let (text, result) = command.run_aside();
-        said += &format!("{text}in {:.0} s\n", began.elapsed().as_secs_f64());
-        if result.is_err() {
-            return (said, result);
-        }
-    }
-    (said, Ok(()))
-}
-
-/// Runs `cargo test`, then each example. Returns what ran, in a line.
-fn tests_and_examples() -> Result<String, Error> {
-    let mut tally = Tally::default();
+/// Runs the selected tests. Without a filter, also runs doctests and examples.
+pub fn run(options: &Options) -> Result<(), Error> {
     let metadata = Metadata::read()?;
-    let built = metadata.target_directory.join("release");
-    // Built for the tests of the crate that it is in, before any test runs: tests of processes need build no other.
-    let squall = built.join("squall").with_extension(std::env::consts::EXE_EXTENSION);
-    // As README's first command builds it, for that has been done; tests that run topologies take less of the machine, too. One run names every
-    // test that fails.
-    let tests = Cmd::cargo(&["test", "--release", "--workspace", "--locked", "--no-fail-fast"]);
-    let tests = tests.env("SQUALL_BINARY_UNDER_TEST", squall);
-    tests.tee(|line| tally.see(line))?;
-    let examples = metadata.examples(SDK);
-    if !examples.is_empty() {
-        Cmd::cargo(&["build", "--quiet", "--release", "--workspace", "--locked", "--examples"]).run()?;
+    let package = options.name.as_deref().map(|name| metadata.package(name)).transpose()?;
+    let includes = |name: &str| package.is_none_or(|package| package.name == name);
+    let selection = package.map_or_else(|| "--workspace".to_owned(), |package| format!("--package={}", package.name));
+    let nextest = tools::nextest()?.args(&options.filter).args(&options.extra);
+
+    let mut steps = Steps::default();
+    let mut tests = nextest.clone().args([&selection, SHARED_FEATURES]);
+    if package.is_some_and(|package| sim::PACKAGES.contains(&package.name.as_str())) {
+        tests = tests.arg(sim::FEATURE);
     }
-    for name in &examples {
-        println!("\nexample {name}: cargo run --example {name}");
-        let program = built.join("examples").join(name);
-        Cmd::at(&program.with_extension(std::env::consts::EXE_EXTENSION), &[]).run_within(EXAMPLE_LIMIT)?;
+    if includes(PROCESS_TESTS) {
+        tools::python()?;
+        if tools::can_create_hosts()? {
+            // Needing root is the only reason for `#[ignore]`.
+            tests = tests.arg("--run-ignored=all");
+        } else {
+            steps.skip("root tests", tools::NEEDS_ROOT);
+        }
     }
-    Ok(format!("{tally}; {} examples ran and ended", examples.len()))
+    if (includes(PROCESS_TESTS) || includes(CLI)) && !steps.run("programs", build_programs) {
+        return steps.finish();
+    }
+    steps.run("tests", || tests.run());
+    if options.filter.is_none() && options.extra.is_empty() {
+        if package.is_none_or(|package| package.targets.iter().any(|target| target.doctest)) {
+            let doctests = Cmd::cargo(&["test", "--doc", "--quiet", "--locked", &selection, SHARED_FEATURES]);
+            steps.run("doctests", || doctests.run());
+        }
+        if includes(SDK) {
+            steps.run("examples", || run_examples(&metadata));
+        }
+    }
+    if package.is_none() {
+        // A separate cargo call keeps the injected bugs out of the programs tested above.
+        steps.run("simulations", || sim::select(nextest).run());
+    }
+    steps.finish()
 }
 
-/// What the closing lines of the test programs add up to.
-#[derive(Default, Debug, PartialEq, Eq)]
-struct Tally {
-    programs: usize,
-    passed: u64,
-    failed: u64,
-    ignored: u64,
+/// Builds the `squall` binary, the chaos driver and the example topologies that cluster tests run.
+pub fn build_programs() -> Result<(), Error> {
+    Cmd::cargo(&["build", "--locked", "--workspace", "--bin=squall", "--bin=squall-chaos", "--examples"]).run()
 }
 
-impl Tally {
-    /// Takes a line as `test result: ok. 3 passed; 0 failed; 1 ignored; …`; any other changes nothing.
-    fn see(&mut self, line: &str) {
-        let Some(result) = line.strip_prefix("test result: ") else { return };
-        let count = |what: &str| {
-            let before = result.split(&format!(" {what}")).next().unwrap_or_default();
-            before.rsplit(' ').next().and_then(|digits| digits.parse::<u64>().ok()).unwrap_or(0)
-        };
-        self.programs += 1;
-        self.passed += count("passed");
-        self.failed += count("failed");
-        self.ignored += count("ignored");
-    }
-}
-
-impl std::fmt::Display for Tally {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { programs, passed, failed, ignored } = self;
-        write!(f, "{passed} tests passed, {failed} failed, {ignored} ignored, in {programs} test programs")
-    }
+fn run_examples(metadata: &Metadata) -> Result<(), Error> {
+    Cmd::cargo(&["build", "--quiet", "--locked", "--examples", "--package", SDK, SHARED_FEATURES]).run()?;
+    metadata.examples(SDK).into_iter().try_for_each(|name| {
+        println!("\nexample {name}");
+        Cmd::at(&metadata.target_directory.join("debug/examples").join(name), &[]).run_within(EXAMPLE_LIMIT)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
     use super::*;
 
-    #[test]
-    fn closing_lines_add_up_and_other_lines_do_not_count() {
-        let mut tally = Tally::default();
-        for line in [
-            "running 3 tests",
-            "test a::b ... ok",
-            "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s",
-            "test result: FAILED. 10 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1.50s",
-        ] {
-            tally.see(line);
+    fn features(selection: &str) -> BTreeMap<String, BTreeSet<String>> {
+        let tree = Cmd::cargo(&["tree", "--locked", "--prefix=none", "--format={p}|{f}", selection]).output().unwrap();
+        let mut features = BTreeMap::<_, BTreeSet<_>>::new();
+        for (package, list) in tree.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once('|')) {
+            features.entry(package.to_owned()).or_default().extend(list.split_terminator(',').map(str::to_owned));
         }
-        assert_eq!(tally, Tally { programs: 2, passed: 13, failed: 2, ignored: 1 });
+        features
+    }
+
+    #[test]
+    fn testing_one_crate_uses_the_same_dependency_features_as_testing_all() {
+        let (all, shared) = (features("--workspace"), features(SHARED_FEATURES));
+        assert!(shared.keys().any(|package| package.starts_with("tokio ")));
+        for (package, features) in shared {
+            assert_eq!(features, all[&package], "enable the missing features of {package} in xtask/features");
+        }
     }
 }

@@ -9,6 +9,9 @@ use serde::Deserialize;
 use crate::error::Error;
 use crate::shell::Cmd;
 
+/// Added to every package selection, so that all selections share one build of the dependencies.
+pub const SHARED_FEATURES: &str = "--package=xtask-features";
+
 /// What `cargo metadata --no-deps` says, as far as it is used here.
 #[derive(Debug, Deserialize)]
 pub struct Metadata {
@@ -25,6 +28,9 @@ pub struct Metadata {
 pub struct Package {
     /// Its name, as `squall-types`.
     pub name: String,
+    /// Its version.
+    #[serde(default)]
+    pub version: String,
     /// Its Cargo.toml.
     pub manifest_path: PathBuf,
     /// What it depends on, of every kind.
@@ -51,6 +57,9 @@ pub struct Target {
     pub name: String,
     /// Its kinds, as `lib`, `bin`, `example`.
     pub kind: Vec<String>,
+    /// Whether cargo runs its doctests.
+    #[serde(default)]
+    pub doctest: bool,
 }
 
 impl Dependency {
@@ -63,20 +72,17 @@ impl Dependency {
 impl Metadata {
     /// Asks cargo, without touching Cargo.lock.
     pub fn read() -> Result<Self, Error> {
-        Self::said_by(&Self::question())
-    }
-
-    /// The same of the workspace in another folder.
-    pub fn of(folder: PathBuf) -> Result<Self, Error> {
-        Self::said_by(&Self::question().within(folder))
-    }
-
-    fn question() -> Cmd {
-        Cmd::cargo(&["metadata", "--no-deps", "--locked", "--format-version", "1"])
-    }
-
-    fn said_by(cmd: &Cmd) -> Result<Self, Error> {
+        let cmd = Cmd::cargo(&["metadata", "--no-deps", "--locked", "--format-version", "1"]);
         serde_json::from_str(&cmd.output()?).map_err(|source| Error::Json { command: cmd.to_string(), source })
+    }
+
+    /// Finds a package by name. The prefix `squall-` is optional.
+    pub fn package(&self, name: &str) -> Result<&Package, Error> {
+        let short = |name: &str| name.trim_start_matches("squall-").to_owned();
+        self.packages.iter().find(|it| short(&it.name) == short(name)).ok_or_else(|| {
+            let known: Vec<_> = self.packages.iter().map(|it| short(&it.name)).collect();
+            Error::NoCrate { name: name.to_owned(), known: known.join(", ") }
+        })
     }
 
     /// The names of a package's examples.
@@ -121,6 +127,15 @@ pub fn read_files(root: &Path) -> Result<Files, Error> {
         }
     }
     Ok(files)
+}
+
+/// Creates an empty folder, replacing any that exists, and returns its path.
+pub fn empty_folder(path: PathBuf) -> Result<PathBuf, Error> {
+    let removed = if path.exists() { fs::remove_dir_all(&path) } else { Ok(()) };
+    match removed.and_then(|()| fs::create_dir_all(&path)) {
+        Ok(()) => Ok(path),
+        Err(source) => Err(Error::File { path, source }),
+    }
 }
 
 fn relative(root: &Path, path: &Path) -> String {

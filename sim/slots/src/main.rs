@@ -5,7 +5,7 @@
 //! core, and what leaders decide on the replicated state. Simulated are time, networks, processes, machines, and a log that loses nothing.
 
 #[cfg(not(tokio_unstable))]
-compile_error!("build this in the simulation's folder, where .cargo/config.toml sets --cfg tokio_unstable");
+compile_error!("the simulation needs `--cfg tokio_unstable`: add it to RUSTFLAGS, or unset RUSTFLAGS");
 
 #[path = "../../src/cli.rs"]
 mod cli;

@@ -16,9 +16,9 @@ pub struct Product {
 impl Product {
     /// Builds it as it is shipped, and beside it the daemon that it measures.
     pub fn build() -> Result<Self, Error> {
-        Cmd::cargo(&["build", "--profile", "dist", "--locked", "-p", "squall-benches", "-p", "squall-cli"]).run()?;
+        Cmd::cargo(&["build", "--release", "--locked", "-p", "squall-benches", "-p", "squall-cli"]).run()?;
         let target = Metadata::read()?.target_directory;
-        let program = target.join("dist/squall-bench");
+        let program = target.join("release/squall-bench");
         Ok(Self { target, program })
     }
 

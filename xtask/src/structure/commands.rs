@@ -12,7 +12,7 @@ const TEST: &str = "cargo xtask test";
 /// What makes a script stop at the first failure.
 const STRICT: &str = "set -euo pipefail";
 
-/// Checks that `.ci/run` runs the first two commands that README shows, in that order.
+/// Checks that `.ci/run` runs the README's test command, and then its first command with the test build.
 pub fn check(files: &Files) -> Vec<Finding> {
     let text = |path: &str| files.get(path).map_or("", String::as_str);
     let commands = commands(text(README));
@@ -23,7 +23,7 @@ pub fn check(files: &Files) -> Vec<Finding> {
     if second.as_slice() != [TEST] {
         found.push(Finding::new(README, "the second command is not the tests", format!("make it `{TEST}`")));
     }
-    found.extend(unrun(text(CI), [first, second]));
+    found.extend(unrun(text(CI), [second, first]));
     found.extend(careless(text(CI)));
     found
 }
@@ -57,7 +57,8 @@ fn careless(ci: &str) -> Option<Finding> {
 fn runs(line: &str, command: &str) -> bool {
     let line = line.trim();
     let line = line.strip_prefix("step ").unwrap_or(line);
-    let Some(rest) = line.strip_prefix(command) else {
+    let command = command.replace("cargo run --release --", "\"$squall\"");
+    let Some(rest) = line.strip_prefix(&command) else {
         return false;
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=.: ".contains(c);
@@ -79,8 +80,9 @@ mod tests {
 
     #[test]
     fn a_script_that_runs_both_passes_with_flags_or_without() {
-        assert_eq!(found(README_TEXT, "cargo run -- demo\ncargo xtask test\n"), [""; 0]);
-        assert_eq!(found(README_TEXT, "step cargo run -- demo --for 5s\n  step cargo xtask test\n"), [""; 0]);
+        assert_eq!(found(README_TEXT, "cargo xtask test\ncargo run -- demo\n"), [""; 0]);
+        let readme = README_TEXT.replace("run --", "run --release --");
+        assert_eq!(found(&readme, "  step cargo xtask test\nstep \"$squall\" demo --for 5s\n"), [""; 0]);
     }
 
     #[test]
@@ -92,20 +94,20 @@ mod tests {
             "cargo run -- demo --x; true",
             "# cargo run -- demo",
         ] {
-            let found = found(README_TEXT, &format!("{first}\ncargo xtask test\n"));
+            let found = found(README_TEXT, &format!("cargo xtask test\n{first}\n"));
             assert_eq!(found, ["does not run README's `cargo run -- demo` in its turn"], "{first}");
         }
     }
 
     #[test]
     fn a_script_that_goes_on_after_a_failure_is_found() {
-        let files = files(&[(README, README_TEXT), (CI, "set -e\ncargo run -- demo\ncargo xtask test\n")]);
+        let files = files(&[(README, README_TEXT), (CI, "set -e\ncargo xtask test\ncargo run -- demo\n")]);
         assert_eq!(check(&files)[0].what, "goes on after a failure");
     }
 
     #[test]
     fn the_wrong_order_is_found() {
-        assert_eq!(found(README_TEXT, "cargo xtask test\ncargo run -- demo\n").len(), 1);
+        assert_eq!(found(README_TEXT, "cargo run -- demo\ncargo xtask test\n").len(), 1);
     }
 
     #[test]
@@ -118,6 +120,6 @@ mod tests {
     #[test]
     fn a_second_command_that_is_not_the_tests_is_found() {
         let readme = README_TEXT.replace("xtask test", "test");
-        assert_eq!(found(&readme, "cargo run -- demo\ncargo test\n"), ["the second command is not the tests"]);
+        assert_eq!(found(&readme, "cargo test\ncargo run -- demo\n"), ["the second command is not the tests"]);
     }
 }

@@ -3,12 +3,12 @@
 use super::Finding;
 use crate::workspace::{Files, Metadata};
 
-/// Paths of a workplace, put together here so that this file does not hold them.
-const ELSEWHERE: [&str; 3] = [concat!("/wo", "rk/"), concat!("../sha", "red"), concat!("/tmp/", "wt")];
-
-/// Checks path dependencies and the text of every file.
+/// Finds path dependencies outside the workspace, and mentions of the absolute path of this checkout.
 pub fn check(metadata: &Metadata, files: &Files) -> Vec<Finding> {
-    let lines = files.iter().flat_map(|(path, text)| leaks(path, text));
+    // A checkout at `/src` or `/squall` has a path that ordinary text contains too.
+    let root = &metadata.workspace_root;
+    let checked = files.iter().filter(|_| root.components().count() > 2);
+    let lines = checked.flat_map(|(path, text)| leaks(path, text, &format!("{}/", root.display())));
     outside(metadata).into_iter().chain(lines).collect()
 }
 
@@ -24,13 +24,10 @@ fn outside(metadata: &Metadata) -> Vec<Finding> {
     findings
 }
 
-fn leaks(path: &str, text: &str) -> Vec<Finding> {
-    let hit = |line: &str| ELSEWHERE.into_iter().find(|needle| line.contains(needle));
-    let lines = text.lines().enumerate().filter_map(|(index, line)| hit(line).map(|needle| (index + 1, needle)));
-    let mend = "say it without a path of one machine";
-    lines
-        .map(|(number, needle)| Finding::new(format!("{path}:{number}"), format!("mentions `{needle}`"), mend))
-        .collect()
+fn leaks(path: &str, text: &str, checkout: &str) -> Vec<Finding> {
+    let finding =
+        |number| Finding::new(format!("{path}:{number}"), format!("mentions `{checkout}`"), "use a relative path");
+    (1..).zip(text.lines()).filter(|(_, line)| line.contains(checkout)).map(|(number, _)| finding(number)).collect()
 }
 
 #[cfg(test)]
@@ -39,13 +36,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mention_of_a_workplace_is_found_with_its_line() {
-        for needle in ELSEWHERE {
-            let text = format!("a\nsee {needle}x\n");
-            let found = check(&metadata(&[]), &files(&[("docs/a.md", &text)]));
-            assert_eq!(found[0].place, "docs/a.md:2");
+    fn a_mention_of_the_checkout_is_found_with_its_line() {
+        let mut metadata = metadata(&[]);
+        let files = files(&[("docs/a.md", "a\nsee /some/checkout/x\n")]);
+        metadata.workspace_root = "/some/checkout".into();
+        assert_eq!(check(&metadata, &files)[0].place, "docs/a.md:2");
+        for root in ["/checkout", "/some/check"] {
+            metadata.workspace_root = root.into();
+            assert_eq!(check(&metadata, &files), []);
         }
-        assert_eq!(check(&metadata(&[]), &files(&[("docs/a.md", "a framework/b, shared/c\n")])), []);
     }
 
     #[test]

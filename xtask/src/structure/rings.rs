@@ -4,7 +4,7 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
-const RINGS: [(&str, u8); 22] = [
+const RINGS: [(&str, u8); 24] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
@@ -26,11 +26,13 @@ const RINGS: [(&str, u8); 22] = [
     ("squall-benches", 4),
     ("squall-tests", 4),
     ("squall-sim", 4),
+    ("squall-sim-slots", 4),
     ("xtask", 4),
+    ("xtask-features", 4),
 ];
 
 /// Edges within one ring that the design has.
-const SIDEWAYS: [(&str, &str); 8] = [
+const SIDEWAYS: [(&str, &str); 9] = [
     // The conversions between wire types and the vocabulary live with the wire types.
     ("squall-proto", "squall-types"),
     // The master's daemon is what hosts its Raft.
@@ -45,13 +47,15 @@ const SIDEWAYS: [(&str, &str); 8] = [
     ("squall-cli", "squall-demo"),
     // Masters are measured as they are tested: as processes.
     ("squall-benches", "squall-tests"),
+    // The simulation uses the linearizability checker of the process tests.
+    ("squall-sim", "squall-tests"),
 ];
 
 /// Edges that go down and are wrong all the same: wire types stay at the edges, so the cores never see them.
 const BARRED: [(&str, &str); 2] = [("squall-engine", "squall-proto"), ("squall-control", "squall-proto")];
 
 /// What does I/O, tells the time or rolls dice. A name covers the family `name-…` too.
-const IMPURE: [&str; 20] = [
+const IMPURE: [&str; 19] = [
     "async-std",
     "chrono",
     "crossbeam",
@@ -71,7 +75,6 @@ const IMPURE: [&str; 20] = [
     "time",
     "tokio",
     "tonic",
-    "uuid",
 ];
 
 /// The ring of a crate, if it is known.

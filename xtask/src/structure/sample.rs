@@ -14,9 +14,10 @@ fn package(name: &str, dependencies: &[&str]) -> Package {
     let folder = name.strip_prefix("squall-").unwrap_or(name);
     Package {
         name: name.to_owned(),
+        version: "0.1.0".to_owned(),
         manifest_path: PathBuf::from(format!("/w/crates/{folder}/Cargo.toml")),
         dependencies: dependencies.iter().map(|name| dependency(name, None)).collect(),
-        targets: vec![Target { name: name.to_owned(), kind: vec!["lib".to_owned()] }],
+        targets: vec![Target { doctest: true, name: name.to_owned(), kind: vec!["lib".to_owned()] }],
     }
 }
 

@@ -1,0 +1,30 @@
+//! `cargo xtask dist`: packs the release binary, the manual and the deployment files into a tarball.
+
+use std::env::consts::{ARCH, OS};
+use std::path::{Path, PathBuf};
+
+use crate::error::Error;
+use crate::shell::Cmd;
+use crate::workspace::{Metadata, empty_folder};
+
+/// The files and folders that ship beside the binary.
+const FILES: [&str; 7] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "deploy", "docs", "proto"];
+
+/// Builds the tarball and returns its path.
+pub fn build() -> Result<PathBuf, Error> {
+    Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]).run()?;
+    let metadata = Metadata::read()?;
+    let name = format!("squall-{}-{ARCH}-{OS}", metadata.package("cli")?.version);
+    let out = metadata.target_directory.join("tarball");
+    let staged = empty_folder(out.join(&name))?;
+    // Only tracked files ship: the scripts in `deploy` leave private keys beside them.
+    let tracked = out.join("tracked.tar");
+    let archive = Cmd::at(Path::new("git"), &["archive", "--output"]).arg(&tracked).arg("HEAD").args(FILES);
+    archive.within(metadata.workspace_root).run()?;
+    Cmd::at(Path::new("tar"), &["-xf"]).arg(&tracked).within(staged.clone()).run()?;
+    let binary = metadata.target_directory.join("release/squall");
+    std::fs::copy(&binary, staged.join("squall")).map_err(|source| Error::File { path: binary, source })?;
+    let tarball = out.join(format!("{name}.tar.gz"));
+    Cmd::at(Path::new("tar"), &["-czf"]).arg(&tarball).arg(name).within(out).run()?;
+    Ok(tarball)
+}

@@ -1,0 +1,54 @@
+//! Checks that each way to install Squall gives a binary that works outside the checkout.
+
+use std::path::Path;
+
+use tempfile::TempDir;
+
+use crate::error::Error;
+use crate::shell::Cmd;
+use crate::workspace::{Metadata, SHARED_FEATURES};
+use crate::{dist, tools};
+
+/// Checks the tarball of `cargo xtask dist`.
+pub fn from_tarball() -> Result<(), Error> {
+    let folder = temp_folder()?;
+    let unpack = Cmd::at(Path::new("tar"), &["--strip-components=1", "-xzf"]).arg(dist::build()?);
+    unpack.within(folder.path().into()).run()?;
+    check(folder.path())
+}
+
+/// Checks `cargo install --path`.
+pub fn from_path() -> Result<(), Error> {
+    cargo_install(&["--path", "crates/cli"])
+}
+
+/// Checks `cargo install --git` with the last commit.
+pub fn from_git() -> Result<(), Error> {
+    cargo_install(&["--git", &format!("file://{}", Metadata::read()?.workspace_root.display()), "squall-cli"])
+}
+
+/// Checks that every crate builds from its `.crate` package.
+pub fn package() -> Result<(), Error> {
+    // Cargo caches packaged dependencies by target folder and version, so a reused folder would verify stale code.
+    let target = temp_folder()?;
+    Cmd::cargo(&["package", "--workspace", "--locked", "--allow-dirty", "--target-dir"]).arg(target.path()).run()
+}
+
+fn cargo_install(source: &[&str]) -> Result<(), Error> {
+    let (metadata, root) = (Metadata::read()?, temp_folder()?);
+    let install = Cmd::cargo(&["install", "--locked", "--root"]).arg(root.path()).args(source);
+    install.arg("--target-dir").arg(metadata.target_directory).within(metadata.workspace_root).run()?;
+    check(&root.path().join("bin"))
+}
+
+/// Runs the demo with the `squall` in `folder`, then builds and submits a project that it creates.
+fn check(folder: &Path) -> Result<(), Error> {
+    let binary = folder.join("squall");
+    Cmd::at(&binary, &["demo", "--for", "3s"]).within(folder.into()).run()?;
+    let tests = tools::nextest()?.args(["--profile=soak", "--package=squall-cli", SHARED_FEATURES, "--test=it"]);
+    tests.env("SQUALL_BINARY_UNDER_TEST", binary).run()
+}
+
+fn temp_folder() -> Result<TempDir, Error> {
+    tempfile::tempdir().map_err(|source| Error::File { path: std::env::temp_dir(), source })
+}

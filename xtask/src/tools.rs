@@ -1,0 +1,59 @@
+//! Finds or installs the programs that tests need.
+
+use std::path::{Path, PathBuf};
+
+use crate::error::Error;
+use crate::shell::Cmd;
+
+const NEXTEST_VERSION: &str = "0.9.132";
+
+/// The reason shown for tests that [`can_create_hosts`] rules out.
+pub const NEEDS_ROOT: &str = "needs root on Linux, with permission to create namespaces";
+
+/// Returns `cargo nextest run`. If nextest is not on the PATH, builds it once into the user's cache.
+pub fn nextest() -> Result<Cmd, Error> {
+    let mut program = PathBuf::from("cargo-nextest");
+    if !Cmd::at(&program, &["--version"]).succeeds() {
+        let root = cache().join(format!("nextest-{NEXTEST_VERSION}"));
+        program = root.join("bin").join(program);
+        if !program.exists() {
+            println!("installing cargo-nextest into {}; this takes a few minutes, once", root.display());
+            // An optimised build takes much longer, and nextest mostly waits.
+            Cmd::cargo(&["install", "--quiet", "--locked", "--debug", "cargo-nextest", "--version", NEXTEST_VERSION])
+                .args(["--no-default-features", "--features", "default-no-update", "--root"])
+                .arg(root)
+                .env("CARGO_PROFILE_DEV_DEBUG", "false")
+                .run()?;
+        }
+    }
+    Ok(Cmd::at(&program, &["nextest", "run", "--locked"]))
+}
+
+fn cache() -> PathBuf {
+    let home = || std::env::home_dir().map_or_else(|| "target".into(), |home| home.join(".cache"));
+    std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("squall-tools")
+}
+
+/// Returns whether tests can create hosts in network namespaces. If so, installs the tools that connect them.
+pub fn can_create_hosts() -> Result<bool, Error> {
+    if !Cmd::at(Path::new("unshare"), &["--net", "--pid", "--mount", "--fork", "--mount-proc", "true"]).succeeds() {
+        return Ok(false);
+    }
+    require(&Cmd::at(Path::new("tc"), &["-V"]), "iproute2")?;
+    Ok(true)
+}
+
+/// Ensures that Python can create the virtual environment for the gRPC client tests.
+pub fn python() -> Result<(), Error> {
+    require(&Cmd::at(Path::new("python3"), &["-c", "import ensurepip, venv"]), "python3-venv")
+}
+
+/// Installs a Debian package unless `probe` succeeds.
+fn require(probe: &Cmd, package: &'static str) -> Result<(), Error> {
+    if probe.succeeds() {
+        return Ok(());
+    }
+    let apt = |args: &[&str]| Cmd::at(Path::new("apt-get"), args).run();
+    let installed = apt(&["update"]).and_then(|()| apt(&["install", "--yes", "--no-install-recommends", package]));
+    installed.map_err(|source| Error::MissingPackage { package, source: Box::new(source) })
+}
