@@ -1,26 +1,62 @@
-//! Makes a table of the pages in `docs/errors`, so that `squall explain` has them without files beside the binary.
+//! Embeds the error pages (for `squall explain`) and the SDK's source (for `squall new`), so that the binary needs no
+//! files beside it.
 
 use std::error::Error;
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/errors").canonicalize()?;
-    println!("cargo:rerun-if-changed={}", folder.display());
-    let mut pages = Vec::new();
-    for entry in std::fs::read_dir(&folder)? {
-        let path = entry?.path();
-        let code = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| stem.starts_with("SQ"));
-        if let Some(code) = code {
-            pages.push((code.to_owned(), path.clone()));
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// The SDK and the workspace crates it depends on.
+const SDK_CRATES: [&str; 6] = ["derive", "engine", "proto", "runtime", "squall", "types"];
+
+fn main() -> Result<()> {
+    let package = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?);
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("pages.rs"), error_pages(&package)?)?;
+    std::fs::write(out.join("sdk.rs"), sdk_files(&package.join("../.."))?)?;
+    Ok(())
+}
+
+fn error_pages(package: &Path) -> Result<String> {
+    let mut table = "/// The error pages, sorted by code.\npub const PAGES: &[(&str, &str)] = &[\n".to_owned();
+    for path in files(&package.join("assets/errors"))? {
+        if let Some(code) = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| stem.starts_with("SQ")) {
+            writeln!(table, "    ({code:?}, include_str!({path:?})),")?;
         }
     }
-    pages.sort();
-    let mut table = "/// Every page, by its code, rising.\npub const PAGES: &[(&str, &str)] = &[\n".to_owned();
-    for (code, path) in pages {
-        writeln!(table, "    ({code:?}, include_str!({path:?})),")?;
+    Ok(table + "];\n")
+}
+
+/// Returns a slice expression of paths and contents. It is empty in a `.crate` package, which has no sibling crates.
+fn sdk_files(workspace: &Path) -> Result<String> {
+    let mut table = "&[\n".to_owned();
+    if workspace.join("crates/squall/Cargo.toml").exists() {
+        let parts = |name| ["Cargo.toml", "src", "generated", "examples"].map(|part| format!("crates/{name}/{part}"));
+        let top = ["Cargo.toml", "Cargo.lock", "LICENSE"].map(String::from);
+        let roots = SDK_CRATES.into_iter().flat_map(parts).chain(top).map(|part| workspace.join(part));
+        for root in roots.filter(|root| root.exists()) {
+            for path in files(&root)? {
+                writeln!(table, "    ({:?}, include_bytes!({path:?})),", path.strip_prefix(workspace)?)?;
+            }
+        }
     }
-    table.push_str("];\n");
-    std::fs::write(Path::new(&std::env::var("OUT_DIR")?).join("pages.rs"), table)?;
-    Ok(())
+    Ok(table + "]\n")
+}
+
+/// Lists the files at or below `path` in sorted order, without hidden ones, and tells cargo to watch them.
+fn files(path: &Path) -> Result<Vec<PathBuf>> {
+    println!("cargo:rerun-if-changed={}", path.display());
+    if path.is_file() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        if !entry.file_name().to_string_lossy().starts_with('.') {
+            found.extend(files(&entry.path())?);
+        }
+    }
+    found.sort();
+    Ok(found)
 }

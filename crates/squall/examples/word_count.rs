@@ -9,6 +9,10 @@ use squall::{
     TopologyBuilder, Tuple,
 };
 
+// Rows and keys allocate often, and mimalloc is faster at that than the system allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const SENTENCES: [&str; 5] = [
     "the cow jumped over the moon",
     "an apple a day keeps the doctor away",

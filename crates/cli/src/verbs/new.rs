@@ -1,4 +1,4 @@
-//! `squall new`: a topology's project, that builds, is tested, and can be submitted.
+//! `squall new`: creates a Cargo project with a topology and its tests.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,26 +9,30 @@ use crate::client::Output;
 use crate::error::CliError;
 use crate::output::{View, show};
 
-/// The program that the guide goes through. It is run and tested with the SDK itself.
-const PROGRAM: &str = include_str!("../../../squall/examples/word_count.rs");
-/// What the program calls its topology.
+/// The tutorial's program, which is also an example of the SDK and tested there.
+const PROGRAM: &str = include_str!("../../assets/word_count.rs");
+/// The topology's name in [`PROGRAM`].
 const NAME: &str = "word-count";
+/// The SDK's source files, by their path in Squall's workspace.
+const SDK_FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
+/// The project's folder for its copy of [`SDK_FILES`].
+const VENDOR: &str = "vendor/squall";
 
-/// What is made, and where it finds the SDK.
+/// Arguments of `squall new`.
 #[derive(clap::Args)]
 pub struct NewArgs {
-    /// The folder to make; its name is the topology's too
+    /// Folder to create; also the name of the topology
     #[arg(value_parser = project)]
     project: Project,
-    /// The SDK, in a clone of Squall's repository [default: the one that this program was built in]
+    /// Use the SDK in this clone of Squall [default: the clone that contains this binary, or a copy in vendor/squall]
     #[arg(long, value_name = "FOLDER", conflicts_with = "git")]
     path: Option<PathBuf>,
-    /// The SDK, at a git address
+    /// Use the SDK at this git URL
     #[arg(long, value_name = "URL")]
     git: Option<String>,
 }
 
-/// A folder, and what a package and a topology can be called.
+/// A folder whose name is valid for both a Cargo package and a topology.
 #[derive(Clone, Debug)]
 struct Project {
     folder: PathBuf,
@@ -41,20 +45,24 @@ fn project(text: &str) -> Result<Project, &'static str> {
     let good = name.starts_with(|first: char| first.is_ascii_lowercase())
         && name.len() <= 64
         && name.chars().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || matches!(it, '-' | '_'));
-    if good { Ok(Project { folder, name }) } else { Err("write lower-case letters, digits, - and _, as word-count") }
+    if good {
+        Ok(Project { folder, name })
+    } else {
+        Err("use up to 64 lower-case letters, digits, - and _, starting with a letter")
+    }
 }
 
-struct Made {
+struct Created {
     project: Project,
     sdk: String,
 }
 
-impl View for Made {
+impl View for Created {
     fn text(&self, _: bool) -> String {
         let Project { folder, name } = &self.project;
         let folder = folder.display();
         format!(
-            "made {folder}, with squall = {}\nnext:\n  cd {folder}\n  cargo test\n  cargo run --release\n  squall submit target/release/{name}\n",
+            "created {folder}, with squall = {}\nnext:\n  cd {folder}\n  cargo test\n  cargo run --release\n  squall submit target/release/{name}\n",
             self.sdk
         )
     }
@@ -64,37 +72,75 @@ impl View for Made {
     }
 }
 
-/// Makes it. Nothing that is there is changed.
+/// Creates the project. Fails if the folder exists.
 pub fn run(args: &NewArgs, output: Output) -> Result<ExitCode, CliError> {
-    let sdk = sdk(args)?;
+    let sdk = Sdk::choose(args)?;
     let Project { folder, name } = &args.project;
-    let failed = |source| CliError::File { what: "make", path: folder.clone(), source };
     if folder.exists() {
         return Err(CliError::Exists(folder.clone()));
     }
-    std::fs::create_dir_all(folder.join("src")).map_err(failed)?;
-    for (file, text) in files(name, &sdk) {
-        let path = folder.join(file);
-        std::fs::write(&path, text).map_err(|source| CliError::File { what: "write", path, source })?;
+    for (file, text) in files(name, &sdk.dependency()) {
+        write(folder.join(file), text.as_bytes())?;
     }
-    show(&Made { project: args.project.clone(), sdk }, output)?;
+    if matches!(sdk, Sdk::Vendored) {
+        vendor(folder)?;
+    }
+    show(&Created { project: args.project.clone(), sdk: sdk.dependency() }, output)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Where the project finds the SDK, as Cargo.toml has it. It isn't published, so a version alone would lead to somebody else's.
-fn sdk(args: &NewArgs) -> Result<String, CliError> {
-    if let Some(git) = &args.git {
-        return Ok(format!("{{ git = {} }}", toml::Value::from(git.clone())));
-    }
-    let given = args.path.as_ref().map(|path| sdk_below(path).ok_or_else(|| path.clone()));
-    let found = match given {
-        Some(found) => found.map_err(|path| CliError::NoSdk { looked_in: Some(path) })?,
-        None => own().ok_or(CliError::NoSdk { looked_in: None })?,
-    };
-    Ok(format!("{{ path = {} }}", toml::Value::from(found.display().to_string())))
+fn write(path: PathBuf, contents: &[u8]) -> Result<(), CliError> {
+    let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::write(&path, contents));
+    written.map_err(|source| CliError::File { what: "write", path, source })
 }
 
-/// The SDK of a clone, or the SDK itself, as a path that holds wherever the project is.
+/// The source of the project's SDK. The SDK is not published, so a plain version would name an unrelated crate.
+enum Sdk {
+    Git(String),
+    Path(PathBuf),
+    Vendored,
+}
+
+impl Sdk {
+    fn choose(args: &NewArgs) -> Result<Self, CliError> {
+        let found = match (&args.git, &args.path) {
+            (Some(url), _) => Some(Self::Git(url.clone())),
+            (None, Some(path)) => sdk_below(path).map(Self::Path),
+            (None, None) => enclosing_clone().map(Self::Path).or_else(|| SDK_FILES.first().map(|_| Self::Vendored)),
+        };
+        found.ok_or_else(|| CliError::NoSdk { looked_in: args.path.clone() })
+    }
+
+    /// Returns the value of the `squall` dependency in `Cargo.toml`.
+    fn dependency(&self) -> String {
+        let (key, value) = match self {
+            Self::Git(url) => ("git", url.clone()),
+            Self::Path(path) => ("path", path.display().to_string()),
+            Self::Vendored => ("path", format!("{VENDOR}/crates/squall")),
+        };
+        format!("{{ {key} = {} }}", toml::Value::from(value))
+    }
+}
+
+/// Copies the embedded SDK into the project.
+fn vendor(project: &Path) -> Result<(), CliError> {
+    SDK_FILES.iter().try_for_each(|&(file, contents)| match file {
+        // The project starts with the dependency versions that Squall was tested with. Cargo prunes the unused ones.
+        "Cargo.lock" => write(project.join(file), contents),
+        "Cargo.toml" => write(project.join(VENDOR).join(file), sdk_workspace(contents).as_bytes()),
+        _ => write(project.join(VENDOR).join(file), contents),
+    })
+}
+
+/// Reduces Squall's workspace manifest to the vendored crates, which inherit their settings from it.
+fn sdk_workspace(manifest: &[u8]) -> String {
+    let mut manifest: toml::Table = toml::from_slice(manifest).expect("cargo parsed this manifest to build the binary");
+    manifest.remove("profile");
+    manifest["workspace"]["members"] = vec!["crates/*"].into();
+    manifest.to_string()
+}
+
+/// Returns the absolute path of the SDK, given a clone of Squall or the SDK's own folder.
 fn sdk_below(path: &Path) -> Option<PathBuf> {
     let is_sdk = |path: &PathBuf| {
         let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap_or_default();
@@ -104,8 +150,8 @@ fn sdk_below(path: &Path) -> Option<PathBuf> {
     [path.join("crates/squall"), path.to_owned()].into_iter().find(is_sdk)?.canonicalize().ok()
 }
 
-/// The clone that this program was built in and still lies in: `target/release/squall` of it.
-fn own() -> Option<PathBuf> {
+/// Returns the SDK of the clone that contains this binary, as after `cargo build`.
+fn enclosing_clone() -> Option<PathBuf> {
     let program = std::env::current_exe().ok()?;
     program.ancestors().find_map(|folder| sdk_below(folder).filter(|_| folder.join("Cargo.toml").exists()))
 }
@@ -113,9 +159,20 @@ fn own() -> Option<PathBuf> {
 /// The project's files.
 fn files(name: &str, sdk: &str) -> [(&'static str, String); 4] {
     let manifest = format!(
-        "[package]\nname = \"{name}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[dependencies]\nsquall = {sdk}\n\n\
-         # Rows pass through the SDK's crates: what is inlined across them is a tenth of a row's cost.\n[profile.release]\nlto = \"thin\"\n\
-         codegen-units = 1\n"
+        r#"[package]
+name = "{name}"
+version = "0.1.0"
+edition = "2024"
+
+[dependencies]
+squall = {sdk}
+mimalloc = {{ version = "0.1", default-features = false, features = ["v2"] }}
+
+# These settings let the compiler inline the SDK's per-row code across crates.
+[profile.release]
+lto = "thin"
+codegen-units = 1
+"#
     );
     let (_, program) = PROGRAM.split_once("\n\n").unwrap_or_default();
     let program = program.replace(&format!("{NAME:?}"), &format!("{name:?}"));

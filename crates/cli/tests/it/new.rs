@@ -1,76 +1,88 @@
-//! `squall new`: the project is built and tested for real, and its program describes the topology.
+//! `squall new`, inside and outside a clone of the repository.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use squall_tests::whole::Whole;
-
-fn squall(folder: &Path, args: &[&str]) -> (Option<i32>, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_squall"));
+fn run(binary: &Path, folder: &Path, args: &[&str]) -> (Option<i32>, String, String) {
+    let mut command = Command::new(binary);
     command.env_clear().env("HOME", "/nowhere").current_dir(folder).args(args);
     let Output { status, stdout, stderr } = command.output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
+}
+
+fn squall(folder: &Path, args: &[&str]) -> (Option<i32>, String, String) {
+    run(&squall_tests::squall(), folder, args)
 }
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
 }
 
-/// Has a project's crates be those of the workspace, with the same features: else nearly all would be built again, for minutes.
-fn share(project: &Path) {
-    let manifest = project.join("Cargo.toml");
-    let text = std::fs::read_to_string(&manifest).unwrap();
-    let crates = root().join("crates").display().to_string();
-    let more = format!(
-        "[dependencies]
-squall-master = {{ path = \"{crates}/master\" }}
-squall-worker = {{ path = \"{crates}/worker\" }}
-rustix = {{ version = \"1\", features = [\"process\", \"termios\"] }}
-tracing-subscriber = {{ version = \"0.3\", default-features = false, features = [\"std\", \"fmt\", \"json\"] }}"
-    );
-    std::fs::write(manifest, text.replace("[dependencies]", &more)).unwrap();
+/// Copies the binary into `folder` and creates the project `shop-floor` with that copy.
+fn create_project(folder: &Path) -> PathBuf {
+    let binary = folder.join("squall");
+    std::fs::copy(squall_tests::squall(), &binary).unwrap();
+    let (code, stdout, stderr) = run(&binary, folder, &["new", "shop-floor"]);
+    assert_eq!((code, stderr.as_str()), (Some(0), ""));
+    assert!(stdout.contains("squall submit target/release/shop-floor"), "{stdout}");
+    folder.join("shop-floor")
 }
 
-/// Runs cargo without a network, with what the workspace has locked and built.
-fn cargo(folder: &Path, args: &[&str]) -> String {
-    let mut command = squall_tests::cargo();
-    // As the workspace builds them, for else all of them would be built again.
-    let manifest: toml::Table = std::fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
-    let mut settings = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
-    let profile = toml::Table::from_iter([("profile".to_owned(), manifest["profile"].clone())]);
-    settings.write_all(profile.to_string().as_bytes()).unwrap();
-    command.arg("--config").arg(settings.path());
-    command.args(args).env("CARGO_NET_OFFLINE", "true").current_dir(folder);
-    command.env("CARGO_TARGET_DIR", root().join("target"));
-    let output = command.env_remove("RUSTFLAGS").output().unwrap();
+fn target() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join("new-project")
+}
+
+/// Runs cargo offline and returns its output. Fails on any warning.
+fn cargo(project: &Path, args: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO"));
+    command.args(args).env("CARGO_NET_OFFLINE", "true").env("CARGO_TARGET_DIR", target()).current_dir(project);
+    let output = command.output().unwrap();
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{args:?}:\n{stdout}\n{stderr}");
+    assert!(output.status.success() && !stderr.contains("warning"), "{args:?}:\n{stdout}\n{stderr}");
     stdout.into_owned()
 }
 
-#[tokio::test]
-async fn a_new_project_builds_is_tested_describes_its_topology_and_runs_in_a_cluster() {
+#[test]
+fn an_installed_binary_creates_a_project_that_needs_no_clone() {
     let dir = tempfile::tempdir().unwrap();
-    // Found by itself: this program lies in the clone that it was built in.
-    let (code, stdout, stderr) = squall(dir.path(), &["new", "shop-floor"]);
-    assert_eq!((code, stderr.as_str()), (Some(0), ""));
-    assert!(stdout.contains("squall submit target/release/shop-floor"), "{stdout}");
-    let project = dir.path().join("shop-floor");
-    std::fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
-    // With the features that a project of a user's has.
-    cargo(&project, &["check", "--release"]);
-    share(&project);
-    let tested = cargo(&project, &["test", "--release"]);
-    assert!(tested.contains("2 passed; 0 failed"), "{tested}");
-    let described = cargo(&project, &["run", "--release", "--quiet", "--", "--describe"]);
-    let described: serde_json::Value = serde_json::from_str(&described).unwrap();
-    assert_eq!((&described["name"], described["components"].as_array().unwrap().len()), (&"shop-floor".into(), 4));
-    // Formatted as rustfmt would have it.
-    cargo_fmt(&project);
-    let cluster = Whole::start(1, 1);
-    cluster.json(&["submit", &root().join("target/release/shop-floor").display().to_string()]).unwrap();
-    cluster.running("shop-floor").await;
+    let moved = dir.path().join("moved");
+    std::fs::rename(create_project(dir.path()), &moved).unwrap();
+    let tree = cargo(&moved, &["tree"]);
+    assert!(tree.contains("moved/vendor/squall/crates/runtime") && tree.contains("mimalloc"), "{tree}");
+    assert!(!tree.contains(root().join("crates").to_str().unwrap()), "{tree}");
+    cargo_fmt(&moved);
+}
+
+#[test]
+fn a_binary_inside_a_clone_uses_the_sdk_of_that_clone() {
+    let clone = tempfile::tempdir().unwrap();
+    std::fs::write(clone.path().join("Cargo.toml"), "").unwrap();
+    std::os::unix::fs::symlink(root().join("crates"), clone.path().join("crates")).unwrap();
+    let project = create_project(clone.path());
+    let manifest = std::fs::read_to_string(project.join("Cargo.toml")).unwrap();
+    assert!(manifest.contains(root().join("crates/squall").to_str().unwrap()), "{manifest}");
+    assert!(!project.join("vendor").exists());
+}
+
+mod soak {
+    use squall_tests::whole::Whole;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_project_builds_is_tested_describes_its_topology_and_runs_in_a_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let project = create_project(dir.path());
+        let tested = cargo(&project, &["test"]);
+        assert!(tested.contains("2 passed; 0 failed"), "{tested}");
+        let described = cargo(&project, &["run", "--", "--describe"]);
+        let described: serde_json::Value = serde_json::from_str(&described).unwrap();
+        assert_eq!(described["name"], "shop-floor");
+        assert_eq!(described["components"].as_array().unwrap().len(), 4);
+        let cluster = Whole::start(1, 1);
+        cluster.json(&["submit", target().join("debug/shop-floor").to_str().unwrap()]).unwrap();
+        cluster.running("shop-floor").await;
+    }
 }
 
 fn cargo_fmt(project: &Path) {

@@ -3,7 +3,6 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -174,8 +173,7 @@ impl Worker {
 
 /// The program of a topology: the SDK's word count.
 pub fn word_count() -> PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(|| squall_tests::built(&["--example", "word_count"])).clone()
+    squall_tests::program("word_count")
 }
 
 /// Waits until it is so.

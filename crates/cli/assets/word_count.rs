@@ -1,0 +1,1 @@
+../../squall/examples/word_count.rs
