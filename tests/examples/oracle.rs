@@ -1,6 +1,6 @@
 //! A topology that keeps its own books on disk, so that a test can see after any number of deaths whether something acked is missing.
 //!
-//! The spout numbers its messages and writes down each that was acked; the sink writes each down, and acks only once the disk has it. What
+//! The spout numbers its messages and writes down each that was acked; the sink writes each down, and acks only once it is written. What
 //! was emitted and not acked when a process died is nobody's loss: the oracle promises nothing for it.
 //!
 //! A counter keeps by key how many messages there were of each, in keyed state, and writes the sum of each of its tasks down.
@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,22 @@ use squall::{
 
 /// Numbers of one life of one spout.
 const LIFE: i64 = 1_000_000_000;
+
+/// The `dir` setting. It is global because serialisation has no context to read it from.
+static DIR: OnceLock<PathBuf> = OnceLock::new();
+
+/// Returns whether the test holds this point, and if so reports that a task is there. See `squall_tests::hold`.
+fn is_held(point: &str) -> bool {
+    let Some(dir) = DIR.get().filter(|dir| dir.join(format!("hold-{point}")).exists()) else { return false };
+    std::fs::write(dir.join(format!("held-{point}")), "").expect("the folder is writable");
+    true
+}
+
+fn wait_while_held(point: &str) {
+    while is_held(point) {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
 
 #[derive(Default)]
 struct Numbers {
@@ -103,7 +120,7 @@ impl Bolt for Pass {
     }
 }
 
-/// Writes down what it gets, and acks once the disk has it.
+/// Writes down what it gets, and acks once it is written.
 #[derive(Default)]
 struct Sink {
     seen: Option<File>,
@@ -113,6 +130,8 @@ struct Sink {
 impl Bolt for Sink {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let dir: PathBuf = context.required_setting("dir")?;
+        DIR.get_or_init(|| dir.clone());
+        wait_while_held("Prepare");
         self.seen = Some(append(&dir, &format!("seen-{}", context.task()))?);
         Ok(())
     }
@@ -125,7 +144,10 @@ impl Bolt for Sink {
     }
 
     fn tick(&mut self, _: &mut Collector<'_>) -> Result {
-        self.seen.as_mut().expect("prepare has set it").sync_data()?;
+        if self.kept.is_empty() || is_held("Ack") {
+            return Ok(());
+        }
+        // No sync: tests kill processes, never the kernel, so a write is durable once it returns.
         self.kept.drain(..).for_each(Token::ack);
         Ok(())
     }
@@ -134,7 +156,12 @@ impl Bolt for Sink {
 /// How often a key has come. An enum, since what one holds isn't declared with a table: that it can't be read is found out by reading it.
 #[derive(Serialize, Deserialize)]
 enum Count {
-    Of(i64),
+    Of(#[serde(serialize_with = "serialize_when_released")] i64),
+}
+
+fn serialize_when_released<S: serde::Serializer>(count: &i64, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    wait_while_held("Snapshot");
+    count.serialize(serializer)
 }
 
 impl Default for Count {
@@ -165,6 +192,7 @@ impl Bolt for Counter {
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let dir: PathBuf = context.required_setting("dir")?;
+        DIR.get_or_init(|| dir.clone());
         if context.setting("refuses")?.unwrap_or(false) {
             return Err("this version isn't to run".into());
         }

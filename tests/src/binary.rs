@@ -1,58 +1,30 @@
-//! The program under test.
+//! Locates the programs under test. `cargo xtask test` builds them before any test starts.
 
 use std::path::PathBuf;
-use std::process::Command;
-use std::sync::OnceLock;
 
-use serde_json::Value;
-
-/// Names a built `squall` to test, so that none is built.
-const GIVEN: &str = "SQUALL_BINARY_UNDER_TEST";
-/// Names a built `squall` of the feature level before.
-const BEFORE: &str = "SQUALL_BINARY_OF_BEFORE";
-
-/// The binary `squall`, built as README's first command does unless one is given in `SQUALL_BINARY_UNDER_TEST`.
+/// Returns the `squall` binary: `SQUALL_BINARY_UNDER_TEST` if set, or else the one of this build.
 ///
 /// # Panics
-/// If it can't be built.
+/// If it has not been built.
 pub fn squall() -> PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(|| std::env::var_os(GIVEN).map_or_else(build, PathBuf::from)).clone()
+    std::env::var_os("SQUALL_BINARY_UNDER_TEST").map_or_else(|| built("squall"), PathBuf::from)
 }
 
-/// A `squall` of the feature level before, if one is given in `SQUALL_BINARY_OF_BEFORE`, as `cargo xtask upgrade` does.
+/// Returns the released `squall` that `cargo xtask upgrade` passes in `SQUALL_BINARY_OF_BEFORE`.
 pub fn of_before() -> Option<PathBuf> {
-    std::env::var_os(BEFORE).map(PathBuf::from)
+    std::env::var_os("SQUALL_BINARY_OF_BEFORE").map(PathBuf::from)
 }
 
-fn build() -> PathBuf {
-    built(&["--bin", "squall"])
-}
-
-/// A program of the workspace, built as all of it is for tests: so nothing but the program itself is built.
+/// Returns an example program of the workspace.
 ///
 /// # Panics
-/// If it can't be built.
-pub fn built(what: &[&str]) -> PathBuf {
-    let mut command = cargo();
-    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--quiet", "--workspace", "--locked"]);
-    let output =
-        command.args(what).args(["--message-format", "json"]).output().expect("cargo runs, for it runs this test");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let built = text.lines().filter_map(executable).next_back();
-    built.unwrap_or_else(|| panic!("{what:?} can't be built: {}", String::from_utf8_lossy(&output.stderr)))
+/// If it has not been built.
+pub fn program(name: &str) -> PathBuf {
+    built(&format!("examples/{name}"))
 }
 
-/// Cargo, without what it tells this test about its package: `ring` is built again where that differs, and with it most of what there is.
-pub fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    let own = |name: &String| ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|of| name.starts_with(of));
-    std::env::vars().map(|(name, _)| name).filter(own).for_each(|name| _ = command.env_remove(name));
-    command
-}
-
-/// The program that a line of cargo's messages says it has built.
-fn executable(line: &str) -> Option<PathBuf> {
-    let message: Value = serde_json::from_str(line).ok()?;
-    Some(PathBuf::from(message.get("executable")?.as_str()?))
+fn built(file: &str) -> PathBuf {
+    let own = std::env::current_exe().expect("a process has a path");
+    let found = own.ancestors().skip(1).take(2).map(|folder| folder.join(file)).find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("{file} is not built; run this test with `cargo xtask test`"))
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use crate::until;
+use crate::hold::{Hold, Point};
 use crate::whole::{SOON, Whole};
+use crate::{program, until};
 
 /// Below this many messages a second before a fault a run shows nothing.
 pub const RATE: usize = 1_000;
@@ -42,16 +43,6 @@ pub struct Balance {
     pub again: usize,
 }
 
-/// The program of the tests' examples that `cargo test` has built beside this process's.
-///
-/// # Panics
-/// If it isn't there.
-pub fn program(name: &str) -> PathBuf {
-    let own = std::env::current_exe().expect("a process has a path");
-    let mut folders = own.ancestors().skip(1).map(|it| it.join("examples").join(name));
-    folders.find(|it| it.exists()).unwrap_or_else(|| panic!("the example {name} isn't built beside {}", own.display()))
-}
-
 impl Oracle {
     /// Submits it, spread over as many slots as there are workers.
     ///
@@ -61,8 +52,8 @@ impl Oracle {
         Self::submit_in(program("oracle"), cluster, OFFERED, cluster.folder().join("books"), &[])
     }
 
-    /// The same, built with the SDK of before: of the last commit at which slots spoke the level before, if that is given in
-    /// `SQUALL_PROGRAM_OF_BEFORE`, as `cargo xtask upgrade` does. Else it is today's.
+    /// Submits the released build of the oracle that `cargo xtask upgrade` passes in `SQUALL_PROGRAM_OF_BEFORE`, or
+    /// else the current build.
     ///
     /// # Panics
     /// If the cluster doesn't take it.
@@ -164,22 +155,25 @@ impl Oracle {
         until("messages that are acked", SOON, enough).await;
     }
 
-    /// Waits until it is worth a fault.
+    /// Waits until each of the two spouts has had 500 more messages acked, at any rate.
     ///
     /// # Panics
-    /// If it doesn't come to be.
-    pub async fn is_fast(&self) {
-        let mut before = (self.acked(), tokio::time::Instant::now());
-        let fast = || {
-            let now = (self.acked(), tokio::time::Instant::now());
-            let (rows, time) = (now.0 - before.0, now.1 - before.1);
-            let enough = time.as_millis() > 200 && rows as f64 / time.as_secs_f64() >= RATE as f64;
-            if time.as_millis() > 200 {
-                before = now;
-            }
-            async move { if enough { Ok(()) } else { Err(format!("{rows} in {time:?}")) } }
-        };
-        until("a thousand messages a second", SOON, fast).await;
+    /// If a spout is stalled.
+    pub async fn makes_progress(&self) {
+        let both = || async { <[PathBuf; 2]>::try_from(self.books("acked")).map_err(|found| format!("{found:?}")) };
+        let files = until("two open spouts", SOON, both).await;
+        let acked = || files.each_ref().map(|file| file.metadata().expect("the file exists").len() / LINE);
+        let wanted = acked().map(|count| count + 500);
+        until("acks for both spouts", SOON, || async {
+            let now = acked();
+            if now[0] >= wanted[0] && now[1] >= wanted[1] { Ok(()) } else { Err(format!("{now:?} of {wanted:?}")) }
+        })
+        .await;
+    }
+
+    /// Holds every task that gets to `point`, until the result is dropped.
+    pub fn hold(&self, point: Point) -> Hold {
+        Hold::new(&self.dir, point)
     }
 
     /// Waits until nothing is under way any more, and holds what was counted to what the sink has seen: each message once.

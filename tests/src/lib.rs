@@ -13,6 +13,7 @@ pub mod client;
 pub mod cluster;
 pub mod curve;
 mod daemon;
+pub mod hold;
 pub mod hosts;
 pub mod linear;
 mod network;
@@ -22,7 +23,7 @@ mod until;
 pub mod whole;
 pub mod workload;
 
-pub use binary::{built, cargo, squall};
+pub use binary::{program, squall};
 pub use cluster::Cluster;
 pub use daemon::Daemon;
 pub use network::{Line, Network};

@@ -69,9 +69,14 @@ impl Whole {
     /// # Panics
     /// If they don't come up.
     pub fn start(masters: usize, workers: usize) -> Self {
+        Self::start_with(&binary::squall(), masters, workers)
+    }
+
+    /// Starts the daemons from `binary`. Restarts and commands use the binary under test.
+    pub fn start_with(binary: &Path, masters: usize, workers: usize) -> Self {
         let dir = tempfile::tempdir().expect("there is room for a folder");
         let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
-        let mut command = squall();
+        let mut command = cleared(Command::new(binary));
         command.args(["-o", "json", "up", "--masters", &masters.to_string(), "--workers", &workers.to_string()]);
         // Many clusters are started at once.
         command.args(["--listen", "127.0.0.1:0"]);
@@ -511,10 +516,13 @@ fn daemon(dir: &Path, role: &str, name: &str, listen: &str, masters: &str) -> Co
     command
 }
 
-/// An address that nobody listens on.
+/// Returns a free address. It is left in `TIME_WAIT`, so the kernel does not give it to a concurrent test.
 fn free() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a port");
-    listener.local_addr().expect("it is bound").to_string()
+    let address = listener.local_addr().expect("it is bound");
+    let _client = std::net::TcpStream::connect(address).expect("the listener is open");
+    drop(listener.accept());
+    address.to_string()
 }
 
 /// What a process says once it is up.

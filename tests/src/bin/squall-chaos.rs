@@ -21,7 +21,8 @@ struct Cli {
 
 fn main() -> std::io::Result<()> {
     let Cli { seed, seconds, rate } = Cli::parse();
-    let options = Options { seed, time: Duration::from_secs(seconds), rate, patience: Duration::from_secs(300) };
+    let options =
+        Options { seed, time: Duration::from_secs(seconds), rate, patience: Duration::from_secs(300), full_rate: true };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     println!("{}", runtime.block_on(run(options)));
     Ok(())

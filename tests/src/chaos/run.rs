@@ -34,6 +34,8 @@ pub struct Options {
     pub rate: u64,
     /// How long all may take to be well again after a turn, before the run has failed.
     pub patience: Duration,
+    /// Whether recovery means the full offered rate, which a slow machine may not reach. Otherwise it means progress.
+    pub full_rate: bool,
 }
 
 /// Runs it, prints each turn, and closes the books.
@@ -57,6 +59,7 @@ struct Chaos {
     oracle: Oracle,
     cluster: Whole,
     patience: Duration,
+    full_rate: bool,
     report: Report,
     /// As they were when all was well.
     leader: String,
@@ -79,7 +82,18 @@ impl Chaos {
         let watch = Watch::new(move || counted.seen_by_length());
         let (report, patience) = (Report::default(), options.patience);
         let (leader, slots, stopped, drained) = (String::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut chaos = Self { cluster, oracle, watch, patience, report, leader, slots, stopped, drained };
+        let mut chaos = Self {
+            cluster,
+            oracle,
+            watch,
+            patience,
+            full_rate: options.full_rate,
+            report,
+            leader,
+            slots,
+            stopped,
+            drained,
+        };
         assert!(chaos.rate() >= RATE as f64, "below {RATE} messages a second a run shows nothing");
         let now = chaos.watch.now();
         chaos.is_well("the beginning", now).await;
@@ -252,8 +266,15 @@ impl Chaos {
     }
 
     async fn goes_on(&mut self, what: &str, since: Duration) -> Duration {
+        if !self.full_rate {
+            self.oracle.makes_progress().await;
+            self.oracle.leaves_none_behind().await;
+        }
         let well = || async {
             let (leader, slots) = self.everybody()?;
+            if !self.full_rate {
+                return Ok((leader, slots, self.watch.now()));
+            }
             let lately = self.watch.now().saturating_sub(Duration::from_millis(1_500)).max(since);
             let curve = self.watch.since(since);
             let steady = curve.back(lately, self.rate()) == Some(lately);

@@ -11,7 +11,6 @@
 
 mod machine;
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -188,19 +187,6 @@ impl Hosts {
         let _ = on(&self.switch, &format!("tc qdisc del dev v{number} root"));
         let _ = on(self.machine(number), "tc qdisc del dev eth0 root");
     }
-}
-
-/// Whether there can be hosts here. Where there can't, says on stderr what is not tested and why, also if a test's output is kept back;
-/// with `SQUALL_HOSTS=required` it is a failure instead.
-///
-/// # Panics
-/// If there can't be though they are required.
-pub fn are_to_be_had(what: &str) -> bool {
-    let Err(why) = Machine::start() else { return true };
-    assert!(std::env::var("SQUALL_HOSTS").as_deref() != Ok("required"), "{what}: {why}");
-    // Nothing can be done about a stderr that is closed.
-    let _ = writeln!(std::io::stderr(), "NOT TESTED, {what}: {why}");
-    false
 }
 
 /// The address of a host.

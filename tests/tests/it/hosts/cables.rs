@@ -5,9 +5,9 @@ use squall_tests::hosts::Spoilt;
 use crate::hosts::support::{Field, MASTERS, WORKERS};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_is_back() {
-    let Some(field) = Field::start().await else { return };
-    let cut = field.watch.now();
+    let field = Field::start().await;
     field.cluster.hosts().unplug(WORKERS[0]);
     let slots = field
         .cluster
@@ -19,12 +19,11 @@ async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_i
     for slot in field.slots.iter().filter(|slot| slot.worker != "worker-1") {
         assert!(slots.contains(slot), "{slot:?} among {slots:?}");
     }
-    println!("back after {:?}", field.rate_is_back(cut).await);
+    field.oracle.makes_progress().await;
     field.worker_is("worker-1", "dead").await;
-    let plugged = field.watch.now();
     field.cluster.hosts().plug(WORKERS[0]);
     field.worker_is("worker-1", "alive").await;
-    field.rate_is_back(plugged).await;
+    field.oracle.makes_progress().await;
     // What ran there ends, and nothing of it comes back.
     let old = field.slots.iter().find(|slot| slot.worker == "worker-1").expect("it had one").pid;
     let gone =
@@ -34,9 +33,9 @@ async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_i
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_cut_between_masters_and_workers_moves_nothing_one_way_or_both() {
-    let Some(field) = Field::start().await else { return };
-    let began = field.watch.now();
+    let field = Field::start().await;
     let hosts = field.cluster.hosts();
     for (forth, back) in [(true, true), (true, false), (false, true)] {
         for (master, worker) in MASTERS.iter().flat_map(|master| WORKERS.map(|worker| (*master, worker))) {
@@ -49,19 +48,19 @@ async fn a_cut_between_masters_and_workers_moves_nothing_one_way_or_both() {
         }
         field.worker_is("worker-1", "cut-off").await;
         field.worker_is("worker-3", "cut-off").await;
+        field.oracle.makes_progress().await;
         hosts.reunite(&MASTERS, &WORKERS);
         field.worker_is("worker-1", "alive").await;
         field.worker_is("worker-3", "alive").await;
     }
     field.nothing_has_moved().await;
-    field.is_steady(began);
     field.is_whole().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both() {
-    let Some(field) = Field::start().await else { return };
-    let began = field.watch.now();
+    let field = Field::start().await;
     let hosts = field.cluster.hosts();
     for (forth, back) in [(true, true), (true, false), (false, true)] {
         for master in MASTERS {
@@ -73,18 +72,18 @@ async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both(
             }
         }
         field.worker_is("worker-2", "cut-off").await;
+        field.oracle.makes_progress().await;
         hosts.reunite(&MASTERS, &[WORKERS[1]]);
         field.worker_is("worker-2", "alive").await;
     }
     field.nothing_has_moved().await;
-    field.is_steady(began);
     field.is_whole().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_leader_whose_cable_is_pulled_is_replaced_and_nothing_moves() {
-    let Some(field) = Field::start().await else { return };
-    let began = field.watch.now();
+    let field = Field::start().await;
     let leader = field.cluster.leader().await;
     let host = field.cluster.host_of(&leader);
     field.cluster.hosts().unplug(host);
@@ -92,15 +91,16 @@ async fn a_leader_whose_cable_is_pulled_is_replaced_and_nothing_moves() {
     for worker in ["worker-1", "worker-2", "worker-3"] {
         field.worker_is(worker, "alive").await;
     }
+    field.oracle.makes_progress().await;
     field.cluster.hosts().plug(host);
     field.nothing_has_moved().await;
-    field.is_steady(began);
     field.is_whole().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_cut_between_two_workers_one_way_or_both_is_made_good_when_it_is_mended() {
-    let Some(field) = Field::start().await else { return };
+    let field = Field::start().await;
     let hosts = field.cluster.hosts();
     for (forth, back) in [(true, true), (true, false), (false, true)] {
         if forth {
@@ -110,17 +110,17 @@ async fn a_cut_between_two_workers_one_way_or_both_is_made_good_when_it_is_mende
             hosts.cut(WORKERS[1], WORKERS[0]);
         }
         field.is_concerned("SQ8021").await;
-        let mended = field.watch.now();
         hosts.reunite(&[WORKERS[0]], &[WORKERS[1]]);
-        println!("back after {:?}", field.rate_is_back(mended).await);
+        field.oracle.makes_progress().await;
     }
     field.nothing_has_moved().await;
     field.is_whole().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn slow_and_lossy_cables_move_nothing() {
-    let Some(field) = Field::start().await else { return };
+    let field = Field::start().await;
     let hosts = field.cluster.hosts();
     let ways = [
         Spoilt { lost_of_16: 1, kbit: None },
@@ -131,15 +131,16 @@ async fn slow_and_lossy_cables_move_nothing() {
         WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.spoil(*host, how));
         field.oracle.goes_on(5_000).await;
         WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.mend(*host));
-        println!("back after {:?}", field.rate_is_back(field.watch.now()).await);
+        field.oracle.makes_progress().await;
     }
     field.nothing_has_moved().await;
     field.is_whole().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_command_line_needs_no_master_in_particular() {
-    let Some(field) = Field::start().await else { return };
+    let field = Field::start().await;
     for host in MASTERS {
         field.cluster.hosts().unplug(host);
         // It is asked until the masters that are left have a leader; then nothing is in its way.

@@ -1,6 +1,6 @@
 //! Clusters on hosts of their own, in network namespaces: cables that are pulled, cut one way, slow and lossy, and masters that all die.
 //!
-//! It takes root, and says so where it can't be had; with `SQUALL_HOSTS=required` that is a failure.
+//! These tests need root. `cargo xtask test` runs them when it can, and otherwise reports them as skipped.
 
 mod cables;
 mod outage;

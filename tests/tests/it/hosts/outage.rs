@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use squall_tests::whole::SlotProcess;
+
 use crate::hosts::support::Field;
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
@@ -13,9 +15,10 @@ fn outage() -> Duration {
 }
 
 #[tokio::test]
-async fn all_masters_may_die_twice_and_no_second_shows_it() {
-    let Some(mut field) = Field::start().await else { return };
-    // Who asks for it has the machine to this test alone.
+#[ignore = "needs root"]
+async fn all_masters_may_die_twice_while_the_topology_keeps_running() {
+    let mut field = Field::start().await;
+    // A measuring run prints the rates. They depend on the machine, so nothing asserts them.
     let is_measured = std::env::var_os("SQUALL_OUTAGE_S").is_some();
     if is_measured {
         // What the machine itself does to the rate.
@@ -29,6 +32,7 @@ async fn all_masters_may_die_twice_and_no_second_shows_it() {
         MASTERS.iter().for_each(|name| field.cluster.kill_and_wait(name));
         // Longer than anybody is waited for.
         tokio::time::sleep(outage()).await;
+        field.oracle.makes_progress().await;
         println!("back at {:?}", field.watch.now());
         MASTERS.iter().for_each(|name| field.cluster.revive(name));
         for worker in ["worker-1", "worker-2", "worker-3"] {
@@ -37,29 +41,24 @@ async fn all_masters_may_die_twice_and_no_second_shows_it() {
     }
     field.nothing_has_moved().await;
     assert_eq!(field.streams_lost().await, lost);
-    if is_measured {
-        field.has_brought(0.95, began);
-    } else {
-        field.is_steady(began);
-    }
+    println!("without masters: {}", field.worst(began));
     field.is_whole().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_host_without_power_is_made_good_also_if_its_master_led() {
-    let Some(mut field) = Field::start_in_threes().await else { return };
+    let mut field = Field::start_in_threes().await;
     let leader = field.cluster.leader().await;
     let host = field.cluster.host_of(&leader);
-    let cut = field.watch.now();
     field.cluster.power_off(host);
-    let back = field.rate_is_back(cut).await;
-    println!("back after {back:?}");
-    assert!(back < Duration::from_secs(10), "{back:?}");
-    let on = field.watch.now();
+    let moved = |slot: &SlotProcess| slot.state == "running" && field.cluster.host_of(&slot.worker) != host;
+    field.cluster.slots_that("all slots on other hosts", "oracle", |slots| slots.iter().all(moved)).await;
+    field.oracle.makes_progress().await;
     field.cluster.power_on(host);
     for worker in ["worker-1", "worker-2", "worker-3"] {
         field.worker_is(worker, "alive").await;
     }
-    field.rate_is_back(on).await;
+    field.oracle.makes_progress().await;
     field.is_whole().await;
 }

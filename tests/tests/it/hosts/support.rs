@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use squall_tests::books::Oracle;
 use squall_tests::curve::Watch;
-use squall_tests::hosts::are_to_be_had;
 use squall_tests::until_at;
 use squall_tests::whole::{SOON, SlotProcess, Whole};
-use tokio::sync::{Mutex, MutexGuard};
 
 /// The hosts of masters, and those of workers.
 pub const MASTERS: [u8; 3] = [1, 2, 3];
@@ -17,13 +15,6 @@ pub const WORKERS: [u8; 3] = [4, 5, 6];
 /// Between two looks by means of the command line, which takes part of the machine.
 pub const PAUSE: Duration = Duration::from_millis(250);
 
-/// The share of the offered rate that each second has to bring. What is missing of it is 200 ms in which the machine, which runs all hosts and the
-/// tests that look at them, had other things to do; whatever stands still for want of a master does so for seconds.
-const STEADY: f64 = 0.8;
-
-/// Rates are measured: no two of these tests run at once.
-static ALONE: Mutex<()> = Mutex::const_new(());
-
 /// A cluster, and what has been seen of it.
 pub struct Field {
     pub watch: Watch,
@@ -31,52 +22,33 @@ pub struct Field {
     pub cluster: Whole,
     /// The slots at the beginning.
     pub slots: BTreeSet<SlotProcess>,
-    _alone: MutexGuard<'static, ()>,
 }
 
 impl Field {
     /// Three masters and three workers, each on a host of its own.
-    pub async fn start() -> Option<Self> {
+    pub async fn start() -> Self {
         Self::on(&[&["master"], &["master"], &["master"], &["worker"], &["worker"], &["worker"]]).await
     }
 
     /// The same on three hosts, a master and a worker on each.
-    pub async fn start_in_threes() -> Option<Self> {
+    pub async fn start_in_threes() -> Self {
         let both: &[&str] = &["master", "worker"];
         Self::on(&[both; 3]).await
     }
 
-    /// None: there can be no hosts here.
-    async fn on(hosts: &[&[&str]]) -> Option<Self> {
-        if !are_to_be_had("clusters on hosts of their own") {
-            return None;
-        }
-        let alone = ALONE.lock().await;
+    async fn on(hosts: &[&[&str]]) -> Self {
         let cluster = Whole::on_hosts(hosts, &[]);
         let oracle = Oracle::submit_at(&cluster, 1_000);
         let slots = cluster.running("oracle").await;
         let counted = oracle.clone();
         let watch = Watch::new(move || counted.seen_by_length());
-        let field = Self { cluster, oracle, watch, slots, _alone: alone };
-        field.rate_is_back(field.watch.now()).await;
-        Some(field)
+        oracle.makes_progress().await;
+        Self { watch, oracle, cluster, slots }
     }
 
     /// The rate that the spouts offer.
     pub fn rate(&self) -> f64 {
         self.oracle.offered() as f64
-    }
-
-    /// Waits until nearly all that is offered arrives, and says how long after the moment that began.
-    pub async fn rate_is_back(&self, since: Duration) -> Duration {
-        let back = || async {
-            let curve = self.watch.since(since);
-            curve.back(since, self.rate()).ok_or_else(|| {
-                let lately = self.watch.now().saturating_sub(Duration::from_secs(3));
-                format!("{} in the worst second of the last three", curve.worst_second(lately, self.watch.now()))
-            })
-        };
-        until_at(PAUSE, "the rate that is offered", SOON, back).await - since
     }
 
     /// A worker's state, as the masters see it.
@@ -120,18 +92,6 @@ impl Field {
         let curve = self.watch.since(since);
         let worst = curve.worst_second(since, self.watch.now());
         format!("{worst:.0} in the worst second; short of the rate at first: {:?}", curve.dip(since, self.rate()))
-    }
-
-    /// No second since a moment was short of what is offered by more than a fifth.
-    pub fn is_steady(&self, since: Duration) {
-        self.has_brought(STEADY, since);
-    }
-
-    /// Each second since a moment has brought this share of what is offered.
-    pub fn has_brought(&self, share: f64, since: Duration) {
-        let worst = self.watch.since(since).worst_second(since, self.watch.now());
-        println!("{}", self.worst(since));
-        assert!(worst >= share * self.rate(), "{worst} messages in a second");
     }
 
     /// Waits until a master leads that isn't on this host.

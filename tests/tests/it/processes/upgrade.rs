@@ -1,5 +1,5 @@
-//! Masters of two releases in one cluster, while it is upgraded one by one. The older release is this one, held at the level before; or, as
-//! `cargo xtask upgrade` runs it, a build of the last commit of that level.
+//! A rolling upgrade of masters. The old masters are the released build under `cargo xtask upgrade`, and otherwise
+//! this build held at the previous feature level.
 
 use std::fs;
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ async fn loses_and_gets_again(cluster: &Cluster, master: usize, id: &str, bytes:
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_are_upgraded_one_by_one_and_what_only_new_ones_know_waits_for_the_last() {
     let new = Supported::NEWEST.get();
-    let old = new - 1;
+    let old = std::env::var("SQUALL_LEVEL_OF_BEFORE").map_or(new - 1, |level| level.parse().unwrap());
     let mut cluster = Cluster::start_at_level(3, old).await;
     let mut client = cluster.client(1, SOON);
     submit(&mut client, "before").await;

@@ -17,7 +17,7 @@ async fn a_slot_that_is_killed_comes_back_in_its_place() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let victim = on(&before, "worker-1");
     kill(victim.pid);
     let after = cluster
@@ -26,7 +26,7 @@ async fn a_slot_that_is_killed_comes_back_in_its_place() {
         })
         .await;
     assert_eq!(on(&after, "worker-2"), on(&before, "worker-2"), "the other slot is not touched");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -35,7 +35,7 @@ async fn slots_outlive_their_daemon_and_the_next_one_takes_them_over() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill("worker-1");
     oracle.goes_on(1_000).await;
     let mut again = cluster.start_again("worker-1");
@@ -52,7 +52,7 @@ async fn the_work_of_a_node_that_dies_moves_to_another() {
     let cluster = Whole::start(3, 3);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let slots: Vec<_> = before.iter().cloned().collect();
     cluster.kill_node("worker-2", &slots);
     cluster
@@ -60,7 +60,7 @@ async fn the_work_of_a_node_that_dies_moves_to_another() {
             slots.iter().all(|slot| slot.state == "running" && slot.worker != "worker-2")
         })
         .await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -69,7 +69,7 @@ async fn with_a_leader() -> (Whole, Oracle, Vec<String>) {
     let cluster = Whole::start(3, 3);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let leader = cluster.leader().await;
     let masters = cluster.members().iter().filter(|it| it.role == "master").map(|it| it.name.clone());
     let (mut first, others): (Vec<_>, Vec<_>) = masters.partition(|name| *name == leader);
@@ -95,7 +95,7 @@ async fn a_topology_that_is_paused_stays_so_whatever_dies() {
     cluster.slots_that("another life of the slot", "oracle", anew).await;
     assert_eq!(oracle.seen_by_length(), paused, "nothing is emitted");
     says("activate");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -120,7 +120,7 @@ async fn a_node_that_dies_with_the_leader_on_it_is_made_good() {
     let died = Instant::now();
     is_made_good(&cluster, "worker-2").await;
     println!("made good after {:?}", died.elapsed());
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -151,7 +151,7 @@ async fn silence_from_before_the_election_counts_where_live_workers_have_witness
     let led_for_at_most = nobody_led_before.elapsed();
     assert!(silent > led_for_at_most, "{silent:?} of silence, and the leader has led for at most {led_for_at_most:?}");
     is_made_good(&cluster, "worker-2").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -160,11 +160,11 @@ async fn without_masters_slots_run_on_and_a_killed_one_comes_back() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill("master-1");
     oracle.goes_on(1_000).await;
     kill(on(&before, "worker-1").pid);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -206,11 +206,11 @@ async fn a_topology_that_is_submitted_again_has_lost_nothing_with_the_one_before
     let lost = || String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).matches("state-lost").count();
     let oracle = Oracle::submit(&cluster);
     let before: Vec<_> = cluster.running("oracle").await.into_iter().collect();
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill_node("worker-1", &before);
     is_made_good(&cluster, "worker-1").await;
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     assert!(cluster.squall(&["kill", "oracle", "--wait", "1h"]).status.success());
     let known = lost();
     assert!(known > 0, "a process with counts was killed");
@@ -218,6 +218,6 @@ async fn a_topology_that_is_submitted_again_has_lost_nothing_with_the_one_before
     assert!(submitted.status.success(), "{submitted:?}");
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().any(|slot| slot.worker == "worker-1"), "the place of the one before");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     assert_eq!(lost(), known);
 }

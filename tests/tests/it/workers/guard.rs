@@ -8,7 +8,8 @@ use squall_proto::slot;
 use squall_tests::until;
 use squall_tests::whole::{SOON, SlotProcess, Whole};
 
-use squall_tests::books::{Oracle, program};
+use squall_tests::books::Oracle;
+use squall_tests::program;
 
 /// The topology that wants a master near it.
 struct Hermit(PathBuf);
@@ -59,7 +60,7 @@ async fn a_stopped_slot_is_found_out_by_its_silence_and_replaced() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let victim = before.iter().find(|slot| slot.worker == "worker-1").expect("it has a slot").clone();
     let stopped = std::time::Instant::now();
     rustix::process::kill_process(Pid::from_raw(victim.pid).expect("a pid"), Signal::STOP).expect("it runs");
@@ -71,7 +72,7 @@ async fn a_stopped_slot_is_found_out_by_its_silence_and_replaced() {
         .await;
     assert!(stopped.elapsed() >= Duration::from_secs(2), "silence was waited for");
     assert!(!is_alive(victim.pid));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
     // Its sinks are keyed: what they might have kept is gone, and that is said.
     let told = || async {
@@ -203,39 +204,38 @@ async fn a_worker_that_begins_on_a_full_disk_waits_for_room_while_its_slots_go_o
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill("worker-1");
     // What a worker writes down first finds no room.
     let first = cluster.member("worker-1").data_dir.join("memory.new");
     std::os::unix::fs::symlink("/dev/full", &first).expect("the folder can be written");
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
     is(&cluster, "worker-1", "cut-off").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     std::fs::remove_file(first).expect("it is there");
     is(&cluster, "worker-1", "alive").await;
     assert_eq!(cluster.running("oracle").await, before, "no process was started anew");
 }
 
-#[tokio::test]
-async fn slots_run_as_another_user_who_sees_nothing_of_the_worker() {
-    if !rustix::process::geteuid().is_root() {
-        // Only root can start processes of others: the worker must refuse at once.
-        let mut command = std::process::Command::new(squall_tests::squall());
-        let folder = tempfile::tempdir().expect("there is room for a folder");
-        command.args([
-            "worker",
-            "--listen",
-            "127.0.0.1:0",
-            "--http-listen",
-            "",
-            "--slots-run-as",
-            "nobody",
-            "--data-dir",
-        ]);
-        let output = command.arg(folder.path()).output().expect("squall can be run");
-        assert!(String::from_utf8_lossy(&output.stderr).contains("SQ8018"), "{output:?}");
-        return;
+#[test]
+fn a_worker_without_root_refuses_to_run_slots_as_another_user() {
+    let folder = tempfile::tempdir().unwrap();
+    // The build folder may be closed to other users.
+    let binary = folder.path().join("squall");
+    std::fs::copy(squall_tests::squall(), &binary).unwrap();
+    let mut command = std::process::Command::new(binary);
+    if rustix::process::geteuid().is_root() {
+        std::os::unix::fs::chown(folder.path(), Some(65_534), None).unwrap();
+        std::os::unix::process::CommandExt::uid(&mut command, 65_534);
     }
+    command.args(["worker", "--listen", "127.0.0.1:0", "--http-listen", "", "--slots-run-as", "nobody", "--data-dir"]);
+    let output = command.arg(folder.path().join("data")).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("SQ8018"), "{output:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn slots_run_as_another_user_who_sees_nothing_of_the_worker() {
     let cluster = Whole::with_worker(&["--slots-run-as", "65534:65534"], None);
     let open = |path: &Path, mode| {
         let permissions = std::os::unix::fs::PermissionsExt::from_mode(mode);

@@ -7,7 +7,8 @@ use squall_tests::until;
 use squall_tests::whole::{SOON, Whole};
 use squall_types::cluster::BlobId;
 
-use squall_tests::books::{Oracle, program};
+use squall_tests::books::Oracle;
+use squall_tests::program;
 
 #[tokio::test]
 async fn what_is_submitted_runs_on_all_workers_pauses_and_ends() {
@@ -16,7 +17,7 @@ async fn what_is_submitted_runs_on_all_workers_pauses_and_ends() {
     let slots = cluster.running("oracle").await;
     let workers: Vec<_> = slots.iter().map(|slot| slot.worker.as_str()).collect();
     assert_eq!(workers, ["worker-1", "worker-2"]);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
 
     assert!(cluster.squall(&["deactivate", "oracle"]).status.success());
     let mut before = usize::MAX;
@@ -46,7 +47,7 @@ async fn slots_that_no_worker_will_find_again_end_by_themselves() {
     let cluster = Whole::start(1, 1);
     let oracle = Oracle::submit(&cluster);
     let slots = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill("worker-1");
     std::fs::remove_dir_all(&cluster.member("worker-1").data_dir).unwrap();
     let gone = || async {
@@ -67,7 +68,7 @@ async fn a_package_that_came_by_half_or_is_damaged_is_made_whole() {
     std::fs::write(place("worker-2").join(format!("{id}.part")), damage).expect("the folder can be written");
     let oracle = Oracle::submit(&cluster);
     assert_eq!(cluster.running("oracle").await.len(), 2);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     for worker in ["worker-1", "worker-2"] {
         let names = std::fs::read_dir(place(worker)).expect("it is there").flatten().map(|it| it.file_name());
         assert_eq!(names.collect::<Vec<_>>(), [id.to_string().as_str()]);

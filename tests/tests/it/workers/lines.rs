@@ -45,7 +45,7 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let told = |line: &[&str]| String::from_utf8_lossy(&cluster.squall(line).stdout).into_owned();
     let all = told(&["logs", "oracle", "--grep", "running$"]);
     for slot in &before {

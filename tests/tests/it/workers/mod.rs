@@ -6,5 +6,6 @@ mod life;
 mod lines;
 mod moves;
 mod restored;
+mod rolling_upgrade;
 mod secured;
 mod upgrades;

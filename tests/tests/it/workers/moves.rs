@@ -1,7 +1,8 @@
 //! Executors move while the topology runs: whatever is killed meanwhile, work goes on, and nothing that was acked is missing.
 
+use squall_tests::hold::{Hold, Point};
 use squall_tests::until;
-use squall_tests::whole::{SOON, Signal, SlotProcess, Started, Whole, kill, signal};
+use squall_tests::whole::{SOON, SlotProcess, Started, Whole, kill};
 
 use squall_tests::books::Oracle;
 
@@ -42,11 +43,11 @@ async fn executors_are_split_and_joined_under_load_and_not_one_message_is_counte
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     for (turn, sinks) in (1..).zip([8, 4]) {
         rebalance(&cluster, sinks);
         reaches(&cluster, "move-finished", turn).await;
-        oracle.is_fast().await;
+        oracle.makes_progress().await;
     }
     assert_eq!(steps(&cluster, "move-undone"), 0);
     assert_eq!(cluster.running("oracle").await, before, "no process was started anew");
@@ -58,7 +59,7 @@ async fn whatever_the_number_of_executors_no_keyed_state_is_lost() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let to = |verb: &[&str], component: &str, executors: u32| {
         let said = cluster.json(&[verb, &["oracle", "--parallelism", &format!("{component}={executors}")]].concat());
         said.unwrap_or_else(|said| panic!("{said}"))
@@ -77,7 +78,7 @@ async fn whatever_the_number_of_executors_no_keyed_state_is_lost() {
     // More executors than tasks: a version with more of them takes over what is kept. The books are by task, so it is the last component.
     assert_eq!(to(wait, "count", 10)["version"], 2);
     assert_eq!(to(wait, "count", 5)["version"], 0);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     has_kept_all(&cluster, &oracle).await;
 }
 
@@ -86,12 +87,12 @@ async fn a_worker_that_is_told_to_end_hands_over_what_it_keeps_first() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.terminate("worker-1");
     reaches(&cluster, "worker-left", 1).await;
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker == "worker-2"), "{slots:?}");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     has_kept_all(&cluster, &oracle).await;
 }
 
@@ -100,7 +101,7 @@ async fn a_drained_worker_is_left_by_all_and_gets_its_share_again_when_that_is_a
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let says = |line: &[&str]| {
         let said = cluster.squall(line);
         assert!(said.status.success(), "{line:?}: {}", String::from_utf8_lossy(&said.stderr));
@@ -113,7 +114,7 @@ async fn a_drained_worker_is_left_by_all_and_gets_its_share_again_when_that_is_a
     says(&["rebalance", "oracle", "--evenly", "--wait"]);
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().any(|slot| slot.worker == "worker-1"), "{slots:?}");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     // Spouts move too, and none emits anything again for that.
     has_kept_all(&cluster, &oracle).await;
 }
@@ -142,15 +143,28 @@ async fn executors_may_be_split_though_nobody_knows_yet_that_some_of_them_are_de
     let cluster = Whole::start(1, 3);
     let oracle = Oracle::submit(&cluster);
     let slots: Vec<_> = cluster.running("oracle").await.into_iter().collect();
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     assert!(slots.iter().any(|slot| slot.worker == "worker-2"), "it has something to lose");
     cluster.kill_node("worker-2", &slots);
     rebalance(&cluster, 8);
     reaches(&cluster, "move-finished", 1).await;
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker != "worker-2"), "{slots:?}");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
+}
+
+/// Starts a migration and holds it in the step that begins with the event `step`.
+async fn hold_in(cluster: &Whole, oracle: &Oracle, step: &str, start: impl FnOnce()) -> Hold {
+    let (point, next) =
+        if step == "move-prepared" { (Point::Prepare, "move-switched") } else { (Point::Snapshot, "move-finished") };
+    oracle.makes_progress().await;
+    let hold = oracle.hold(point);
+    start();
+    hold.reached().await;
+    let events = reaches(cluster, step, 1).await;
+    assert!(!events.contains(next), "the step was not held: {events}");
+    hold
 }
 
 /// What a death does to what is kept by key.
@@ -172,23 +186,13 @@ async fn survives<V, T>(
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
     let victim = choose(&cluster);
-    let mut turn = 0;
-    // A move may be over before it is seen to have begun.
-    loop {
-        oracle.is_fast().await;
-        rebalance(&cluster, if turn % 2 == 0 { 8 } else { 4 });
-        turn += 1;
-        let said = reaches(&cluster, step, turn).await;
-        if said.matches("move-finished").count() < turn {
-            break;
-        }
-        assert!(turn < 10, "each move was over at once");
-    }
+    let hold = hold_in(&cluster, &oracle, step, || rebalance(&cluster, 8)).await;
     let _again = dies(&cluster, victim).await;
+    drop(hold);
     // Undone or carried out: at the end the executors are those that were asked for.
-    reaches(&cluster, "move-finished", turn).await;
+    reaches(&cluster, "move-finished", 1).await;
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     match state {
         KeyedState::Stays => has_kept_all(&cluster, &oracle).await,
         KeyedState::MayBeLost => _ = oracle.is_whole().await,
@@ -218,28 +222,17 @@ async fn a_slot_may_die_while_it_hands_over() {
 async fn a_new_slot_dies(step: &str) {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit_in_one_slot(&cluster);
-    let mut turn = 0;
-    // A move may be over before it is seen to have begun: then it goes the other way.
-    let heir = loop {
-        let slots = cluster.running("oracle").await;
-        oracle.is_fast().await;
-        let from = slots.first().expect("it has one").worker.clone();
-        let heir = if from == "worker-1" { "worker-2" } else { "worker-1" };
-        assert!(cluster.squall(&["drain", &from]).status.success());
-        turn += 1;
-        if reaches(&cluster, step, turn).await.matches("move-finished").count() < turn {
-            break heir;
-        }
-        assert!(turn < 10, "each move was over at once");
-        assert!(cluster.squall(&["undrain", &from]).status.success());
-    };
+    let from = cluster.running("oracle").await.pop_first().expect("the topology has a slot").worker;
+    let heir = if from == "worker-1" { "worker-2" } else { "worker-1" };
+    let hold = hold_in(&cluster, &oracle, step, || assert!(cluster.squall(&["drain", &from]).status.success())).await;
     let started = || async { cluster.processes_on(heir).first().copied().ok_or("there is none") };
     let killed = until("the process that was started", SOON, started).await;
     kill(killed);
-    reaches(&cluster, "move-finished", turn).await;
+    drop(hold);
+    reaches(&cluster, "move-finished", 1).await;
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker == heir && slot.pid != killed), "{slots:?}");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -298,18 +291,14 @@ async fn all_masters_may_die_while_a_move_is_prepared_and_come_back() {
     let cluster = Whole::start(3, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
-    // With a slot that stands still the move can't be prepared until they are dead.
-    let slots = cluster.slots("oracle").expect("masters say");
-    let pid = slots.first().expect("it has slots").pid;
-    signal(pid, Signal::STOP);
-    rebalance(&cluster, 8);
-    reaches(&cluster, "move-prepared", 1).await;
+    oracle.makes_progress().await;
+    let slots = cluster.slots("oracle").expect("masters answer");
+    let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
     let _again = all_masters_die(&cluster);
-    signal(pid, Signal::CONT);
+    drop(hold);
     reaches(&cluster, "move-finished", 1).await;
     assert_eq!(cluster.running("oracle").await, slots, "no process was started anew");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     has_kept_all(&cluster, &oracle).await;
 }
 

@@ -3,7 +3,8 @@
 use squall_tests::until;
 use squall_tests::whole::{SOON, Signal, Whole};
 
-use squall_tests::books::{Oracle, program};
+use squall_tests::books::Oracle;
+use squall_tests::program;
 
 /// Waits until `squall status` lists a process of before, or none any more.
 async fn lists(cluster: &Whole, process: i32, listed: bool) {
@@ -22,7 +23,7 @@ async fn what_came_after_the_backup_runs_on_and_keeps_its_place_until_somebody_e
     cluster.json(&["masters", "backup", &backup]).expect("it is written");
     let oracle = Oracle::submit(&cluster);
     let slot = cluster.running("oracle").await.pop_first().expect("it has one");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
 
     cluster.kill("master-1");
     let master = cluster.member("master-1");

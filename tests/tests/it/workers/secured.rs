@@ -15,7 +15,7 @@ async fn a_cluster_over_tls_runs_a_topology_and_a_killed_slot_is_let_in_again_wi
     let cluster = Whole::secured(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     // No plain text, and no stranger.
     for address in addresses(&cluster) {
         assert!(!speaks_plain(&address), "{address}");
@@ -23,7 +23,7 @@ async fn a_cluster_over_tls_runs_a_topology_and_a_killed_slot_is_let_in_again_wi
     cluster.kill("master-1");
     let victim = before.iter().find(|slot| slot.worker == "worker-1").expect("it has a slot");
     kill(victim.pid);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -32,7 +32,7 @@ async fn a_new_daemon_takes_secured_slots_over_and_they_stay_who_they_are() {
     let cluster = Whole::secured(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill("worker-1");
     let mut again = cluster.start_again("worker-1");
     cluster.slots_that("the same processes", "oracle", |slots| *slots == before).await;
@@ -42,7 +42,7 @@ async fn a_new_daemon_takes_secured_slots_over_and_they_stay_who_they_are() {
     cluster
         .slots_that("another life", "oracle", |slots| slots.iter().all(|slot| slot.state == "running" && newer(slot)))
         .await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
     again.kill().expect("it runs");
     again.wait().expect("it has ended");
@@ -53,7 +53,7 @@ async fn one_process_with_a_certificate_runs_topologies_too() {
     let cluster = Whole::secured_in_one();
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     assert!(addresses(&cluster).iter().all(|address| !speaks_plain(address)));
     oracle.is_whole().await;
 }

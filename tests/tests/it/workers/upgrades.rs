@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::process::Output;
 
-use squall_tests::books::{Oracle, program};
+use squall_tests::books::Oracle;
+use squall_tests::hold::Point;
+use squall_tests::program;
 use squall_tests::until;
 use squall_tests::whole::{SOON, SlotProcess, Whole, kill};
 
@@ -47,13 +49,13 @@ async fn doesnt_make_it(flaw: &str, why: &str) {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let said = oracle.version(&cluster, &["--update", "--wait", "--set", flaw]);
     assert!(!said.status.success());
     let said = String::from_utf8_lossy(&said.stderr).into_owned();
     assert!(said.contains("is undone") && said.contains(why), "{said}");
     assert!(cluster.json(&["describe", "oracle"]).expect("it is there").to_string().contains("SQ5032"));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
     is_counted(&cluster, &oracle).await;
     assert!(!events(&cluster).contains("state-lost"));
@@ -89,7 +91,7 @@ async fn a_version_with_other_tables_is_refused_by_plan_and_by_submit() {
         assert!(why.contains("SQ5031") && why.contains("keeps i64 → enum"), "{why}");
     }
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
 }
 
 #[tokio::test]
@@ -97,12 +99,12 @@ async fn a_version_that_dies_once_it_runs_is_undone_to_the_state_at_the_switch()
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     taken(&oracle.version(&cluster, &["--update", "--wait", "--set", "dies=true"]));
     happens(&cluster, "upgrade-finished", 1).await;
     assert!(events(&cluster).contains("from the keyed state that it had at the switch"), "{}", events(&cluster));
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     // The new version has emitted nothing, so there is nothing that was undone.
     is_counted(&cluster, &oracle).await;
 }
@@ -112,15 +114,15 @@ async fn one_may_go_back_by_hand_while_the_old_version_waits() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
-    taken(&oracle.version(&cluster, &["--update", "--wait"]));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
+    taken(&oracle.version(&cluster, &["--update", "--keep-old", "1h", "--wait"]));
+    oracle.makes_progress().await;
     let refused = oracle.version(&cluster, &["--update"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("SQ5029"));
     taken(&cluster.squall(&["rollback", "oracle", "--wait"]));
     happens(&cluster, "upgrade-finished", 1).await;
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before.clone()));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
     // What it wrote is still to be read, and says that it ended in order.
     let said = String::from_utf8_lossy(&cluster.squall(&["logs", "oracle"]).stdout).into_owned();
@@ -129,7 +131,7 @@ async fn one_may_go_back_by_hand_while_the_old_version_waits() {
     };
     assert!(said.lines().filter(elsewhere).count() > 0, "{said}");
     // The number of what was undone is nobody's again.
-    taken(&oracle.version(&cluster, &["--update", "--wait"]));
+    taken(&oracle.version(&cluster, &["--update", "--keep-old", "1h", "--wait"]));
     assert_eq!(version(&cluster), 3);
 }
 
@@ -138,12 +140,12 @@ async fn a_worker_is_drained_though_the_old_version_waits() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
-    taken(&oracle.version(&cluster, &["--update", "--wait"]));
+    oracle.makes_progress().await;
+    taken(&oracle.version(&cluster, &["--update", "--keep-old", "1h", "--wait"]));
     taken(&cluster.squall(&["drain", "worker-1", "--wait", "--wait-timeout", "30s"]));
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().all(|slot| slot.worker == "worker-2"), "{slots:?}");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     is_counted(&cluster, &oracle).await;
     assert!(!events(&cluster).contains("state-lost"));
 }
@@ -153,16 +155,16 @@ async fn a_program_with_the_sdk_of_before_outlives_its_daemon_moves_and_is_repla
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit_of_before(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     cluster.kill("worker-1");
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
     taken(&cluster.squall(&["drain", "worker-2", "--wait", "--wait-timeout", "30s"]));
     let slots = cluster.running("oracle").await;
     assert!(slots.len() == 1 && slots.is_subset(&before), "{slots:?}");
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     taken(&cluster.squall(&["undrain", "worker-2"]));
     taken(&oracle.of_today().version(&cluster, &["--update", "--in-place", "--wait"]));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -190,45 +192,53 @@ impl Victim {
     }
 }
 
-/// Kills something right when a step of an upgrade has been taken and the next hasn't. Whether the upgrade is undone then, or carried out:
-/// nothing that was acked is missing.
-async fn survives(victim: Victim, [step, next]: [&str; 2]) {
+/// A step of an upgrade.
+struct Step {
+    /// The events that start and end the step.
+    events: [&'static str; 2],
+    /// The point that keeps the step from ending. `None` for the standby period, which a long `--keep-old` holds.
+    hold: Option<Point>,
+}
+
+/// Kills a process during a step. Whether the upgrade then completes or rolls back, no acked message is missing.
+async fn survives(victim: Victim, Step { events: [step, next], hold }: Step) {
     let cluster = Whole::start(if matches!(victim, Victim::Leader) { 3 } else { 1 }, 2);
     let oracle = Oracle::submit(&cluster);
-    let mut turn = 0;
-    // A step may be over before it is seen: then another version is submitted.
-    loop {
-        let old = cluster.running("oracle").await;
-        oracle.is_fast().await;
-        taken(&oracle.version(&cluster, &["--update", "--keep-old", "1s"]));
-        turn += 1;
-        happens(&cluster, step, turn).await;
-        let process = victim.process(&cluster, &old).await;
-        if events(&cluster).matches(next).count() < turn {
-            kill(process);
-            break;
-        }
-        assert!(turn < 10, "each upgrade was over at once");
-        happens(&cluster, "upgrade-finished", turn).await;
+    let old = cluster.running("oracle").await;
+    oracle.makes_progress().await;
+    let hold = hold.map(|point| oracle.hold(point));
+    taken(&oracle.version(&cluster, &["--update", "--keep-old", if hold.is_some() { "1s" } else { "1h" }]));
+    happens(&cluster, step, 1).await;
+    if let Some(hold) = &hold {
+        hold.reached().await;
+    }
+    let process = victim.process(&cluster, &old).await;
+    assert!(!events(&cluster).contains(next), "the step was not held: {}", events(&cluster));
+    kill(process);
+    match (hold, victim) {
+        (Some(hold), _) => drop(hold),
+        // Draining a worker ends the standby period, as does losing a standby slot.
+        (None, Victim::Leader) => taken(&cluster.squall(&["drain", "worker-1", "--wait"])),
+        (None, Victim::OldSlot | Victim::NewSlot) => {}
     }
     until("the end of the upgrade", SOON, || async {
         let said = events(&cluster);
         let over = ["upgrade-finished", "upgrade-undone"].map(|kind| said.matches(kind).count());
-        if over.iter().sum::<usize>() >= turn { Ok(()) } else { Err(said) }
+        if over.iter().sum::<usize>() >= 1 { Ok(()) } else { Err(said) }
     })
     .await;
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     match victim {
         Victim::Leader => is_counted(&cluster, &oracle).await,
         Victim::OldSlot | Victim::NewSlot => _ = oracle.is_whole().await,
     }
 }
 
-const PREPARED: [&str; 2] = ["upgrade-begun", "upgrade-draining"];
-const AT_REST: [&str; 2] = ["upgrade-draining", "upgrade-handing"];
-const HANDS_OVER: [&str; 2] = ["upgrade-handing", "upgrade-switched"];
-const OLD_WAITS: [&str; 2] = ["upgrade-switched", "upgrade-finished"];
+const PREPARED: Step = Step { events: ["upgrade-begun", "upgrade-draining"], hold: Some(Point::Prepare) };
+const AT_REST: Step = Step { events: ["upgrade-draining", "upgrade-handing"], hold: Some(Point::Ack) };
+const HANDS_OVER: Step = Step { events: ["upgrade-handing", "upgrade-switched"], hold: Some(Point::Snapshot) };
+const OLD_WAITS: Step = Step { events: ["upgrade-switched", "upgrade-finished"], hold: None };
 
 #[tokio::test]
 async fn a_slot_of_the_new_version_may_die_while_it_is_prepared() {
@@ -280,10 +290,10 @@ async fn versions_know_each_other_by_their_certificates_where_slots_speak_tls() 
     let cluster = Whole::secured(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     taken(&oracle.version(&cluster, &["--update", "--keep-old", "1s", "--wait"]));
     happens(&cluster, "upgrade-finished", 1).await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     is_counted(&cluster, &oracle).await;
 }
 
@@ -292,14 +302,14 @@ async fn without_room_beside_the_old_version_a_new_one_is_refused_or_takes_its_p
     let cluster = Whole::with_worker(&["--slots-count", "1"], None);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let refused = oracle.version(&cluster, &["--update"]);
     let refused = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(refused.contains("SQ5030") && refused.contains("--in-place"), "{refused}");
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
     taken(&oracle.version(&cluster, &["--update", "--in-place", "--wait"]));
     assert_eq!(version(&cluster), 2);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -316,14 +326,14 @@ async fn a_version_that_crashes_again_and_again_is_replaced_or_gone_back_from() 
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     crashes(&cluster, &oracle);
     taken(&oracle.version(&cluster, &["--update", "--keep-old", "1s", "--wait"]));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     happens(&cluster, "upgrade-finished", 1).await;
     crashes(&cluster, &oracle);
     taken(&cluster.squall(&["rollback", "oracle", "--wait"]));
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     oracle.is_whole().await;
 }
 
@@ -332,7 +342,7 @@ async fn a_new_version_counts_on_where_the_old_one_has_stopped() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     let plan =
         cluster.json(&["plan", "submit", &program("oracle").display().to_string(), "--update"]).expect("it can be");
     let states = plan["states"].as_array().expect("they are listed").iter();
@@ -342,7 +352,7 @@ async fn a_new_version_counts_on_where_the_old_one_has_stopped() {
     assert_eq!(plan["moves"].as_array().map(Vec::len), Some(14), "{plan}");
     taken(&oracle.version(&cluster, &["--update", "--keep-old", "2s", "--wait"]));
     assert_eq!(version(&cluster), 2);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     happens(&cluster, "upgrade-finished", 1).await;
     let after = cluster.running("oracle").await;
     assert!(after.iter().all(|slot| before.iter().all(|old| old.pid != slot.pid)), "{before:?} {after:?}");
@@ -353,6 +363,6 @@ async fn a_new_version_counts_on_where_the_old_one_has_stopped() {
     assert!(reason.starts_with("version 3, which is version 1 again, is started beside version 2"), "{plan}");
     taken(&cluster.squall(&["rollback", "oracle", "--wait"]));
     assert_eq!(version(&cluster), 3);
-    oracle.is_fast().await;
+    oracle.makes_progress().await;
     is_counted(&cluster, &oracle).await;
 }
