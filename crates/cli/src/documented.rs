@@ -1,4 +1,4 @@
-//! What the documentation shows on command lines exists, and what the sources advise.
+//! Checks that every command and flag mentioned in the docs or in a message exists.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What ends a command otherwise than well, and what it says then.
+//! Defines the CLI's errors, with their error codes, suggested fixes and exit codes.
 
 use std::error::Error;
 use std::io;
@@ -16,22 +16,22 @@ use squall_worker::WorkerError;
 use crate::client::SettingsError;
 use crate::demo::DemoError;
 
-/// What the process ends with. `docs/cli.md` has the list.
+/// A process exit code, as listed in `docs/cli.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It was refused, or failed.
+    /// The command failed or was rejected.
     Failed = 1,
-    /// The command line, or the settings, are wrong.
+    /// The arguments or settings are invalid.
     Usage = 2,
-    /// No master answered, or not in time: for a change, what came of it isn't known.
+    /// No master responded in time. A change may have been applied.
     Unreachable = 3,
-    /// What was waited for didn't come.
+    /// The `--wait` condition was not met.
     NotYet = 4,
-    /// Who calls isn't known, or may not.
+    /// Authentication failed or permission was denied.
     Denied = 5,
-    /// `status --check`: it works, but not as it should.
+    /// `status --check`: the cluster is degraded.
     Amber = 6,
-    /// `status --check`: it doesn't work.
+    /// `status --check`: the cluster is failing.
     Red = 7,
 }
 
@@ -41,7 +41,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Why a command didn't do what it should.
+/// An error that stops a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
     /// The demo ended early.
@@ -62,25 +62,25 @@ pub enum CliError {
     /// A master doesn't start, or failed.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// A cluster's next life isn't begun.
+    /// A restore or disaster recovery failed.
     #[error(transparent)]
     Offline(#[from] OfflineError),
     /// A worker doesn't start, or failed.
     #[error(transparent)]
     Worker(#[from] WorkerError),
-    /// A master said no.
+    /// A master rejected the request.
     #[error("{}", .0.cause)]
     Refused(Failure),
     /// No master could be reached.
-    #[error("no master answers at {tried}")]
+    #[error("cannot reach a master at {tried}")]
     NoMaster {
         /// The addresses.
         tried: String,
-        /// What the last attempt met.
+        /// The error of the last attempt.
         #[source]
         source: Option<Box<dyn Error + Send + Sync>>,
     },
-    /// A connection wasn't agreed on.
+    /// The TLS handshake failed.
     #[error("{address}: {fault}")]
     Tls {
         /// Which master.
@@ -89,54 +89,54 @@ pub enum CliError {
         #[source]
         fault: Fault,
     },
-    /// The time is over.
-    #[error("no answer within {within}; {outcome}")]
+    /// The request timed out.
+    #[error("request timed out after {within}; {outcome}")]
     TimedOut {
         /// The deadline.
         within: String,
-        /// What is known of what was asked for.
+        /// Whether the request may have taken effect.
         outcome: &'static str,
-        /// What a master says can be done.
+        /// The fix suggested by a master, if any.
         next: Option<String>,
-        /// What the last attempt met.
+        /// The error of the last attempt.
         #[source]
         source: Option<Box<dyn Error + Send + Sync>>,
     },
-    /// Something else answered than a master.
-    #[error("{address} answers, but not as a master does")]
+    /// The server is not a master.
+    #[error("the server at {address} is not a Squall master")]
     NotAMaster {
-        /// Who.
+        /// The server's address.
         address: String,
-        /// What it said.
+        /// The server's response.
         #[source]
         source: Box<tonic::Status>,
     },
     /// A program doesn't describe its topology.
-    #[error("{} doesn't describe a topology: {why}", program.display())]
+    #[error("cannot get a topology description from {}: {why}", program.display())]
     NotDescribed {
         /// Which program.
         program: PathBuf,
-        /// What it did instead.
+        /// The reason.
         why: String,
-        /// What the system or the reader said.
+        /// The underlying error.
         #[source]
         source: Option<Box<dyn Error + Send + Sync>>,
     },
     /// A file can't be read or written.
-    #[error("can't {what} {}", path.display())]
+    #[error("cannot {what} {}", path.display())]
     File {
         /// `read` or `write`.
         what: &'static str,
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A file of a certificate is there already.
-    #[error("{} is there already, and is never replaced", .0.display())]
+    /// A certificate or key file already exists.
+    #[error("{} already exists and will not be overwritten", .0.display())]
     CertExists(PathBuf),
-    /// A file that is to be made is there already.
-    #[error("{} is there already, and is never replaced", .0.display())]
+    /// The output file already exists.
+    #[error("{} already exists and will not be overwritten", .0.display())]
     Exists(PathBuf),
     /// The SDK isn't to be found.
     #[error("no SDK of Squall {}", Looked(looked_in.as_deref()))]
@@ -144,42 +144,42 @@ pub enum CliError {
         /// The folder that was given.
         looked_in: Option<PathBuf>,
     },
-    /// Several packages begin with what was given as an id, or none does.
-    #[error("{} an id that begins with {given:?}", Several(*.found))]
+    /// An ID prefix matches several packages, or none.
+    #[error("{} an ID starting with {given:?}", Several(*.found))]
     NotOnePackage {
-        /// What was given.
+        /// The prefix.
         given: String,
-        /// How many there are.
+        /// The number of matches.
         found: usize,
     },
-    /// Of several processes each would need it for itself.
-    #[error("{setting} ({origin}) is for one daemon: it can't be so for several processes")]
+    /// A per-daemon setting was given for a multi-process cluster.
+    #[error("{setting} ({origin}) applies to a single daemon and cannot be shared by several processes")]
     OfOneProcess {
-        /// Which setting.
+        /// The setting's key.
         setting: &'static str,
-        /// What sets it.
+        /// The source of the value.
         origin: String,
     },
-    /// It didn't come in time.
+    /// An awaited condition was not met.
     #[error("{what}")]
     NotYet {
-        /// What isn't so yet.
+        /// The unmet condition.
         what: String,
-        /// What to do next.
+        /// The suggested fix.
         next: String,
     },
     /// No error has this code.
-    #[error("there is no error {0}")]
+    #[error("unknown error code {0}")]
     NoSuchCode(String),
-    /// Nobody can be told.
-    #[error("can't write to standard output")]
+    /// Writing to stdout failed.
+    #[error("cannot write to standard output")]
     NoStdout(#[source] io::Error),
-    /// The system refuses.
-    #[error("the system refuses {what}")]
+    /// An operating system call failed.
+    #[error("cannot {what}")]
     System {
-        /// What was needed.
+        /// The failed action, as a verb phrase.
         what: &'static str,
-        /// What it said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -224,20 +224,20 @@ impl Error for Fault {
     }
 }
 
-/// One thing to be said.
+/// An error as shown to the user.
 pub struct Said {
     /// Its code.
     pub code: Code,
-    /// What happened.
+    /// The error message.
     pub what: String,
-    /// Why, one for each cause.
+    /// The chain of causes, outermost first.
     pub causes: Vec<String>,
-    /// What to do next.
+    /// The suggested fix.
     pub next: String,
 }
 
 impl CliError {
-    /// What the process ends with.
+    /// Returns the exit code.
     pub fn exit(&self) -> Exit {
         match self {
             Self::Config(_)
@@ -272,7 +272,7 @@ impl CliError {
         }
     }
 
-    /// Everything that has to be said of it.
+    /// Returns one diagnostic per problem.
     pub fn said(&self) -> Vec<Said> {
         match self {
             Self::Config(errors) => errors.iter().map(|error| say(error.code(), error, error.next_step())).collect(),
@@ -326,28 +326,28 @@ impl CliError {
             Self::Settings(error) => error.next_step(),
             Self::Material(error) => error.next_step().to_owned(),
             Self::Cert(error) => error.next_step().to_owned(),
-            Self::CertExists(_) => "remove it yourself if nobody uses it, or take another --name or --dir".to_owned(),
+            Self::CertExists(_) => "delete the file if it is unused, or choose another --name or --dir".to_owned(),
             Self::Refused(failure) => failure.next_step.clone(),
-            Self::NoMaster { .. } => "start one with `squall up`, or name one with --connect".to_owned(),
+            Self::NoMaster { .. } => "start a cluster with `squall up`, or set the address with --connect".to_owned(),
             Self::Tls { fault, .. } => fault.0.next_step().to_owned(),
             Self::TimedOut { next: Some(next), .. } => next.clone(),
             Self::TimedOut { next: None, .. } => {
-                "`squall status` says how the cluster does; raise --timeout if it is only slow".to_owned()
+                "check the cluster with `squall status`; if it is only slow, increase --timeout".to_owned()
             }
             Self::NotAMaster { .. } => {
-                "look what listens there; masters speak gRPC on port 7400 unless told otherwise".to_owned()
+                "check the address; masters serve gRPC on port 7400 by default".to_owned()
             }
-            Self::NotDescribed { .. } => "give the binary of a topology, a program that calls squall::main; --description takes a description alone".to_owned(),
-            Self::File { .. } => "check the name, who may use it, and the room on that disk".to_owned(),
-            Self::Exists(_) => "name another file, or remove that one yourself".to_owned(),
+            Self::NotDescribed { .. } => "pass a binary that calls squall::main, or a JSON description with --description".to_owned(),
+            Self::File { .. } => "check the path, its permissions and the free disk space".to_owned(),
+            Self::Exists(_) => "choose another path, or delete the existing file".to_owned(),
             Self::NoSdk { .. } => "give --path with a clone of Squall's repository, or --git with its address".to_owned(),
-            Self::NotOnePackage { .. } => "`squall -o wide blobs list` has the ids; give more digits of one".to_owned(),
-            Self::OfOneProcess { .. } => "leave it out, or start each with `squall master` or `squall worker`, and settings of its own; `squall up` without --masters and --workers takes it too".to_owned(),
+            Self::NotOnePackage { .. } => "run `squall -o wide blobs list` and use a prefix that matches exactly one ID".to_owned(),
+            Self::OfOneProcess { .. } => "remove the setting, run `squall up` without --masters and --workers, or start each daemon with `squall master` or `squall worker`".to_owned(),
             Self::NotYet { next, .. } => next.clone(),
             Self::NoSuchCode(_) => "`squall explain` lists all codes".to_owned(),
-            Self::NoStdout(_) => "look at where stdout leads to: a full disk, a closed pipe".to_owned(),
+            Self::NoStdout(_) => "check whether standard output goes to a full disk or a closed pipe".to_owned(),
             Self::System { .. } => {
-                "look at the limits of this user (`ulimit -a`), and into the system's log".to_owned()
+                "check the resource limits (`ulimit -a`) and the system log".to_owned()
             }
         }
     }
@@ -365,13 +365,13 @@ fn say(code: Code, error: &dyn Error, next: impl Into<String>) -> Said {
 }
 
 impl Said {
-    /// As people read it.
+    /// Formats the diagnostic as text.
     pub fn text(&self) -> String {
         let causes: String = self.causes.iter().map(|cause| format!("cause: {cause}\n")).collect();
         format!("error[{}]: {}\n{causes}next: {}\n", self.code, self.what, self.next)
     }
 
-    /// As machines do.
+    /// Formats the diagnostic as JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::json!({
             "error": { "code": self.code.to_string(), "what": self.what, "causes": self.causes, "next_step": self.next }

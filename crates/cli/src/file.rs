@@ -1,14 +1,14 @@
-//! Files that this process makes: never in the place of another, and whole or not at all.
+//! Creates output files without overwriting existing ones or leaving partial downloads.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
-/// A new file; one that is there is never replaced. A secret one is its owner's alone.
+/// Creates a new file. Only the owner can read a `secret` file.
 ///
 /// # Errors
-/// If it is there, or can't be made.
+/// Fails if the file exists or cannot be created.
 pub fn create(path: &Path, secret: bool) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
@@ -17,7 +17,7 @@ pub fn create(path: &Path, secret: bool) -> io::Result<File> {
     options.open(path)
 }
 
-/// A file that is written beside its place, and gets its name when it is whole. Dropped before, it leaves nothing.
+/// A temporary file that is moved to its target path when complete, or deleted on drop.
 pub struct Partial {
     file: File,
     beside: PathBuf,
@@ -26,10 +26,10 @@ pub struct Partial {
 }
 
 impl Partial {
-    /// Begins a file. A secret one is its owner's alone.
+    /// Creates a temporary file next to `target`. Only the owner can read a `secret` file.
     ///
     /// # Errors
-    /// If it is there already, or can't be made.
+    /// Fails if `target` exists or the file cannot be created.
     pub fn begin(target: &Path, secret: bool) -> io::Result<Self> {
         if target.symlink_metadata().is_ok() {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -41,25 +41,25 @@ impl Partial {
         Ok(Self { file: create(&beside, secret)?, beside, target: target.to_owned(), written: 0 })
     }
 
-    /// How many bytes it has.
+    /// Returns the number of bytes written.
     pub const fn written(&self) -> u64 {
         self.written
     }
 
-    /// Adds to it.
+    /// Appends bytes.
     ///
     /// # Errors
-    /// If the disk doesn't take it.
+    /// Fails on an I/O error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)?;
         self.written += bytes.len() as u64;
         Ok(())
     }
 
-    /// Empties it.
+    /// Truncates the file.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails on an I/O error.
     pub fn start_over(&mut self) -> io::Result<()> {
         self.file.set_len(0)?;
         self.file.rewind()?;
@@ -67,10 +67,10 @@ impl Partial {
         Ok(())
     }
 
-    /// Gives it its name. How many bytes it has.
+    /// Moves the file to its target path and returns its size.
     ///
     /// # Errors
-    /// If another file has come to have that name, or the disk refuses.
+    /// Fails if the target now exists, or on an I/O error.
     pub fn keep(self) -> io::Result<u64> {
         self.file.sync_all()?;
         match std::fs::hard_link(&self.beside, &self.target) {

@@ -1,6 +1,7 @@
-//! The binary `squall`: daemons, and everything that an operator does with a cluster.
+//! The `squall` binary: runs the daemons and manages clusters.
 //!
-//! Invariants: stdout is data, stderr is talk; every error has a code, its causes and a next step; exit codes mean what `docs/cli.md` says.
+//! Results go to stdout and diagnostics to stderr. Every error has a code, its causes and a suggested fix.
+//! `docs/cli.md` lists the exit codes.
 
 mod client;
 mod demo;
@@ -26,14 +27,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  it was done
-  1  it was refused, or failed
-  2  the command line, a setting or a configuration is wrong
-  3  no master answered in time; a change may have been made
-  4  what --wait waited for didn't come
-  5  who calls isn't known, or may not
-  6  status --check: something is amber
-  7  status --check: something is red";
+  0  success
+  1  the command failed or was rejected
+  2  invalid arguments, settings or configuration
+  3  no master responded in time; a change may have been applied
+  4  the --wait condition was not met
+  5  authentication failed or permission denied
+  6  status --check: health is amber
+  7  status --check: health is red";
 
 /// Squall, a distributed real-time stream processor.
 #[derive(Parser)]
@@ -56,7 +57,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Says on stderr what went wrong, in the form that was asked for.
+/// Prints an error to stderr in the requested format and returns its exit code.
 fn report(error: &CliError, output: Option<Output>) -> ExitCode {
     for said in error.said() {
         match output {

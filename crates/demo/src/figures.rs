@@ -1,4 +1,4 @@
-//! The figures beside the hashtags.
+//! Extracts the demo's throughput, delivery and latency metrics from a snapshot.
 
 use squall::metrics::{LatencySnapshot, Snapshot};
 
@@ -6,7 +6,7 @@ use super::count::LATE;
 use super::merge::Merge;
 use super::source::BAD_LINES;
 
-/// What the topology has done so far.
+/// The topology's cumulative metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     /// When, in nanoseconds.
@@ -32,7 +32,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// The figures in a snapshot.
+    /// Reads the metrics from a snapshot.
     pub fn of(snapshot: &Snapshot) -> Self {
         let spouts = snapshot.spouts();
         let counter = |component: &str, name: &str| {

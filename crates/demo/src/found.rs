@@ -1,11 +1,11 @@
-//! What the topology has found, as its figures say.
+//! Extracts the trending hashtags and input warnings from a metrics snapshot.
 
 use squall::metrics::Snapshot;
 
 use super::show::{Show, Trend};
 use super::source::{NEXT_POST, NOTES, READ_FAILED};
 
-/// What has been found so far.
+/// The demo's results so far.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
     /// The newest window's.
@@ -21,7 +21,7 @@ pub struct Found {
 }
 
 impl Found {
-    /// What a snapshot says.
+    /// Reads the results from a snapshot.
     pub fn of(snapshot: &Snapshot) -> Self {
         let texts = |component| snapshot.component(component).map(|it| &it.user.texts);
         let (window, overall) = texts(Show::NAME).map(Show::shown).unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Hashtags in a text, and the bolt that takes them out of posts.
+//! Extracts hashtags from posts.
 //!
-//! A hashtag is `#` (or the full-width `＃`) and a word after it: letters, digits, marks and underscores of any script, with at
-//! least one letter. It can't follow a letter, a digit, an underscore or `&` at once (`a#b`, `&#39;`), and `#` in a URL is none.
-//! `##tag` is `tag`, and `#one#two` is `one` alone. Case and the way that accents are encoded make no difference: `#Straße` is
-//! `#STRASSE`.
+//! A hashtag is `#` (or the full-width `＃`) followed by letters, digits, marks and underscores of any script, with at
+//! least one letter. It cannot directly follow a letter, digit, underscore or `&` (`a#b`, `&#39;`), or be part of a
+//! URL. `##tag` yields `tag`, and `#one#two` yields only `one`. Case and accent encoding are normalised, so `#Straße`
+//! equals `#STRASSE`.
 
 use std::borrow::Cow;
 use std::num::NonZeroU64;
@@ -27,7 +27,7 @@ impl Hashtags {
     fn panic_if_asked(&mut self) {
         self.taken += 1;
         if self.panics_after.is_some_and(|posts| self.taken > posts.get()) {
-            panic!("--panic-every asked for it");
+            panic!("panic injected by --panic-every");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Trending hashtags: the topology of `squall demo`.
+//! The trending-hashtags topology that `squall demo` runs.
 //!
-//! Posts → extract hashtags → count each over a sliding window → merge the most frequent → show them. Written against the public SDK
-//! alone: start a topology of your own from here. What it finds comes back among its figures, so the same is seen wherever it runs.
+//! It extracts hashtags from posts, counts them over a sliding window and merges the most frequent. It uses only the
+//! public SDK, so it can serve as a template. Results are published as metrics, which works both locally and on a
+//! cluster.
 
 mod count;
 mod figures;

@@ -1,4 +1,4 @@
-//! Merges what the counting tasks found most frequent.
+//! Merges the counting tasks' partial rankings into one ranking per window.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The rows that flow through the topology.
+//! Defines the rows that flow through the topology.
 
 use std::collections::BTreeMap;
 

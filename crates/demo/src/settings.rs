@@ -1,4 +1,4 @@
-//! What the components are told: settings of the topology, so that they come to wherever it runs.
+//! Defines the demo's settings, which reach every slot through the topology configuration.
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use squall::{BoltContext, ContextError, SpoutContext, Timestamp, WindowError, Wi
 /// The topology's setting that holds all of them.
 const KEY: &str = "demo";
 
-/// What the components are told.
+/// Settings shared by the demo's components.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     /// Where posts come from.
@@ -101,7 +101,7 @@ impl Settings {
     }
 }
 
-/// Who knows the topology's settings.
+/// Reads the demo's settings from a component's context.
 pub trait Told {
     /// The demo's.
     ///

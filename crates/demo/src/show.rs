@@ -1,4 +1,4 @@
-//! Shows what trends: as texts among the figures, which come to whoever watches the topology, wherever it runs.
+//! Publishes the latest rankings as text metrics.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ pub struct Show {
 }
 
 impl Show {
-    /// What it is called.
+    /// The name.
     pub const NAME: &str = "show";
     const WINDOW: &str = "window";
     const OVERALL: &str = "overall";

@@ -1,4 +1,4 @@
-//! The topology in this process, held to a naive computation.
+//! Compares the topology's results with a naive computation.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The topology: posts → hashtags → count → merge → show.
+//! Builds the topology: posts → hashtags → count → merge → show.
 
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use super::settings::{Posts, Settings};
 use super::show::Show;
 use super::source::{Input, Source};
 
-/// What it is called.
+/// The name.
 pub const NAME: &str = "trending";
 
 /// How large it is, and what it promises.

@@ -1,4 +1,4 @@
-//! One call, tried until it is answered or its time is over.
+//! Sends a request to the masters and retries until it succeeds or times out.
 
 use std::error::Error;
 use std::future::Future;
@@ -68,15 +68,15 @@ may_be_stale!(
     ListBlobsResponse
 );
 
-/// What an attempt came to.
+/// The result of one attempt.
 enum Attempt<T> {
     Answered(T),
-    /// It may work elsewhere, or later.
+    /// The request may succeed later or on another master.
     Again {
         leader: Option<HostPort>,
         error: Met,
     },
-    /// It won't.
+    /// The request failed permanently.
     Ended(CliError),
 }
 
@@ -165,7 +165,7 @@ impl Client {
         pace: &Pace,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
-        self.call("what has come is kept: the same again goes on from there", pace, call).await
+        self.call("run the command again to resume the upload", pace, call).await
     }
 
     /// Changes something. The same request, request id included, is sent with each attempt.
@@ -176,7 +176,7 @@ impl Client {
         &mut self,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
-        self.call("it may have been done, or may still be", &Pace::short(), call).await
+        self.call("the change may have been applied, or may still be", &Pace::short(), call).await
     }
 
     async fn call<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
@@ -324,7 +324,7 @@ fn judge<T>(address: &HostPort, status: Status) -> Attempt<T> {
     }
     match status.code() {
         Code::Cancelled | Code::DeadlineExceeded => {
-            let error = Met::Broken(format!("{address} took the call, and gave no answer in time"));
+            let error = Met::Broken(format!("{address} accepted the request but did not respond in time"));
             Attempt::Again { leader: None, error }
         }
         Code::Unavailable | Code::Unknown | Code::Aborted => {
@@ -334,17 +334,17 @@ fn judge<T>(address: &HostPort, status: Status) -> Attempt<T> {
     }
 }
 
-/// What an attempt met that may be tried again.
+/// A failure after which the request can be retried.
 #[derive(Debug, thiserror::Error)]
 enum Met {
     /// A master asked to try again.
     #[error("{code}: {cause}")]
     Word {
-        /// Why.
+        /// The error code.
         code: squall_types::Code,
-        /// In words.
+        /// The error message.
         cause: String,
-        /// What can be done.
+        /// The suggested fix.
         next_step: String,
     },
     /// The connection broke, or there was none.

@@ -1,4 +1,4 @@
-//! Connections to masters.
+//! Opens gRPC connections to masters and adds the token and deadline to each request.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The clock and the dice of this process.
+//! Reads the wall clock and generates request IDs.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,6 +16,6 @@ pub fn now() -> UnixMillis {
 pub fn request_id() -> Result<RequestId, CliError> {
     let mut random = [0; 16];
     let filled = getrandom::fill(&mut random).map_err(std::io::Error::from);
-    filled.map_err(|source| CliError::System { what: "random numbers", source })?;
+    filled.map_err(|source| CliError::System { what: "generate random numbers", source })?;
     Ok(RequestId::new(now(), u128::from_le_bytes(random)))
 }

@@ -1,7 +1,7 @@
-//! Calls to a cluster: whichever master answers.
+//! The cluster client, which fails over between masters.
 //!
-//! Invariants: a change that is tried again carries the same request id, so it is done once; a call ends within its deadline, and if a
-//! change may or may not have been done then, the error says so. A call that moves bytes has that time from the last byte on.
+//! Every retry of a change carries the same request ID, so the change is applied once. If a request times out, the
+//! error states whether the change may have been applied. For transfers, progress resets the timeout.
 
 mod call;
 mod connect;

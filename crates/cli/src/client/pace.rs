@@ -1,14 +1,14 @@
-//! How long a call may take.
+//! Tracks a request's deadline, extending it while a transfer makes progress.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long masters may take over a package once it has come: they copy it among themselves, and that is seen by none of its sender's bytes.
+/// Time allowed for masters to replicate an uploaded package. The client sees no progress during replication.
 const AT_REST: Duration = Duration::from_secs(60);
 
-/// How far a call's bytes have come. A call that moves bytes may take as long as they move: only bytes that moved never before count.
+/// A request's deadline. Newly transferred bytes extend it; retransmitted bytes do not.
 #[derive(Clone, Debug)]
 pub struct Pace {
     reached: watch::Sender<Reached>,
@@ -27,13 +27,13 @@ struct Reached {
 }
 
 impl Pace {
-    /// The pace of a call that begins now and moves as many bytes.
+    /// Starts the deadline of a transfer of `whole` bytes, if the size is known.
     pub fn new(whole: Option<u64>) -> Self {
         let reached = Reached { at: Instant::now(), most: 0, whole, rests: false };
         Self { reached: watch::Sender::new(reached), moves: true }
     }
 
-    /// The pace of a call that begins now and is answered at once.
+    /// Starts the fixed deadline of an ordinary request.
     pub fn short() -> Self {
         Self { moves: false, ..Self::new(None) }
     }

@@ -1,4 +1,4 @@
-//! How a cluster is called: flags over the environment over a file.
+//! Loads client settings. Flags override the environment, which overrides the settings file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,55 +15,55 @@ use crate::error::CliError;
 
 const KEYS: [&str; 7] = ["connect", "token", "ca", "cert", "key", "timeout", "output"];
 
-/// How answers are written to stdout.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// A table for people
+    /// Human-readable table
     #[default]
     Table,
-    /// A table with all columns
+    /// Table with all columns
     Wide,
-    /// JSON, for programs
+    /// Machine-readable JSON
     Json,
 }
 
-/// The flags that every verb takes.
+/// Flags accepted by every command.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "How the cluster is called")]
+#[command(next_help_heading = "Global options")]
 pub struct SettingsFlags {
-    /// How answers are written [default: table]
-    #[arg(short, long, value_enum, global = true, value_name = "FORM")]
+    /// Output format [default: table]
+    #[arg(short, long, value_enum, global = true, value_name = "FORMAT")]
     pub output: Option<Output>,
-    /// Masters to call, with commas between [default: 127.0.0.1:7400]
+    /// Comma-separated master addresses [default: 127.0.0.1:7400]
     #[arg(long, global = true, value_name = "HOST:PORT,…")]
     pub connect: Option<String>,
-    /// The token to show (`sqt_…`); better in SQUALL_TOKEN, where other users don't see it
+    /// Authenticate with this token (`sqt_…`); prefer SQUALL_TOKEN, which other users cannot see
     #[arg(long, global = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// The cluster's authority in PEM: TLS is spoken
+    /// Connect over TLS and trust this CA certificate (PEM)
     #[arg(long, global = true, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// A certificate to show, in PEM
+    /// Authenticate with this client certificate (PEM)
     #[arg(long, global = true, value_name = "FILE", requires = "key")]
     pub cert: Option<PathBuf>,
-    /// The certificate's private key, in PEM
+    /// Private key of the client certificate (PEM)
     #[arg(long, global = true, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
-    /// How long a call may take, all attempts together [default: 15s]
+    /// Request timeout, including retries [default: 15s]
     #[arg(long, global = true, value_name = "DURATION")]
     pub timeout: Option<String>,
 }
 
-/// How a cluster is called.
+/// The resolved client settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How answers are written.
+    /// The output format.
     pub output: Output,
     /// Masters to call, in this order.
     pub connect: Vec<HostPort>,
-    /// Whether they were named, by a flag, the environment or the file.
+    /// Whether `connect` was set explicitly.
     pub named: bool,
-    /// The token to show.
+    /// The authentication token.
     pub token: Option<String>,
     /// The authority's certificate.
     pub ca: Option<PathBuf>,
@@ -77,73 +77,73 @@ pub struct Settings {
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     /// The file can't be read.
-    #[error("can't read the client's settings {}", path.display())]
+    #[error("cannot read client settings from {}", path.display())]
     Unreadable {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The file is no TOML.
-    #[error("{} is no TOML", path.display())]
+    /// The file is not valid TOML.
+    #[error("invalid TOML in {}", path.display())]
     Syntax {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the reader said.
+        /// The parse error.
         source: Box<toml::de::Error>,
     },
     /// There is no such setting.
-    #[error("{}: there is no setting {key}", path.display())]
+    #[error("{}: unknown setting {key}", path.display())]
     Unknown {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
         /// As it was written.
         key: String,
-        /// What may have been meant.
+        /// The closest known key.
         nearest: Option<&'static str>,
     },
-    /// A setting is no text.
-    #[error("{}: {key} takes a text in quotes", path.display())]
+    /// A value is not a string.
+    #[error("{}: {key} must be a quoted string", path.display())]
     NotText {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// Which setting.
+        /// The setting's key.
         key: String,
     },
-    /// An address is none.
-    #[error("connect: there is something wrong with an address")]
+    /// A master address is invalid.
+    #[error("invalid master address in `connect`")]
     Address(#[source] NotAHostPort),
     /// There is no master to call.
-    #[error("connect names no master")]
+    #[error("`connect` lists no master addresses")]
     Nobody,
-    /// The timeout is none.
-    #[error("timeout: there is something wrong with the duration")]
+    /// The timeout is invalid.
+    #[error("invalid duration in `timeout`")]
     Timeout(#[source] NotADuration),
     /// A certificate without a key, or the other way round, or both without an authority.
-    #[error("a certificate takes ca, cert and key together")]
+    #[error("a client certificate requires ca, cert and key together")]
     Partial,
-    /// The form of the output is none.
-    #[error("output is one of table, wide, json")]
+    /// The output format is unknown.
+    #[error("`output` must be one of table, wide, json")]
     Output,
-    /// The token can't be sent.
-    #[error("the token is none: it is sqt_ and 64 hexadecimal digits")]
+    /// The token is malformed.
+    #[error("invalid token: expected sqt_ followed by 64 hexadecimal digits")]
     Token,
 }
 
 impl SettingsError {
-    /// What to do next.
+    /// The suggested fix.
     pub fn next_step(&self) -> String {
         match self {
             Self::Unknown { nearest: Some(nearest), .. } => format!("did you mean {nearest}?"),
-            Self::Unknown { nearest: None, .. } => format!("there are {}", KEYS.join(", ")),
+            Self::Unknown { nearest: None, .. } => format!("valid settings are {}", KEYS.join(", ")),
             Self::Unreadable { .. } | Self::Syntax { .. } | Self::NotText { .. } => {
-                "mend the file, or name another in SQUALL_CLIENT_CONFIG".to_owned()
+                "fix the file, or point SQUALL_CLIENT_CONFIG at another one".to_owned()
             }
-            Self::Address(_) | Self::Nobody => "give --connect master-1:7400,master-2:7400".to_owned(),
-            Self::Timeout(_) => "give --timeout 15s".to_owned(),
-            Self::Partial => "give all three, or --ca with a token".to_owned(),
-            Self::Output => "give -o json".to_owned(),
-            Self::Token => "copy it whole; an admin makes one with `squall tokens create`".to_owned(),
+            Self::Address(_) | Self::Nobody => "use the form --connect master-1:7400,master-2:7400".to_owned(),
+            Self::Timeout(_) => "use the form --timeout 15s".to_owned(),
+            Self::Partial => "set all three, or use --ca with a token".to_owned(),
+            Self::Output => "choose a format, for example -o json".to_owned(),
+            Self::Token => "copy the whole token, or ask an admin to run `squall tokens create`".to_owned(),
         }
     }
 }
@@ -197,7 +197,7 @@ impl Settings {
         })
     }
 
-    /// How masters are called.
+    /// Builds the TLS configuration for connections to masters.
     pub fn tls(&self) -> Result<certs::Client, CliError> {
         let time = Arc::new(DefaultTimeProvider);
         Ok(match (&self.ca, &self.pair) {
@@ -291,16 +291,16 @@ mod tests {
         let none = SettingsFlags::default();
         for (variables, file, hint) in [
             (&[][..], "conect = \"a:1\"", "did you mean connect?"),
-            (&[], "quux = 1", "there are connect, token"),
-            (&[], "timeout = 5", "takes a text in quotes"),
-            (&[], "timeout =", "is no TOML"),
-            (&[], "timeout = \"soon\"", "give --timeout 15s"),
+            (&[], "quux = 1", "valid settings are connect, token"),
+            (&[], "timeout = 5", "must be a quoted string"),
+            (&[], "timeout =", "invalid TOML"),
+            (&[], "timeout = \"soon\"", "use the form --timeout 15s"),
             (&[], "output = \"xml\"", "table, wide, json"),
-            (&[("SQUALL_CONNECT", "a")], "", "give --connect"),
-            (&[("SQUALL_CONNECT", ",")], "", "names no master"),
+            (&[("SQUALL_CONNECT", "a")], "", "use the form --connect"),
+            (&[("SQUALL_CONNECT", ",")], "", "lists no master"),
             (&[("SQUALL_CERT", "c")], "", "ca, cert and key together"),
             (&[("SQUALL_CERT", "c"), ("SQUALL_KEY", "k")], "", "ca, cert and key together"),
-            (&[("SQUALL_TOKEN", "sqt_abc")], "", "copy it whole"),
+            (&[("SQUALL_TOKEN", "sqt_abc")], "", "copy the whole token"),
         ] {
             let error = load(&none, variables, Some(file)).unwrap_err();
             assert!(error.contains(hint), "{file} {variables:?}: {error}");

@@ -1,4 +1,4 @@
-//! The command line.
+//! Parses the arguments of `squall demo` into topology settings.
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -11,56 +11,56 @@ use squall_demo::{End, Posts, Settings, Shape};
 use super::error::DemoError;
 use crate::client;
 
-/// It starts a cluster for it on this machine, unless --connect, or SQUALL_CONNECT, or the client's settings name one. Posts are made up
-/// unless a file is given.
+/// Starts a local cluster unless --connect, SQUALL_CONNECT or the client settings name one. Generates posts unless a
+/// file is given.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Replay posts: a file with a JSON object a line, with `created_at` (RFC 3339) and `text`; `-` is standard input
+    /// Replay posts from a JSON Lines file with `created_at` (RFC 3339) and `text`; `-` reads standard input
     #[arg(value_name = "FILE", group = "input")]
     posts: Option<PathBuf>,
-    /// The same as FILE
+    /// Same as the FILE argument
     #[arg(long, value_name = "FILE", group = "input")]
     file: Option<PathBuf>,
-    /// Replay posts so many times faster than they were written [default: at full speed]
+    /// Replay at this multiple of the original speed [default: as fast as possible]
     #[arg(long, value_name = "TIMES", requires = "input", value_parser = speed)]
     speed: Option<f64>,
-    /// What the made-up posts depend on
+    /// Random seed for generated posts
     #[arg(long, default_value_t = 1, conflicts_with = "input")]
     seed: u64,
-    /// Posts made up a second, or `max`
+    /// Posts to generate per second, or `max`
     #[arg(long, default_value = "200000", conflicts_with = "input")]
     rate: Rate,
-    /// How much time the window covers
+    /// Window length
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration::parse)]
     window: Duration,
-    /// By how much the window moves
+    /// Interval by which the window slides
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration::parse)]
     slide: Duration,
-    /// Hashtags to show
+    /// Number of hashtags to show
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=100))]
     top: u16,
-    /// Executors of each component [default: the machine's cores]
+    /// Executors per component [default: number of cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     parallelism: Option<u32>,
-    /// End the input after so long
+    /// Stop the input after this duration
     #[arg(long = "for", value_name = "TIME", value_parser = duration::parse)]
     pub end_after: Option<Duration>,
-    /// Don't track posts: one that is lost is lost
+    /// Disable tracking, so that lost posts are not replayed
     #[arg(long)]
     at_most_once: bool,
-    /// Break it, to see what becomes of the posts: a task of `hashtags` panics each time it has taken so many
+    /// Demonstrate recovery: make each `hashtags` task panic after this many posts
     #[arg(long, value_name = "POSTS")]
     panic_every: Option<NonZeroU64>,
-    /// Run it in this process, without a cluster
+    /// Run in this process, without a cluster
     #[arg(long)]
     pub local: bool,
-    /// Print what would be submitted, for a client of your own, and end
+    /// Print the topology description as JSON and exit
     #[arg(long, conflicts_with_all = ["local", "masters", "workers"])]
     pub describe: bool,
-    /// Of the cluster that is started: so many masters, each a process of its own
+    /// Start this many master processes
     #[arg(long, value_name = "N", conflicts_with = "local", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub masters: Option<u16>,
-    /// Of the cluster that is started: so many workers, each a process of its own
+    /// Start this many worker processes
     #[arg(long, value_name = "N", conflicts_with = "local", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub workers: Option<u16>,
 }
@@ -76,14 +76,14 @@ impl FromStr for Rate {
         match text.parse() {
             _ if text == "max" => Ok(Self(None)),
             Ok(rate) if (0.01..=1e12).contains(&rate) => Ok(Self(Some(rate))),
-            _ => Err("write posts a second, such as 5000, or max"),
+            _ => Err("expected posts per second, such as 5000, or max"),
         }
     }
 }
 
 fn speed(text: &str) -> Result<f64, &'static str> {
     let speed = text.parse().ok().filter(|speed| (1e-3..=1e9).contains(speed));
-    speed.ok_or("write how many times faster, such as 100")
+    speed.ok_or("expected a speed factor, such as 100")
 }
 
 impl Args {
@@ -119,10 +119,10 @@ impl Args {
         let posts = match self.path() {
             Some(path) if path.as_os_str() == "-" => "posts from standard input".to_owned(),
             Some(path) => format!("posts from {}", path.display()),
-            None => format!("made-up posts, seed {}", self.seed),
+            None => format!("generated posts, seed {}", self.seed),
         };
         let (window, slide) = (duration::format(self.window), duration::format(self.slide));
-        format!("Trending hashtags in {posts}: a window of {window}, every {slide}, {}", self.promise())
+        format!("Trending hashtags in {posts}: {window} window sliding every {slide}, {}", self.promise())
     }
 
     /// What is promised for each post.

@@ -1,4 +1,4 @@
-//! Shows what trends: in place on a terminal, else a line at a time.
+//! Displays trending hashtags: redrawn in place on a terminal, otherwise one line per refresh.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -131,7 +131,7 @@ impl<W: Write> Display<W> {
 /// The live display, at most as high as the terminal.
 fn live(found: &Found, now: &Figures, rate: u64, draining: bool, size: Size) -> Vec<String> {
     let mut lines = match &found.window {
-        Some(window) => trend(&format!("The window to {}", window.end), window, size.columns),
+        Some(window) => trend(&format!("Window ending {}", window.end), window, size.columns),
         None => vec![String::new(), "no window is complete yet".to_owned()],
     };
     let mut figures = fold(&format!("{} posts/s    {}", Grouped(rate), latency(now)), size.columns);
@@ -142,8 +142,8 @@ fn live(found: &Found, now: &Figures, rate: u64, draining: bool, size: Size) -> 
     lines.extend(figures);
     lines.push(match &found.next_post {
         _ if draining => "draining".to_owned(),
-        Some(away) => format!("the next post comes in {away}; Ctrl-C ends it"),
-        None => "Ctrl-C ends it".to_owned(),
+        Some(away) => format!("next post in {away}; press Ctrl-C to stop"),
+        None => "Press Ctrl-C to stop".to_owned(),
     });
     lines
 }
@@ -185,10 +185,10 @@ fn plain(found: &Found, now: &Figures, rate: u64) -> String {
         |window| {
             let ranked: Vec<_> =
                 window.ranked.iter().map(|(tag, count)| format!("#{tag} {}", Grouped(*count))).collect();
-            format!("to {}: {}", window.end, ranked.join(", "))
+            format!("window ending {}: {}", window.end, ranked.join(", "))
         },
     );
-    let next = found.next_post.as_ref().map(|away| format!(", the next post in {away}")).unwrap_or_default();
+    let next = found.next_post.as_ref().map(|away| format!(", next post in {away}")).unwrap_or_default();
     format!("{window} | {} posts/s, {}, {}{next}", Grouped(rate), latency(now), counts(now))
 }
 
@@ -215,17 +215,17 @@ fn counts(figures: &Figures) -> String {
 fn summary(found: &Found, figures: &Figures, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(window) = &found.window {
-        lines.extend(trend(&format!("The last window, to {}", window.end), window, columns));
+        lines.extend(trend(&format!("Last window, ending {}", window.end), window, columns));
     }
     if let Some(overall) = &found.overall {
         lines.extend(trend("Over all posts", overall, columns));
     }
     let Figures { posts, again, hashtags, late, bad_lines, .. } = figures;
-    let repeated = if *again > 0 { format!(", emitted again {}", Grouped(*again)) } else { String::new() };
+    let repeated = if *again > 0 { format!(", replayed {}", Grouped(*again)) } else { String::new() };
     lines.push(String::new());
     let (posts, hashtags) = (Grouped(posts.saturating_sub(*again)), Grouped(*hashtags));
     lines.push(format!("posts {posts}{repeated}, hashtags {hashtags}, {}", latency(figures)));
-    lines.push(format!("late for their window {}, bad lines skipped {}", Grouped(*late), Grouped(*bad_lines)));
+    lines.push(format!("late hashtags {}, bad lines skipped {}", Grouped(*late), Grouped(*bad_lines)));
     lines
 }
 
@@ -359,7 +359,7 @@ mod tests {
         assert!(first.contains(&"0 pending, 0 acked, 0 failed".to_owned()), "{first:?}");
         assert_eq!(first[..2], ["the title", ""]);
         assert!(first[3].ends_with("#music") && first[5].ends_with("#sport"), "{first:?}");
-        assert_eq!(first[first.len() - 2..], ["Ctrl-C ends it", ""]);
+        assert_eq!(first[first.len() - 2..], ["Press Ctrl-C to stop", ""]);
         shown(&mut display, &[("news", 31)], true);
         let second = screen(&display);
         assert!(second[3].ends_with("#news") && second.len() == first.len() - 2, "{second:?}");

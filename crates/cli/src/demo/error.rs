@@ -1,4 +1,4 @@
-//! Why the demo can't run, or couldn't to the end.
+//! Defines the errors of `squall demo`.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,20 +6,20 @@ use std::path::PathBuf;
 use squall::{Code, Invalid, RunError, WindowError};
 use squall_demo::OpenError;
 
-/// What the demo can't do.
+/// An error that stops the demo.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
     /// The input can't be opened.
     #[error(transparent)]
     Input(#[from] OpenError),
-    /// Another process can't open it.
-    #[error("{} can't be read by the process of a slot: it is no file", path.display())]
+    /// The input is a pipe, which a slot process cannot open.
+    #[error("cannot read {} on a cluster: not a regular file", path.display())]
     Pipe {
-        /// What was given.
+        /// The input path.
         path: PathBuf,
     },
     /// The input couldn't be read to its end.
-    #[error("the input couldn't be read to its end")]
+    #[error("cannot read the rest of the input")]
     Read(#[source] io::Error),
     /// The window can't be cut into slides.
     #[error(transparent)]
@@ -31,7 +31,7 @@ pub enum DemoError {
     #[error(transparent)]
     Run(#[from] RunError),
     /// What was found can't be shown.
-    #[error("can't write to standard output")]
+    #[error("cannot write to standard output")]
     Output(#[source] io::Error),
 }
 
@@ -49,11 +49,11 @@ impl DemoError {
         }
     }
 
-    /// What to do next.
+    /// The suggested fix.
     pub fn next_step(&self) -> String {
         match self {
-            Self::Pipe { .. } => "give a file, or add --local: then this process reads it".to_owned(),
-            _ => format!("`squall explain {}` says more", self.code()),
+            Self::Pipe { .. } => "pass a regular file, or add --local to run without a cluster".to_owned(),
+            _ => format!("run `squall explain {}` for details", self.code()),
         }
     }
 }

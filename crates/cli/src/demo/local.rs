@@ -1,4 +1,4 @@
-//! The demo in this process, without a cluster.
+//! Runs the demo in this process, without a cluster.
 
 use std::io::{ErrorKind, stdout};
 use std::process::ExitCode;

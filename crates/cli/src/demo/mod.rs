@@ -1,6 +1,6 @@
-//! `squall demo`: trending hashtags, live.
+//! `squall demo`: runs the trending-hashtags topology of the `squall-demo` crate.
 //!
-//! The topology is a crate of its own, `squall-demo`. It runs on a cluster that is started for it, on one that is there, or in this process.
+//! The topology runs on a temporary cluster, on an existing cluster or in this process.
 
 mod args;
 mod cluster;
@@ -21,7 +21,7 @@ use crate::verbs;
 
 /// How often the display is refreshed.
 const REFRESH: Duration = Duration::from_secs(1);
-/// How long the input, and what is in flight, may take to end once its time is up.
+/// Time allowed for the input to stop and in-flight posts to finish after `--for` expires.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Runs the demo to its end: on a cluster, unless that isn't wanted, or can't read the posts and wasn't asked for.
@@ -35,13 +35,13 @@ pub fn run(args: &Args, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
     let called = verbs::settings(flags)?;
     let is_asked_for = called.named || args.masters.is_some() || args.workers.is_some();
     if !is_asked_for && args.path().is_some_and(|path| is_piped(path)) {
-        crate::output::say("only this process can read the posts: the demo runs in it, without a cluster\n");
+        crate::output::say("the input is a pipe, so the demo runs in this process without a cluster\n");
         return Ok(local::run(args)?);
     }
     cluster::run(args, called)
 }
 
-/// Whether no other process can open an input by its name.
+/// Returns `true` if other processes cannot open the input by its path.
 fn is_piped(path: &Path) -> bool {
     path == Path::new("-") || std::fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir())
 }

@@ -1,4 +1,4 @@
-//! What commands write to stdout: tables for people, JSON for programs.
+//! Writes command results to stdout as tables or JSON.
 
 mod numbers;
 mod table;
@@ -13,15 +13,15 @@ pub use words::{ago, bytes, health, master_role, role, silence, size, slot, topo
 use crate::client::Output;
 use crate::error::CliError;
 
-/// An answer in both forms.
+/// A command result that can be rendered as text or JSON.
 pub trait View {
-    /// For people; `wide` with all columns.
+    /// Renders text, with all columns if `wide` is set.
     fn text(&self, wide: bool) -> String;
 
-    /// For programs. Keys are stable.
+    /// Renders JSON. Keys are stable.
     fn json(&self) -> serde_json::Value;
 
-    /// What people are told beside it, on stderr: a line, or nothing. Programs find it in the JSON.
+    /// Returns a notice to print on stderr with text output. JSON output carries the same fact in a field.
     fn aside(&self) -> &'static str {
         ""
     }
@@ -43,7 +43,7 @@ pub fn show(view: &impl View, output: Output) -> Result<(), CliError> {
     write(&text)
 }
 
-/// Talks on stderr. Where nobody can hear it, the work goes on all the same.
+/// Writes to stderr, ignoring write errors.
 pub fn say(text: &str) {
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }

@@ -1,4 +1,4 @@
-//! Numbers for people.
+//! Formats counts and latencies for display.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Columns of text.
+//! Renders borderless text tables.
 
 /// A table: columns as wide as their widest cell, two spaces between.
 pub struct Table {
@@ -6,13 +6,13 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table with these heads.
+    /// Creates a table with these column headings.
     pub fn new<'a>(heads: impl IntoIterator<Item = &'a str>) -> Self {
         Self { rows: vec![heads.into_iter().map(str::to_owned).collect()] }
     }
 
-    /// Adds a row. What a cell has of control characters is left out: names from elsewhere must not move the cursor. An empty cell is shown as
-    /// `-`, so that a row has as many words as columns.
+    /// Adds a row. Strips control characters so that remote data cannot move the cursor, and shows an empty cell as `-`
+    /// so that scripts can split rows on whitespace.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let clean = |cell: String| {
             let shown: String = cell.replace('\n', " ").chars().filter(|char| !char.is_control()).collect();
@@ -21,7 +21,7 @@ impl Table {
         self.rows.push(cells.into_iter().map(clean).collect());
     }
 
-    /// All of it; `empty` if it has no row.
+    /// Renders the table, or `empty` if it has no rows.
     pub fn text(&self, empty: &str) -> String {
         if self.rows.len() == 1 {
             return format!("{empty}\n");

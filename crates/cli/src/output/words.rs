@@ -1,4 +1,4 @@
-//! How things are said.
+//! Formats states, roles, sizes and times for display.
 
 use squall_proto::v1;
 use squall_types::cluster::UnixMillis;

@@ -1,4 +1,4 @@
-//! Answers that most changes give.
+//! Renders output shared by several commands: confirmations, health issues and the stale-data notice.
 
 use serde_json::{Value, json};
 use squall_proto::v1;
@@ -50,7 +50,8 @@ pub fn concerns(concerns: &[v1::Concern]) -> String {
     concerns.iter().map(line).collect()
 }
 
-const STALE: &str = "stale: without a majority of the masters this is what the one that answered knows; `squall status` names the way out\n";
+const STALE: &str =
+    "stale: the masters have no quorum, so this data may be out of date; run `squall status` for recovery steps\n";
 
 /// A line that says that an answer may be old.
 pub fn stale(stale: bool) -> &'static str {

@@ -1,4 +1,4 @@
-//! Verbs about packages.
+//! `squall blobs`: lists, uploads and downloads packages.
 
 use std::cell::RefCell;
 use std::io;
@@ -20,22 +20,22 @@ use crate::error::CliError;
 use crate::file::Partial;
 use crate::output::{Table, View, ago, bytes, size, utc};
 
-/// What is done about packages.
+/// Subcommands of `squall blobs`.
 #[derive(Default, clap::Subcommand)]
 pub enum BlobsVerb {
-    /// All packages
+    /// List packages
     #[default]
     List,
-    /// Upload a file; it is collected after an hour unless a topology refers to it
+    /// Upload a package; it is deleted after an hour unless a topology uses it
     Put {
-        /// The file
+        /// File to upload
         file: PathBuf,
     },
     /// Download a package
     Get {
-        /// Its id, whole or its first digits
+        /// Package ID, or a unique prefix of it
         id: String,
-        /// The file; it is not replaced
+        /// Output file; must not exist
         file: PathBuf,
     },
 }
@@ -82,7 +82,7 @@ impl View for Moved {
     }
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub async fn run(verb: &BlobsVerb, session: &mut Session) -> Result<ExitCode, CliError> {
     match verb {
         BlobsVerb::List => {
@@ -169,5 +169,9 @@ async fn fetch(link: Link, id: &str, download: &RefCell<Download>, pace: &Pace) 
     }
     // Cut short, or not what it should be: another master may do better.
     let emptied = download.borrow_mut().start_over();
-    if emptied.is_err() { Ok(emptied) } else { Err(Status::unavailable("what came is not the package")) }
+    if emptied.is_err() {
+        Ok(emptied)
+    } else {
+        Err(Status::unavailable("the download does not match the package checksum"))
+    }
 }

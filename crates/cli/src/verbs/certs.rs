@@ -1,4 +1,4 @@
-//! `squall certs`: an authority of the cluster's own, in a folder.
+//! `squall certs`: creates a certificate authority and issues certificates.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -14,61 +14,61 @@ use crate::error::CliError;
 use crate::file::create;
 use crate::output::{View, show};
 
-/// What is done about certificates.
+/// Subcommands of `squall certs`.
 #[derive(clap::Subcommand)]
 pub enum CertsVerb {
-    /// Make a cluster's authority: ca.crt for everyone, ca.key for nobody
+    /// Create a certificate authority (CA): distribute ca.crt and keep ca.key secret
     Init {
         #[command(flatten)]
         place: Place,
-        /// What the authority is called
+        /// CA name
         #[arg(long, default_value = "Squall cluster authority")]
         name: String,
-        /// Days that it is good for
+        /// Validity period in days
         #[arg(long, value_name = "DAYS", default_value_t = 3_650)]
         days: u32,
     },
-    /// Make a certificate and its key
+    /// Issue a certificate and its private key
     #[command(subcommand)]
     Issue(IssueVerb),
 }
 
-/// Where the files are.
+/// The location of the certificate files.
 #[derive(clap::Args)]
 pub struct Place {
-    /// The folder with the authority and what it made
+    /// Directory for the CA and issued certificates
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
 }
 
-/// For whom.
+/// Subcommands of `squall certs issue`.
 #[derive(clap::Subcommand)]
 pub enum IssueVerb {
-    /// For a master
+    /// Issue a master certificate
     Master {
-        /// Its name
+        /// Master name
         #[arg(long)]
         name: MasterName,
         #[command(flatten)]
         daemon: DaemonCert,
     },
-    /// For a worker
+    /// Issue a worker certificate
     Worker {
-        /// Its name
+        /// Worker name
         #[arg(long)]
         name: WorkerName,
         #[command(flatten)]
         daemon: DaemonCert,
     },
-    /// For a person or a tool
+    /// Issue a client certificate for a user or tool
     User {
-        /// Its name
+        /// User name
         #[arg(long)]
         name: UserName,
-        /// What it may do: read, operate or admin
+        /// Role to grant: read, operate or admin
         #[arg(long, default_value = "read")]
         role: Role,
-        /// Days that it is good for
+        /// Validity period in days
         #[arg(long, value_name = "DAYS", default_value_t = 90)]
         days: u32,
         #[command(flatten)]
@@ -79,10 +79,10 @@ pub enum IssueVerb {
 /// What a daemon's certificate says besides its name.
 #[derive(clap::Args)]
 pub struct DaemonCert {
-    /// A name or an address by which it is called; give all
+    /// Host name or IP address of the daemon; repeat for each one in use
     #[arg(long = "host", value_name = "HOST", required = true)]
     hosts: Vec<String>,
-    /// Days that it is good for
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 365)]
     days: u32,
     #[command(flatten)]
@@ -105,7 +105,7 @@ impl View for Made {
     }
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub fn run(verb: &CertsVerb, output: Output) -> Result<ExitCode, CliError> {
     let made = match verb {
         CertsVerb::Init { place, name, days } => init(&place.dir, name, *days)?,
@@ -127,7 +127,10 @@ fn init(dir: &Path, name: &str, days: u32) -> Result<Made, CliError> {
     std::fs::create_dir_all(dir).map_err(|source| CliError::File { what: "write", path: dir.to_owned(), source })?;
     let issued = Authority::generate(name, now(), good_for(days))?;
     let made = write(dir, "ca", &issued, name.to_owned())?;
-    eprintln!("keep {} off every daemon's machine: whoever has it can let anyone in", made.key.display());
+    eprintln!(
+        "keep {} off the cluster's machines: anyone who has it can issue trusted certificates",
+        made.key.display()
+    );
     Ok(made)
 }
 

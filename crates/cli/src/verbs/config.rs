@@ -1,4 +1,4 @@
-//! `squall config`.
+//! `squall config`: validates and prints daemon configuration.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,28 +14,28 @@ use crate::client::Output;
 use crate::error::CliError;
 use crate::output::{Table, View, show};
 
-/// What is done about a configuration.
+/// Subcommands of `squall config`.
 #[derive(clap::Subcommand)]
 pub enum ConfigVerb {
-    /// Say all that is wrong with a file
+    /// Validate a configuration file and report every error
     Check {
-        /// The kind of daemon that it is for
+        /// Type of daemon that the file configures
         #[arg(long, value_enum, default_value_t = Role::Master)]
         role: Role,
-        /// The file
+        /// Configuration file
         file: PathBuf,
     },
-    /// A master's commented defaults; with --effective what is in force, and where each value comes from
+    /// Print the default or effective master configuration
     Show {
-        /// What is in force with this environment, this file and these flags
+        /// Print each value and its source after applying the file, environment and flags
         #[arg(long)]
         effective: bool,
         #[command(flatten)]
         daemon: DaemonArgs<MasterConfig>,
     },
-    /// The same of a worker
+    /// Print the default or effective worker configuration
     ShowWorker {
-        /// What is in force with this environment, this file and these flags
+        /// Print each value and its source after applying the file, environment and flags
         #[arg(long)]
         effective: bool,
         #[command(flatten)]
@@ -50,7 +50,7 @@ pub enum Role {
     Master,
     /// A worker
     Worker,
-    /// Both in one process
+    /// A master and a worker in one process
     Node,
 }
 
@@ -93,7 +93,7 @@ struct Good(PathBuf);
 
 impl View for Good {
     fn text(&self, _: bool) -> String {
-        format!("{} is good\n", self.0.display())
+        format!("{} is valid\n", self.0.display())
     }
 
     fn json(&self) -> Value {
@@ -101,7 +101,7 @@ impl View for Good {
     }
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub fn run(verb: &ConfigVerb, output: Output) -> Result<ExitCode, CliError> {
     match verb {
         ConfigVerb::Check { role: Role::Master, file } => check::<MasterConfig>(file, output)?,
@@ -126,7 +126,7 @@ fn warn<C: Certified>(config: &C) {
     for said in config.certificate().err().iter().flat_map(CliError::said) {
         let causes: String = said.causes.iter().map(|cause| format!(": {cause}")).collect();
         eprintln!(
-            "warning: a {} with this file doesn't start on this machine: {}: {}{causes}",
+            "warning: a {} cannot start on this machine with this configuration: {}: {}{causes}",
             C::ROLE,
             said.code,
             said.what

@@ -1,4 +1,4 @@
-//! `squall events`.
+//! `squall events`: prints and follows the cluster's event log.
 
 use std::collections::VecDeque;
 use std::process::ExitCode;
@@ -15,16 +15,16 @@ use crate::output::{utc, write_on};
 /// Which events.
 #[derive(clap::Args)]
 pub struct EventsArgs {
-    /// Goes on with those that come, until Ctrl-C
+    /// Stream new events until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// The first revision wanted [default: the oldest that is kept; with -f only what comes]
+    /// Start at this revision [default: the oldest retained; with -f, new events only]
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
-    /// Of those that there are, only the last N
+    /// Show only the last N past events
     #[arg(long, value_name = "N")]
     tail: Option<usize>,
-    /// Only what is about this, as `word-count`, `topology word-count` or `worker node-1`
+    /// Filter by subject, such as `word-count`, `topology word-count` or `worker node-1`
     #[arg(long, value_name = "SUBJECT")]
     about: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! `squall explain`: the pages of `docs/errors`, in the binary.
+//! `squall explain`: prints the pages of `docs/errors`, which are embedded in the binary.
 
 use std::process::ExitCode;
 
@@ -13,7 +13,7 @@ include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 /// Which code.
 #[derive(clap::Args)]
 pub struct ExplainArgs {
-    /// The code, as SQ6006; without one all are listed
+    /// Error code, such as SQ6006; omit it to list all codes
     code: Option<String>,
 }
 
@@ -37,7 +37,7 @@ struct All;
 
 impl View for All {
     fn text(&self, _: bool) -> String {
-        let mut table = Table::new(["CODE", "WHAT HAPPENED"]);
+        let mut table = Table::new(["CODE", "DESCRIPTION"]);
         for (code, page) in PAGES {
             table.row([(*code).to_owned(), title(page).to_owned()]);
         }

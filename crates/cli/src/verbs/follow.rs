@@ -1,4 +1,4 @@
-//! Events as a stream that changes masters without a gap.
+//! Streams events and resumes without gaps after a master failover.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl Follow {
             if self.stream.is_none() {
                 self.stream = match self.open(session).await {
                     Err(CliError::Refused(failure)) if failure.code == codes::EVENTS_COMPACTED && self.had > 0 => {
-                        eprintln!("warning: {}; what came between is missing here", failure.cause);
+                        eprintln!("warning: {}; some events were skipped", failure.cause);
                         (self.from, self.had) = (From::Oldest, 0);
                         continue;
                     }

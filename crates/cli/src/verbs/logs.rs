@@ -1,4 +1,4 @@
-//! `squall logs`.
+//! `squall logs`: prints and follows the output of a topology's slots.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -20,21 +20,21 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Whose lines, and which.
 #[derive(clap::Args)]
 pub struct LogsArgs {
-    /// The topology
+    /// Topology name
     topology: String,
-    /// Goes on with what comes, until Ctrl-C or the topology's end
+    /// Stream new lines until Ctrl-C or until the topology is removed
     #[arg(short, long)]
     follow: bool,
-    /// Only lines that this regular expression is found in
+    /// Show only lines that match this regular expression
     #[arg(long, value_name = "REGEX")]
     grep: Option<String>,
-    /// Only what was written in the last, as `10m`
+    /// Show only lines newer than this duration, such as `10m`
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     since: Option<Duration>,
-    /// Only slots that run this component
+    /// Show only slots that run this component
     #[arg(long, value_name = "COMPONENT")]
     component: Vec<String>,
-    /// Only the last N lines of each file
+    /// Show only the last N lines of each file
     #[arg(long, value_name = "N")]
     tail: Option<u32>,
 }
@@ -85,7 +85,7 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
 fn news(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Option<String> {
     let slot = named(some);
     match some.notice.as_str() {
-        "" => missing.remove(&slot).then(|| format!("slot {slot} is read again, from where it stood")),
+        "" => missing.remove(&slot).then(|| format!("slot {slot} is reachable again; resuming its log")),
         why => missing.insert(slot.clone()).then(|| format!("warning: slot {slot}: {why}")),
     }
 }
@@ -109,7 +109,7 @@ fn broken(status: &tonic::Status) -> CliError {
     match Failure::from_status(status) {
         Some(failure) => CliError::Refused(failure),
         None => CliError::System {
-            what: "the rest of the lines",
+            what: "read the rest of the log stream",
             source: std::io::Error::other(status.message().to_owned()),
         },
     }

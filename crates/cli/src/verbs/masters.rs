@@ -1,4 +1,4 @@
-//! Verbs about masters.
+//! `squall masters`: manages membership, leadership and backups.
 
 use std::cell::RefCell;
 use std::io;
@@ -18,40 +18,40 @@ use crate::error::CliError;
 use crate::file::Partial;
 use crate::output::{Table, View, master_role, size};
 
-/// What is done about masters.
+/// Subcommands of `squall masters`.
 #[derive(Default, clap::Subcommand)]
 pub enum MastersVerb {
-    /// All masters
+    /// List masters
     #[default]
     List,
-    /// Let a master with an empty disk in: as a learner, then as a voter
+    /// Add a master with an empty data directory; it joins as a learner, then becomes a voter
     Add {
-        /// Where it listens; it must be running
+        /// Address of the new master, which must be running
         address: String,
     },
-    /// Let a master go
+    /// Remove a master from the cluster
     Remove {
-        /// Its name
+        /// Master name
         name: String,
     },
-    /// A master lost its disk: its old self goes out, the new one comes in
+    /// Replace a master that lost its data with a new member of the same name
     Replace {
-        /// Its name
+        /// Master name
         name: String,
     },
-    /// Hand leadership over
+    /// Transfer leadership to another master
     Transfer {
-        /// To whom [default: the one that has most of the log]
+        /// New leader [default: the most up-to-date master]
         to: Option<String>,
     },
-    /// Write the whole replicated state to a file
+    /// Back up the replicated state to a file
     Backup {
-        /// The file; it is not replaced
+        /// Output file; must not exist
         file: PathBuf,
     },
-    /// On an empty data directory: make a cluster of one out of a backup
+    /// Create a single-master cluster from a backup, in an empty data directory
     Restore(Box<offline::RestoreArgs>),
-    /// On a survivor's data directory, when a majority is lost for good: make a cluster of one out of what it holds
+    /// Create a single-master cluster from a surviving master's data after permanent loss of quorum
     Recover(Box<offline::RecoverArgs>),
 }
 
@@ -95,7 +95,7 @@ impl View for Masters {
     }
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub async fn run(verb: &MastersVerb, session: &mut Session) -> Result<ExitCode, CliError> {
     match verb {
         MastersVerb::List => list(session).await,
@@ -104,7 +104,7 @@ pub async fn run(verb: &MastersVerb, session: &mut Session) -> Result<ExitCode, 
         MastersVerb::Replace { name } => replace(name, session).await,
         MastersVerb::Transfer { to } => transfer(to.as_deref(), session).await,
         MastersVerb::Backup { file } => backup(file, session).await,
-        MastersVerb::Restore(_) | MastersVerb::Recover(_) => unreachable!("these call no cluster"),
+        MastersVerb::Restore(_) | MastersVerb::Recover(_) => unreachable!("offline commands are dispatched earlier"),
     }
 }
 
@@ -121,7 +121,10 @@ async fn add(address: &str, session: &mut Session) -> Result<ExitCode, CliError>
         async move { ClusterClient::new(link).add_master(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(format!("{address} is a learner, and a voter once it has caught up"), Some(applied)))
+    session.show(&Done::new(
+        format!("{address} was added as a learner and becomes a voter once it catches up"),
+        Some(applied),
+    ))
 }
 
 async fn remove(name: &str, session: &mut Session) -> Result<ExitCode, CliError> {
@@ -131,7 +134,7 @@ async fn remove(name: &str, session: &mut Session) -> Result<ExitCode, CliError>
         async move { ClusterClient::new(link).remove_master(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(format!("{name} is no master any more"), Some(applied)))
+    session.show(&Done::new(format!("{name} was removed from the cluster"), Some(applied)))
 }
 
 async fn replace(name: &str, session: &mut Session) -> Result<ExitCode, CliError> {
@@ -141,17 +144,15 @@ async fn replace(name: &str, session: &mut Session) -> Result<ExitCode, CliError
         async move { ClusterClient::new(link).replace_master(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(
-        format!("{name} is a learner with its new disk, and a voter once it has caught up"),
-        Some(applied),
-    ))
+    session
+        .show(&Done::new(format!("{name} rejoined as a learner and becomes a voter once it catches up"), Some(applied)))
 }
 
 struct Led(String);
 
 impl View for Led {
     fn text(&self, _: bool) -> String {
-        format!("{} leads\n", self.0)
+        format!("{} is now the leader\n", self.0)
     }
 
     fn json(&self) -> Value {
@@ -177,7 +178,7 @@ struct BackedUp {
 
 impl View for BackedUp {
     fn text(&self, _: bool) -> String {
-        format!("{} has the whole state, {}\n", self.file, size(self.bytes))
+        format!("wrote backup {} ({})\n", self.file, size(self.bytes))
     }
 
     fn json(&self) -> Value {

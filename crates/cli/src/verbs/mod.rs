@@ -1,4 +1,4 @@
-//! What `squall` can do, a module a verb or a family of them.
+//! Defines the command line and dispatches each command to its module.
 
 mod answer;
 mod blobs;
@@ -40,117 +40,117 @@ use crate::{Cli, demo};
 
 pub(crate) use daemon::Stop;
 
-/// All verbs.
+/// The top-level commands. Each also needs an entry in `help::GROUPS`.
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Trending hashtags, live: a topology with a spout, four bolts and a sliding window
+    /// Run a live demo that finds trending hashtags
     Demo(Box<demo::Args>),
-    /// A whole cluster on this machine, until SIGTERM or Ctrl-C
+    /// Run a local cluster until SIGTERM or Ctrl-C
     Up(daemon::UpArgs),
-    /// A master, until SIGTERM or Ctrl-C
+    /// Run a master until SIGTERM or Ctrl-C
     Master(daemon::DaemonArgs<MasterConfig>),
-    /// A worker, until SIGTERM or Ctrl-C, when it leaves its cluster
+    /// Run a worker; it leaves the cluster on SIGTERM or Ctrl-C
     Worker(daemon::DaemonArgs<WorkerConfig>),
-    /// Both in one process, as one file says, until SIGTERM or Ctrl-C
+    /// Run a master and a worker in one process until SIGTERM or Ctrl-C
     Node(daemon::NodeArgs),
-    /// A topology's project, that builds, is tested, and can be submitted
+    /// Create a topology project
     New(new::NewArgs),
-    /// Is it healthy, and what is the worst thing
+    /// Show cluster health and current problems
     Status(status::StatusArgs),
-    /// What topologies do right now: rates, latencies, queues
+    /// Show live rates, latencies and queues
     Top(top::TopArgs),
-    /// All topologies
+    /// List topologies
     #[command(alias = "list")]
     Topologies,
     /// Submit a topology, or a new version of one
     Submit(submit::SubmitArgs),
-    /// What a submit, kill, rebalance or drain would do
+    /// Preview a submit, kill, rebalance, rollback or drain
     Plan(submit::PlanArgs),
-    /// All there is to know of a topology
+    /// Show a topology's configuration, placement and processes
     Describe(topologies::NameArgs),
-    /// Let a topology's spouts emit
+    /// Resume a topology's spouts
     Activate(topologies::ChangeArgs),
-    /// Stop a topology's spouts; what is under way is finished
+    /// Pause a topology's spouts and let in-flight tuples finish
     Deactivate(topologies::ChangeArgs),
     /// Change parallelism, or spread executors evenly
     Rebalance(topologies::Waited<topologies::RebalanceArgs>),
-    /// Stop a topology's spouts, wait, then stop it and forget it
+    /// Drain, stop and remove a topology
     Kill(topologies::KillArgs),
-    /// What a topology's slots wrote to stdout and stderr
+    /// Print a topology's stdout and stderr
     Logs(logs::LogsArgs),
-    /// All versions of a topology
+    /// List a topology's versions
     Versions(topologies::NameArgs),
-    /// Go back to an earlier version of a topology
+    /// Roll back a topology to an earlier version
     Rollback(topologies::Waited<topologies::RollbackArgs>),
-    /// All workers
+    /// List workers
     Workers,
-    /// Move a worker's work to others, and give it no new
+    /// Move all executors off a worker and stop scheduling on it
     Drain(workers::DrainArgs),
-    /// Give a drained or quarantined worker work again
+    /// Resume scheduling on a drained or quarantined worker
     Undrain(workers::WorkerArgs),
-    /// Forget a worker that is gone for good
+    /// Remove a permanently stopped worker from the cluster
     Forget(workers::WorkerArgs),
-    /// Who is a master, and who is to be; alone it lists them
+    /// List or change the cluster's masters
     Masters {
         #[command(subcommand)]
         verb: Option<masters::MastersVerb>,
     },
-    /// What happened, and who did it
+    /// Print the cluster's event log
     Events(events::EventsArgs),
-    /// Packages; alone it lists them
+    /// List, upload or download packages
     Blobs {
         #[command(subcommand)]
         verb: Option<blobs::BlobsVerb>,
     },
-    /// Certificates of a cluster's own authority
+    /// Create a certificate authority and issue TLS certificates
     #[command(subcommand)]
     Certs(certs::CertsVerb),
-    /// Who may do what; alone it lists tokens
+    /// List, create or revoke access tokens
     Tokens {
         #[command(subcommand)]
         verb: Option<tokens::TokensVerb>,
     },
-    /// A daemon's configuration
+    /// Validate or print daemon configuration
     #[command(subcommand)]
     Config(config::ConfigVerb),
-    /// Whether this machine, and the way to the masters, are fit for it
+    /// Check this machine and its connection to the masters
     Doctor(doctor::DoctorArgs),
-    /// What helps to find out what is wrong
+    /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(debug::DebugVerb),
-    /// What an error code means, and what to do
+    /// Explain an error code and how to fix it
     Explain(explain::ExplainArgs),
-    /// Why executors are where they are, or aren't anywhere
+    /// Explain where executors are placed, or why they are not
     Why(why::WhyArgs),
-    /// Completions for a shell, on stdout
+    /// Print a shell completion script
     Completions(CompletionsArgs),
 }
 
-/// For which shell.
+/// Arguments of `squall completions`.
 #[derive(Args)]
 pub struct CompletionsArgs {
-    /// The shell
+    /// Target shell
     #[arg(value_enum)]
     shell: clap_complete::Shell,
 }
 
-/// What most verbs run with.
+/// The context of a command that contacts a cluster.
 pub struct Session {
-    /// How the cluster is called.
+    /// The client settings.
     pub settings: Settings,
-    /// Calls it.
+    /// The cluster client.
     pub client: Client,
 }
 
 impl Session {
-    /// Writes an answer in the form that was asked for.
+    /// Prints a result in the requested format.
     pub fn show(&self, view: &impl View) -> Result<ExitCode, CliError> {
         show(view, self.settings.output)?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// The settings that flags, environment and file come to.
+/// Loads the client settings from the flags, environment and settings file.
 pub fn settings(flags: &SettingsFlags) -> Result<Settings, CliError> {
     let read = |path: &std::path::PathBuf| match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -159,7 +159,7 @@ pub fn settings(flags: &SettingsFlags) -> Result<Settings, CliError> {
     Ok(Settings::load(flags, |name| std::env::var(name).ok(), read)?)
 }
 
-/// Runs a verb to its end.
+/// Runs a command to completion.
 pub fn run(verb: Verb, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
     match verb {
         Verb::Demo(args) => demo::run(&args, flags),
@@ -199,10 +199,10 @@ pub fn run(verb: Verb, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Runs what talks to a cluster.
+/// Runs an async command on a single-threaded runtime.
 pub(crate) fn on_runtime(work: impl Future<Output = Result<ExitCode, CliError>>) -> Result<ExitCode, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|source| CliError::System { what: "an event loop", source })?;
+    let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
     runtime.block_on(work)
 }
 
@@ -241,6 +241,6 @@ async fn remote(verb: Verb, session: &mut Session) -> Result<ExitCode, CliError>
         | Verb::Certs(_)
         | Verb::Config(_)
         | Verb::Explain(_)
-        | Verb::Completions(_) => unreachable!("these call no cluster"),
+        | Verb::Completions(_) => unreachable!("offline commands are dispatched earlier"),
     }
 }

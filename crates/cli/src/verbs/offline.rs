@@ -1,4 +1,4 @@
-//! Verbs about a master's disk while no master runs on it: `masters restore` and `masters recover`.
+//! `squall masters restore` and `recover`: rebuild a cluster in a stopped master's data directory.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ use crate::output::{Table, View, show, utc};
 /// From what, and to where.
 #[derive(clap::Args)]
 pub struct RestoreArgs {
-    /// The backup, as `masters backup` wrote it
+    /// Backup file written by `masters backup`
     file: PathBuf,
     #[command(flatten)]
     daemon: DaemonArgs<MasterConfig>,
@@ -28,7 +28,7 @@ pub struct RestoreArgs {
 /// On which disk.
 #[derive(clap::Args)]
 pub struct RecoverArgs {
-    /// Do it; without it is only said what would be done, and lost
+    /// Perform the recovery; without this flag, only show what would change and be lost
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub fn recover(args: &RecoverArgs, output: Output) -> Result<ExitCode, CliError>
     with(&config, &origin, async |offline| {
         if !args.force {
             show(&offline.survey().await?, output)?;
-            eprintln!("nothing was changed; to do it: the same with --force");
+            eprintln!("dry run: nothing was changed; add --force to recover");
             return Ok(ExitCode::SUCCESS);
         }
         let begun = offline.recover().await?;
@@ -82,13 +82,13 @@ fn with(
 fn advise(begun: &Begun) {
     if !begun.missing.is_empty() {
         eprintln!(
-            "its disk lacks {} of the cluster's packages: once it runs, bring each back with `squall blobs put PROGRAM`",
+            "this master is missing {} package(s): after starting it, upload each with `squall blobs put PROGRAM`",
             begun.missing.len()
         );
     }
     eprintln!(
-        "next: start this master; then, one after the other, start each further one on an empty data directory, and: squall masters \
-         add HOST:PORT"
+        "next: start this master; then add the others one at a time: start each with an empty data directory \
+         and run `squall masters add HOST:PORT`"
     );
 }
 
@@ -110,14 +110,14 @@ fn counts_json(counts: &Counts) -> Value {
 }
 
 fn kept(path: Option<&Path>) -> String {
-    path.map_or_else(String::new, |path| format!("before      {}\n", path.display()))
+    path.map_or_else(String::new, |path| format!("old log     {}\n", path.display()))
 }
 
 impl View for Begun {
     fn text(&self, wide: bool) -> String {
         let missing: String = self.missing.iter().map(|id| format!("missing     package {id}\n")).collect();
         format!(
-            "cluster {} goes on in epoch {}, with {} at {} as its one master\nas of       {}\nholds       {}\n{}{}{}",
+            "cluster {} continues in epoch {}, with {} at {} as its only master\nas of       {}\ncontains    {}\n{}{}{}",
             self.cluster,
             self.epoch,
             self.name,
@@ -141,15 +141,15 @@ impl View for Begun {
 
 fn answers(other: &Other) -> &'static str {
     match other.answers {
-        Answers::No => "no answer",
-        Answers::WithoutLeader => "runs, without a leader: stop it",
-        Answers::AsAnother => "another disk answers there",
+        Answers::No => "unreachable",
+        Answers::WithoutLeader => "running without a leader: stop it",
+        Answers::AsAnother => "running with a different data directory",
     }
 }
 
 impl View for Survey {
     fn text(&self, _: bool) -> String {
-        let mut others = Table::new(["OUT OF THE CLUSTER", "RAFT ID", "ADDRESS", "NOW"]);
+        let mut others = Table::new(["MASTER TO REMOVE", "RAFT ID", "ADDRESS", "STATUS"]);
         for it in &self.others {
             others.row([it.name.to_string(), it.raft_id.to_string(), it.address.clone(), answers(it).to_owned()]);
         }
@@ -159,8 +159,10 @@ impl View for Survey {
             format!("missing     {} packages\n", self.missing.len())
         };
         format!(
-            "cluster {}, epoch {}, would go on with {} alone, in a new epoch\nas of       {}: revision {} in term {}; up to {} it is known to be \
-             decided\nholds       {}\n{missing}lost        whatever the others decided after that; and their places: they come back with empty disks\n\n{}",
+            "cluster {}, epoch {}, would continue in a new epoch with {} as its only master\n\
+             as of       {}: revision {} in term {}; known to be committed up to revision {}\n\
+             contains    {}\n{missing}\
+             lost        any later changes; the other masters must rejoin with empty data directories\n\n{}",
             self.cluster,
             self.epoch,
             self.name,
@@ -169,7 +171,7 @@ impl View for Survey {
             self.term,
             self.committed,
             counted(&self.counts),
-            others.text("it has no other members")
+            others.text("the cluster has no other masters")
         )
     }
 

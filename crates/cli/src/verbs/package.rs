@@ -1,4 +1,4 @@
-//! A topology's program as a package: what it describes, what it hashes to, its bytes on their way.
+//! Prepares a topology binary for upload: gets its description, hashes it and streams its bytes.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -60,7 +60,7 @@ impl Package {
             if sender.blocking_send(first).is_ok()
                 && let Err(error) = send(&path, offset, &sender, message, &pace)
             {
-                tracing::warn!(path = %path.display(), %error, "can't be read to its end");
+                tracing::warn!(path = %path.display(), %error, "cannot read the rest of the package");
             }
         });
         ReceiverStream::new(receiver)
@@ -94,14 +94,14 @@ pub fn describe(program: &Path, args: &[String]) -> Result<String, CliError> {
     // A name without a folder is a file here, not a command of the system's.
     let file = if program.components().count() == 1 { Path::new(".").join(program) } else { program.to_owned() };
     let output = Command::new(file).arg("--describe").args(args).output();
-    let output = output.map_err(|error| failed("it can't be started".to_owned(), Some(error.into())))?;
+    let output = output.map_err(|error| failed("the program failed to start".to_owned(), Some(error.into())))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        return Err(failed(format!("it ended with {}: {}", output.status, said.trim()), None));
+        return Err(failed(format!("the program failed ({}): {}", output.status, said.trim()), None));
     }
     let described = serde_json::from_slice(&output.stdout);
     let mut description: Value =
-        described.map_err(|error| failed("what it says is no JSON".to_owned(), Some(error.into())))?;
+        described.map_err(|error| failed("the output is not valid JSON".to_owned(), Some(error.into())))?;
     forget_machine(&mut description);
     Ok(description.to_string())
 }

@@ -1,4 +1,4 @@
-//! Executors and their places, as several verbs show them.
+//! Renders executor placements and slot processes.
 
 use serde_json::{Value, json};
 use squall_proto::v1;
@@ -13,7 +13,7 @@ pub fn named(component: &str, first: u32, last: u32) -> String {
 
 /// Executors with their places. Those that have none are named below, with why; but for those that are on their way, if some are.
 pub fn executors(executors: &[v1::Executor], moving: bool) -> String {
-    let mut table = Table::new(["EXECUTOR", "PLACE"]);
+    let mut table = Table::new(["EXECUTOR", "SLOT"]);
     for it in executors {
         table.row([named(&it.component, it.first_task, it.last_task), slot(it.slot.as_ref())]);
     }
@@ -75,7 +75,7 @@ fn without_place(reason: &v1::Concern, names: &[String]) -> String {
     const SHOWN: usize = 3;
     let more = if names.len() > SHOWN { format!(" and {} more", names.len() - SHOWN) } else { String::new() };
     let shown = names[..names.len().min(SHOWN)].join(", ");
-    let why = if reason.cause.is_empty() { "the leader has not planned yet" } else { &reason.cause };
+    let why = if reason.cause.is_empty() { "the leader has not run the scheduler yet" } else { &reason.cause };
     let next = if reason.next_step.is_empty() { String::new() } else { format!("  next: {}\n", reason.next_step) };
     format!("not placed: {shown}{more}: {why}\n{next}")
 }

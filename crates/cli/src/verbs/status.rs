@@ -1,4 +1,4 @@
-//! `squall status`.
+//! `squall status`: shows cluster health.
 
 use std::process::ExitCode;
 
@@ -13,13 +13,13 @@ use crate::output::{View, health};
 /// Whether the answer decides the exit code.
 #[derive(clap::Args)]
 pub struct StatusArgs {
-    /// Ends with 6 if something is amber, with 7 if something is red
+    /// Exit with 6 if health is amber, or 7 if it is red
     #[arg(long)]
     check: bool,
 }
 
 /// The way out stands below, among what is wrong.
-const STALE: &str = "stale: without a majority of the masters this is what the one that answered knows\n";
+const STALE: &str = "stale: the masters have no quorum, so this data may be out of date\n";
 
 struct Status(v1::StatusResponse);
 
@@ -31,7 +31,7 @@ impl View for Status {
         let mut text = format!("{}: cluster {}, {leader}\n{stale}", health(it.health), it.cluster_id);
         text += &format!("masters    {} of {} alive\n", it.masters_alive, it.masters);
         text += &if it.stale {
-            format!("workers    {}, of which only a leader knows how they do\n", it.workers)
+            format!("workers    {}, health unknown without a leader\n", it.workers)
         } else {
             format!("workers    {} of {} alive\n", it.workers_alive, it.workers)
         };

@@ -1,4 +1,4 @@
-//! `squall submit` and `squall plan`.
+//! `squall submit` and `squall plan`: submit a topology, or preview a change.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,43 +18,43 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{Table, View, slot};
 
-/// What is submitted, and how.
+/// The topology and options shared by `submit` and `plan submit`.
 #[derive(clap::Args)]
 pub struct WhatArgs {
-    /// A topology's program: a binary that calls `squall::main`
+    /// Topology binary, which must call `squall::main`
     #[arg(required_unless_present = "description")]
     program: Option<PathBuf>,
-    /// The topology's description, as JSON, for a program that isn't asked for it; without a program it is placed, and can't run
+    /// Read the topology description from this JSON file; without a binary, the topology is placed but cannot run
     #[arg(long, value_name = "FILE", conflicts_with = "args")]
     description: Option<PathBuf>,
-    /// A setting that wins over those of the topology
+    /// Override a topology setting
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
-    /// Starts with its spouts stopped
+    /// Start with the spouts paused
     #[arg(long)]
     inactive: bool,
-    /// Replaces a topology of the same name with a new version
+    /// Upgrade the existing topology of the same name
     #[arg(long)]
     update: bool,
-    /// With --update: ends the old version before the new one is started, which loses what it keeps by key
+    /// With --update: stop the old version before starting the new one, which discards keyed state
     #[arg(long, requires = "update")]
     in_place: bool,
-    /// With --update: how long the old version waits, once the new one runs, to go on should that fail [default: 60s]
+    /// With --update: keep the old version on standby this long, in case the new one fails [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "update", conflicts_with = "in_place")]
     keep_old: Option<Duration>,
-    /// The most slots it may use [default: as many as it has executors]
+    /// Maximum number of slots [default: one per executor]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     max_slots: u32,
-    /// Keeps its executors off workers that run this topology
+    /// Never share a worker with this topology
     #[arg(long, value_name = "TOPOLOGY")]
     anti_affinity: Vec<String>,
-    /// Memory requested is a limit on placement
+    /// Treat requested memory as a hard placement constraint
     #[arg(long)]
     hard_memory: bool,
-    /// CPU requested is a limit on placement
+    /// Treat requested CPU as a hard placement constraint
     #[arg(long)]
     hard_cpu: bool,
-    /// What the program is given besides --describe, as --parallelism split=4
+    /// Arguments to pass to the binary with --describe, such as --parallelism split=4
     #[arg(last = true, value_name = "ARGS")]
     args: Vec<String>,
 }
@@ -77,30 +77,30 @@ pub struct PlanArgs {
 
 #[derive(clap::Subcommand)]
 enum PlanVerb {
-    /// What a submit would do
+    /// Preview submitting a topology
     Submit(Box<WhatArgs>),
-    /// What a kill would do
+    /// Preview killing a topology
     Kill {
-        /// The topology's name
+        /// Topology name
         name: String,
     },
-    /// What a rebalance would do
+    /// Preview rebalancing a topology
     Rebalance(RebalanceArgs),
-    /// What going back to an earlier version would do
+    /// Preview rolling back a topology
     Rollback(RollbackArgs),
-    /// What draining a worker would do
+    /// Preview draining a worker
     Drain {
-        /// The worker's name
+        /// Worker name
         worker: String,
     },
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
-    parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("write KEY=VALUE")
+    parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
-/// What is sent: the header, and the package that belongs to it.
+/// A submit request and its package.
 struct Parcel {
     header: v1::SubmitHeader,
     package: Option<Package>,
@@ -151,7 +151,7 @@ fn read(path: &PathBuf) -> Result<String, CliError> {
         Ok(_) => Ok(text),
         Err(error) => {
             let why = format!(
-                "from line {}, column {} on it is no JSON object, as a program says with --describe",
+                "invalid input at line {}, column {}: expected the JSON object printed by --describe",
                 error.line(),
                 error.column()
             );
@@ -232,7 +232,7 @@ fn state(it: &v1::StateMove) -> Value {
 /// What is kept by key and changes its place, a line for each component.
 fn states(states: &[v1::StateMove]) -> String {
     let line = |it: &v1::StateMove| {
-        let becomes = if it.text.is_empty() { "go along".to_owned() } else { it.text.clone() };
+        let becomes = if it.text.is_empty() { "would migrate".to_owned() } else { it.text.clone() };
         format!("state  {}/{}: {} of {} key groups: {becomes}\n", it.topology, it.component, it.groups, it.of)
     };
     states.iter().map(line).collect()

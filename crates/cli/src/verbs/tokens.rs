@@ -1,4 +1,4 @@
-//! Verbs about tokens.
+//! `squall tokens`: lists, creates and revokes access tokens.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -20,36 +20,36 @@ use crate::client::{Client, Output, now};
 use crate::error::CliError;
 use crate::output::{Table, View, role, show, utc};
 
-/// What is done about tokens.
+/// Subcommands of `squall tokens`.
 #[derive(Default, clap::Subcommand)]
 pub enum TokensVerb {
-    /// All tokens; their secrets are nowhere
+    /// List tokens, without their secrets
     #[default]
     List,
-    /// Make a token; its secret is shown this once, on stdout
+    /// Create a token and print its secret, which is shown only once
     Create {
-        /// Whose it is
+        /// User who owns the token
         user: String,
-        /// What its holder may do: read, operate or admin
+        /// Role to grant: read, operate or admin
         #[arg(long, default_value = "read")]
         role: Role,
-        /// Ends after so long [default: never]
+        /// Expire the token after this duration [default: never]
         #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
         valid_for: Option<Duration>,
     },
-    /// End a token
+    /// Revoke a token
     Revoke {
-        /// Its id
+        /// Token ID
         id: String,
     },
-    /// On a master's machine: have an admin's token made, the first one or when all are lost; its secret is shown this once, on stdout
+    /// Create an admin token without credentials, on a master's machine; the secret is shown only once
     Bootstrap(Box<BootstrapArgs>),
 }
 
 /// For whom, and where.
 #[derive(clap::Args)]
 pub struct BootstrapArgs {
-    /// Whose it is
+    /// User who owns the token
     #[arg(default_value = "admin")]
     user: UserName,
     #[command(flatten)]
@@ -69,7 +69,7 @@ impl View for Tokens {
                 utc(it.expires_at_ms)
             }]));
         }
-        table.text("no tokens; `squall tokens create USER --role ROLE` makes one")
+        table.text("no tokens; create one with `squall tokens create USER --role ROLE`")
     }
 
     fn json(&self) -> Value {
@@ -96,7 +96,7 @@ impl View for Created {
     }
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub async fn run(verb: &TokensVerb, session: &mut Session) -> Result<ExitCode, CliError> {
     match verb {
         TokensVerb::List => {
@@ -106,7 +106,7 @@ pub async fn run(verb: &TokensVerb, session: &mut Session) -> Result<ExitCode, C
         }
         TokensVerb::Create { user, role, valid_for } => create(user, *role, *valid_for, session).await,
         TokensVerb::Revoke { id } => revoke(id, session).await,
-        TokensVerb::Bootstrap(_) => unreachable!("this calls no cluster"),
+        TokensVerb::Bootstrap(_) => unreachable!("offline commands are dispatched earlier"),
     }
 }
 
@@ -132,7 +132,7 @@ async fn create(
         async move { ClusterClient::new(link).create_token(request).await }
     };
     let answer = session.client.change(call).await?;
-    eprintln!("token {} of {user}; keep it now: the cluster has its hash alone", answer.id);
+    eprintln!("created token {} for {user}; save it now: the cluster stores only its hash", answer.id);
     session.show(&Created(answer))
 }
 
@@ -161,10 +161,13 @@ pub fn bootstrap(args: &BootstrapArgs, output: Output) -> Result<ExitCode, CliEr
         std::thread::sleep(Duration::from_millis(100));
         !path.exists()
     });
-    let when =
-        if made { "it is good now" } else { "it is good once a master runs on this data directory and has a leader" };
+    let when = if made {
+        "it is valid now"
+    } else {
+        "it becomes valid once a master is running on this data directory and has a leader"
+    };
     eprintln!(
-        "token {} of {}, an admin's; {when}; keep it now: the cluster has its hash alone",
+        "created admin token {} for {}; {when}; save it now: the cluster stores only its hash",
         wanted.id, wanted.user
     );
     let created =

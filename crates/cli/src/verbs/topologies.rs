@@ -1,4 +1,4 @@
-//! Verbs about topologies that run.
+//! Commands that list, inspect and change submitted topologies.
 
 use std::collections::HashMap;
 use std::process::ExitCode;
@@ -20,14 +20,14 @@ use crate::output::{Table, View, ago, bytes, health, topology_state, utc};
 /// Which topology.
 #[derive(clap::Args)]
 pub struct NameArgs {
-    /// The topology's name
+    /// Topology name
     name: String,
 }
 
 /// Which topology, and whether to wait.
 #[derive(clap::Args)]
 pub struct ChangeArgs {
-    /// The topology's name
+    /// Topology name
     name: String,
     #[command(flatten)]
     wait: WaitArgs,
@@ -36,12 +36,12 @@ pub struct ChangeArgs {
 /// A topology's end.
 #[derive(clap::Args)]
 pub struct KillArgs {
-    /// The topology's name
+    /// Topology name
     name: String,
-    /// How long what is under way may take after the spouts have stopped, at most [default: the topology's message timeout]
+    /// Maximum time for in-flight tuples to finish after the spouts stop [default: the topology's message timeout]
     #[arg(short = 'w', long, value_name = "DURATION", value_parser = seconds)]
     after: Option<Duration>,
-    /// The same, as in `kill NAME --wait 30s`
+    /// Same as --after, written as `kill NAME --wait 30s`
     #[arg(value_name = "DURATION", value_parser = seconds, requires = "wait", conflicts_with = "after", hide = true)]
     within: Option<Duration>,
     #[command(flatten)]
@@ -57,18 +57,18 @@ fn seconds(text: &str) -> Result<Duration, NotADuration> {
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").args(["parallelism", "evenly", "max_slots"]).required(true).multiple(true))]
 pub struct RebalanceArgs {
-    /// The topology's name
+    /// Topology name
     pub name: String,
-    /// New numbers of executors, until the next version
+    /// Set a component's number of executors until the next version is submitted
     #[arg(long, value_name = "COMPONENT=N", value_parser = count)]
     pub parallelism: Vec<(String, u32)>,
-    /// Spread each component's executors evenly, over workers that came back too
+    /// Spread each component's executors evenly, including over workers that rejoined
     #[arg(long)]
     pub evenly: bool,
-    /// The most slots it may use from now on
+    /// Set the maximum number of slots
     #[arg(long, value_name = "N")]
     pub max_slots: Option<u32>,
-    /// For more executors than tasks: ends what runs before a version with more tasks is started, which loses what it keeps by key
+    /// If more tasks are needed, stop the current version before starting the new one, which discards keyed state
     #[arg(long, requires = "parallelism")]
     pub in_place: bool,
 }
@@ -76,10 +76,10 @@ pub struct RebalanceArgs {
 /// A topology's earlier version.
 #[derive(Clone, clap::Args)]
 pub struct RollbackArgs {
-    /// The topology, and the version [default: the one before the current]
+    /// Topology and version to restore [default: the previous version]
     #[arg(value_name = "NAME[@VERSION]", value_parser = versioned)]
     what: (String, u64),
-    /// Ends the version that runs before the earlier one is started, which loses what it keeps by key
+    /// Stop the current version before starting the earlier one, which discards keyed state
     #[arg(long)]
     in_place: bool,
 }
@@ -97,13 +97,13 @@ pub struct Waited<T: clap::Args> {
 fn versioned(text: &str) -> Result<(String, u64), &'static str> {
     let Some((name, version)) = text.split_once('@') else { return Ok((text.to_owned(), 0)) };
     let version = version.parse().ok().filter(|version| *version > 0);
-    version.map(|version| (name.to_owned(), version)).ok_or("write NAME@VERSION, as in word-count@3")
+    version.map(|version| (name.to_owned(), version)).ok_or("expected NAME@VERSION, such as word-count@3")
 }
 
 fn count(text: &str) -> Result<(String, u32), &'static str> {
     let parts = text.split_once('=').filter(|(component, _)| !component.is_empty());
     let parsed = parts.and_then(|(component, count)| Some((component.to_owned(), count.parse().ok()?)));
-    parsed.filter(|&(_, count)| count > 0).ok_or("write COMPONENT=N with N of 1 or more, as in split=4")
+    parsed.filter(|&(_, count)| count > 0).ok_or("expected COMPONENT=N with N at least 1, such as split=4")
 }
 
 impl RebalanceArgs {
@@ -154,7 +154,7 @@ impl View for List {
             }
             table.row(cells);
         }
-        table.text("no topologies; `squall submit BINARY` brings one")
+        table.text("no topologies; submit one with `squall submit BINARY`")
     }
 
     fn json(&self) -> Value {
@@ -200,7 +200,7 @@ impl View for Described {
             text += &format!("stops      at {}\n", utc(it.stops_at_ms));
         }
         if it.moving {
-            text += "moving     executors are on their way to where they are to be\n";
+            text += "moving     executors are migrating\n";
         }
         if let Some(beside) = &it.beside {
             text += &format!("upgrade    {}", wait::stage(beside, summary.version));
@@ -217,7 +217,7 @@ impl View for Described {
         text += &counts.concat();
         text += &it.options.as_ref().map_or_else(String::new, placement);
         let beside = it.beside.as_ref().filter(|beside| !beside.slots.is_empty());
-        let beside = beside.map(|it| format!("version {}, beside it:\n{}", it.version, processes(&it.slots)));
+        let beside = beside.map(|it| format!("standby version {}:\n{}", it.version, processes(&it.slots)));
         text + &answer::concerns(&it.concerns)
             + &executors(&it.executors, it.moving)
             + &processes(&it.slots)
@@ -262,14 +262,14 @@ impl View for Described {
 fn placement(options: &v1::SubmitOptions) -> String {
     let mut asked = Vec::new();
     asked.extend((options.max_slots > 0).then(|| format!("at most {} slots", options.max_slots)));
-    asked.extend(options.hard_memory.then(|| "memory is a limit".to_owned()));
-    asked.extend(options.hard_cpu.then(|| "CPU is a limit".to_owned()));
-    asked.extend(options.anti_affinity.iter().map(|other| format!("apart from {other}")));
+    asked.extend(options.hard_memory.then(|| "hard memory constraint".to_owned()));
+    asked.extend(options.hard_cpu.then(|| "hard CPU constraint".to_owned()));
+    asked.extend(options.anti_affinity.iter().map(|other| format!("anti-affinity with {other}")));
     if asked.is_empty() { String::new() } else { format!("placement  {}\n", asked.join(", ")) }
 }
 
 fn nobody(name: &str) -> &str {
-    if name.is_empty() { "nobody in particular" } else { name }
+    if name.is_empty() { "an anonymous user" } else { name }
 }
 
 /// All of one topology.
@@ -342,7 +342,7 @@ impl View for Rebalanced {
 }
 
 fn beside_the_other(name: &str) -> String {
-    format!(", which is started beside the one that runs; `squall describe {name}` shows how far it has come")
+    format!("; it is starting alongside the current version; run `squall describe {name}` to see progress")
 }
 
 /// Changes a topology's shape.
@@ -367,11 +367,8 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
     };
     let applied = session.client.change(call).await?;
     wait::gone(session, &args.wait, &args.name).await?;
-    let what = if args.wait.wait {
-        "gone"
-    } else {
-        "killed; it stops once all that is under way is done, or its wait is over"
-    };
+    let what =
+        if args.wait.wait { "gone" } else { "killed; it stops when in-flight tuples finish or the wait time expires" };
     session.show(&Done::new(format!("{} is {what}", args.name), Some(applied)))
 }
 
@@ -439,7 +436,7 @@ impl View for Submitted {
             what += &beside_the_other(name);
         }
         if !self.has_program {
-            what += "; without a program it is placed, and nothing of it runs";
+            what += "; it has no binary, so it is placed but does not run";
         }
         Done::new(what, self.answer.applied).text(wide) + &unplaced(&self.answer.unplaced)
     }

@@ -1,4 +1,4 @@
-//! Packages on their way to the masters. What they have of one is not sent again.
+//! Uploads packages to the masters, resuming partial uploads and skipping complete ones.
 
 use squall_proto::v1::blobs_client::BlobsClient;
 use squall_proto::v1::put_blob_request::Part;
@@ -11,8 +11,8 @@ use crate::client::{Link, Pace};
 use crate::error::CliError;
 use crate::output::size;
 
-/// Sees to it that a package is on a majority's disks. An upload that breaks goes on where the master says that it broke, in this call or the
-/// next; at the end the master hashes all of it.
+/// Stores a package on a majority of the masters. An interrupted upload resumes at the offset that the master reports,
+/// and the master verifies the checksum at the end.
 pub async fn bring(session: &mut Session, package: &Package) -> Result<PutBlobResponse, CliError> {
     let pace = Pace::new(Some(package.size));
     let call = |link| put(link, package.clone(), pace.clone());
@@ -29,9 +29,9 @@ async fn put(link: Link, package: Package, pace: Pace) -> Result<Response<PutBlo
     let known = client.put(tokio_stream::once(header(package.size))).await?;
     let received = known.get_ref().received;
     let how = match received {
-        some if some >= package.size => "the masters have it".to_owned(),
+        some if some >= package.size => "already uploaded".to_owned(),
         0 => "uploading".to_owned(),
-        some => format!("the upload goes on at {}", size(some)),
+        some => format!("resuming upload at {}", size(some)),
     };
     eprintln!("package {}, {}: {how}", package.id.short(), size(package.size));
     if received >= package.size {

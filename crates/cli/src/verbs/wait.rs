@@ -1,4 +1,4 @@
-//! `--wait`: looks again until it is so.
+//! Implements `--wait` by polling until a change takes effect.
 
 use std::future::Future;
 use std::time::Duration;
@@ -21,10 +21,10 @@ const EARLY: Duration = Duration::from_secs(2);
 /// Whether to wait, and how long.
 #[derive(Clone, Debug, clap::Args)]
 pub struct WaitArgs {
-    /// Ends when it is so: all executors placed and their processes running, the topology gone, the worker empty
+    /// Wait until the change takes effect: executors running, topology removed or worker empty
     #[arg(long)]
     pub wait: bool,
-    /// How long --wait waits [default: 2m, with `kill` from when the topology has to stop]
+    /// Timeout for --wait [default: 2m; for `kill`, counted from the topology's stop deadline]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "wait")]
     pub wait_timeout: Option<Duration>,
 }
@@ -52,13 +52,13 @@ pub async fn until<F: Future<Output = Result<Option<Missing>, CliError>>>(
     Ok(())
 }
 
-/// What isn't so yet.
+/// A condition that is not met yet.
 pub struct Missing {
-    /// As a sentence.
+    /// A description of the current state.
     pub what: String,
-    /// What to do next.
+    /// The suggested fix.
     pub next: String,
-    /// Whether it may still become so.
+    /// Whether the condition can still be met.
     pub ever: bool,
 }
 
@@ -84,8 +84,8 @@ pub async fn returned(session: &mut Session, args: &WaitArgs, name: &str) -> Res
     lacks_nothing(session, args, name, |topology| {
         let runs = topology.summary.as_ref().map_or(0, |summary| summary.version);
         let ending = topology.beside.as_ref().map(|beside| Missing {
-            what: format!("{name} isn't back yet: {}", stage(beside, runs)),
-            next: format!("`squall describe {name}` shows how far it has come"),
+            what: format!("{name} is still rolling back: {}", stage(beside, runs)),
+            next: format!("run `squall describe {name}` to see progress"),
             ever: true,
         });
         ending.or_else(|| not_placed(name, topology.summary.as_ref(), None)).or_else(|| not_up(name, topology))
@@ -115,9 +115,9 @@ async fn lacks_nothing(
 }
 
 fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v1::TopologyState>) -> Option<Missing> {
-    let who = || format!("`squall events --about 'topology {name}'` says who killed it");
+    let who = || format!("run `squall events --about 'topology {name}'` to see who killed it");
     let Some(it) = summary else {
-        return Some(Missing { what: format!("{name} is gone"), next: who(), ever: false });
+        return Some(Missing { what: format!("{name} no longer exists"), next: who(), ever: false });
     };
     if it.state() == v1::TopologyState::Killed {
         return Some(Missing { what: format!("{name} has been killed"), next: who(), ever: false });
@@ -129,7 +129,7 @@ fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v
     let wanted = state.filter(|state| *state != it.state());
     let wanted = wanted.map_or_else(String::new, |state| format!(", not {}", topology_state(state.into())));
     let what = format!("{name} is {is}{wanted}, with {} of {} executors placed", it.placed, it.executors);
-    Some(Missing { what, next: format!("`squall why {name}` says what is in the way"), ever: true })
+    Some(Missing { what, next: format!("run `squall why {name}` to see what blocks placement"), ever: true })
 }
 
 /// Until a topology runs this version, if one is wanted, all its executors are where they are to be, and nothing is on its way any more.
@@ -144,10 +144,10 @@ fn not_settled(name: &str, topology: &v1::Topology) -> Option<Missing> {
     let runs = topology.summary.as_ref().map_or(0, |summary| summary.version);
     let what = match &topology.beside {
         Some(beside) => format!("{name} runs version {runs}: {}", stage(beside, runs)),
-        None if topology.moving => format!("executors of {name} are on their way to where they are to be"),
+        None if topology.moving => format!("executors of {name} are still migrating"),
         None => return None,
     };
-    Some(Missing { what, next: format!("`squall describe {name}` shows how far it has come"), ever: true })
+    Some(Missing { what, next: format!("run `squall describe {name}` to see progress"), ever: true })
 }
 
 /// A process that doesn't run yet, or doesn't stay up. A topology without a program has none that could.
@@ -159,8 +159,8 @@ fn not_up(name: &str, topology: &v1::Topology) -> Option<Missing> {
     let worst = down().max_by_key(|slot| slot.failures)?;
     let (count, all) = (down().count(), topology.slots.len());
     let said = if worst.text.is_empty() { String::new() } else { format!(": {}", worst.text.replace('\n', " | ")) };
-    let what = format!("{name} is placed, and {count} of its {all} processes don't run{said}");
-    let next = format!("`squall logs {name}` shows what they say, `squall why {name}` what is in the way");
+    let what = format!("{name} is placed, but {count} of its {all} processes are not running{said}");
+    let next = format!("check `squall logs {name}` and `squall why {name}`");
     Some(Missing { what, next, ever: worst.failures < LOOP })
 }
 
@@ -177,19 +177,19 @@ fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Mis
         _ if is >= version => not_placed(name, summary, None),
         Some(beside) if beside.version == version && beside.stage() != v1::beside::Stage::Return => {
             let what = format!("{name} still runs version {is}: {}", stage(beside, is));
-            let next = format!("`squall describe {name}` shows how far it has come; `squall rollback {name}` ends it");
+            let next = format!("run `squall describe {name}` to see progress, or `squall rollback {name}` to cancel");
             Some(Missing { what, next, ever: true })
         }
         Some(_) | None => {
             let undone = codes::UPGRADE_UNDONE.to_string();
             let why = topology.concerns.iter().rfind(|concern| concern.code == undone);
             let what = why.map_or_else(
-                || format!("the upgrade of {name} to version {version} was undone: version {is} goes on"),
+                || format!("the upgrade of {name} to version {version} was rolled back: version {is} is still running"),
                 |concern| concern.cause.clone(),
             );
             Some(Missing {
                 what,
-                next: format!("`squall events --about 'topology {name}'` has its steps"),
+                next: format!("run `squall events --about 'topology {name}'` for details"),
                 ever: false,
             })
         }
@@ -201,12 +201,12 @@ pub fn stage(beside: &v1::Beside, runs: u64) -> String {
     use v1::beside::Stage;
     let version = beside.version;
     match beside.stage() {
-        Stage::Prepare => format!("version {version} is being started beside it"),
-        Stage::Drain => format!("its spouts stop for version {version}, and their trees finish"),
-        Stage::Hand => format!("what it keeps by key goes over to version {version}"),
-        Stage::Wait => format!("version {version} waits, should version {runs} fail"),
-        Stage::Return => format!("version {version} is ended, and version {runs} goes on then"),
-        Stage::Unspecified => format!("version {version} stands beside it"),
+        Stage::Prepare => format!("version {version} is starting alongside the current version"),
+        Stage::Drain => format!("draining in-flight tuples before switching to version {version}"),
+        Stage::Hand => format!("transferring keyed state to version {version}"),
+        Stage::Wait => format!("version {version} is on standby in case version {runs} fails"),
+        Stage::Return => format!("stopping version {version} before version {runs} resumes"),
+        Stage::Unspecified => format!("version {version} is on standby"),
     }
 }
 
@@ -222,27 +222,29 @@ pub async fn gone(session: &mut Session, args: &WaitArgs, name: &str) -> Result<
     let lasting = Duration::from_millis(stops_at.saturating_sub(now().get()));
     let cell = tokio::sync::Mutex::new(session);
     until(args.patience(lasting), || async {
-        let next = format!("`squall describe {name}` says when it stops; `squall kill {name} --after 0s` doesn't wait");
+        let next = format!(
+            "run `squall describe {name}` to see when it stops, or `squall kill {name} --after 0s` to stop it now"
+        );
         Ok(match look(&mut **cell.lock().await, name).await? {
             Looked::Stale => Some(stale(name)),
             Looked::Gone => None,
-            Looked::There(_) => Some(Missing { what: format!("{name} isn't gone"), next, ever: true }),
+            Looked::There(_) => Some(Missing { what: format!("{name} is still stopping"), next, ever: true }),
         })
     })
     .await
 }
 
-/// How a topology is, as far as can be told.
+/// The result of looking up a topology.
 enum Looked {
     There(Box<v1::Topology>),
     Gone,
-    /// No majority of the masters answers: nobody knows.
+    /// The masters have no quorum, so the state is unknown.
     Stale,
 }
 
 fn stale(name: &str) -> Missing {
-    let what = format!("without a majority of the masters nobody knows how {name} is");
-    Missing { what, next: "`squall status` names the way out".to_owned(), ever: true }
+    let what = format!("the state of {name} is unknown because the masters have no quorum");
+    Missing { what, next: "run `squall status` for recovery steps".to_owned(), ever: true }
 }
 
 async fn look(session: &mut Session, name: &str) -> Result<Looked, CliError> {

@@ -1,4 +1,4 @@
-//! `squall why`.
+//! `squall why`: explains the scheduler's placement decisions.
 
 use std::process::ExitCode;
 
@@ -17,8 +17,8 @@ const SHOWN: usize = 10;
 /// What is asked about.
 #[derive(clap::Args)]
 pub struct WhyArgs {
-    /// A topology, one of its components, or an executor: `word-count`, `word-count/count`, `'word-count/count[3 5]'`. Of an executor alone
-    /// it says which places were considered
+    /// Topology, component or executor: `word-count`, `word-count/count` or `'word-count/count[3 5]'`. For an executor,
+    /// also lists the candidate slots
     #[arg(value_name = "TOPOLOGY[/EXECUTOR]")]
     what: String,
 }
@@ -56,7 +56,7 @@ impl View for Why {
 /// The places, the best first, and the workers that can't take it, at most so many of each.
 fn considered(all: &[v1::Considered], most: usize) -> String {
     let (places, refused): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.slot.is_some());
-    let mut table = Table::new(["RANK", "PLACE", "NOTE", "WHAT DECIDES"]);
+    let mut table = Table::new(["RANK", "SLOT", "NOTE", "REASON"]);
     let note = |it: &v1::Considered| {
         let note = if it.here {
             "here"
@@ -68,7 +68,7 @@ fn considered(all: &[v1::Considered], most: usize) -> String {
         note.to_owned()
     };
     for (rank, it) in places.iter().enumerate().take(most) {
-        let decides = if it.reason.is_empty() { "the best place" } else { &it.reason };
+        let decides = if it.reason.is_empty() { "best candidate" } else { &it.reason };
         table.row([(rank + 1).to_string(), slot(it.slot.as_ref()), note(it), decides.to_owned()]);
     }
     for it in refused.iter().take(most) {

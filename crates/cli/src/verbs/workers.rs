@@ -1,4 +1,4 @@
-//! Verbs about workers.
+//! Commands that list, drain, undrain and remove workers.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use crate::output::{Table, View, silence, utc, worker_state};
 /// Which worker.
 #[derive(clap::Args)]
 pub struct WorkerArgs {
-    /// The worker's name
+    /// Worker name
     worker: String,
 }
 
 /// Which worker, and whether to wait until it is empty.
 #[derive(clap::Args)]
 pub struct DrainArgs {
-    /// The worker's name
+    /// Worker name
     worker: String,
     #[command(flatten)]
     wait: WaitArgs,
@@ -116,10 +116,10 @@ async fn empty(session: &mut Session, args: &DrainArgs) -> Result<(), CliError> 
         let worker = workers.iter().find(|worker| worker.name == args.worker);
         let (left, slots) = worker.map_or((0, 0), |worker| (worker.executors, worker.slots_used));
         let what = match left {
-            0 => format!("{} still has {slots} slots that hand over, or wait should an upgrade fail", args.worker),
+            0 => format!("{} still has {slots} slots that are migrating or on standby for an upgrade", args.worker),
             _ => format!("{} still has {left} executors", args.worker),
         };
-        let next = "`squall status` says what can't be placed elsewhere".to_owned();
+        let next = "run `squall status` to see which executors cannot be moved".to_owned();
         Ok((left + slots > 0).then_some(Missing { what, next, ever: true }))
     })
     .await
@@ -133,7 +133,7 @@ pub async fn undrain(args: &WorkerArgs, session: &mut Session) -> Result<ExitCod
         async move { ClusterClient::new(link).undrain(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(format!("{} gets work again", args.worker), Some(applied)))
+    session.show(&Done::new(format!("{} is schedulable again", args.worker), Some(applied)))
 }
 
 /// Forgets it.
@@ -144,5 +144,5 @@ pub async fn forget(args: &WorkerArgs, session: &mut Session) -> Result<ExitCode
         async move { ClusterClient::new(link).forget_worker(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(format!("{} is forgotten", args.worker), Some(applied)))
+    session.show(&Done::new(format!("{} was removed from the cluster", args.worker), Some(applied)))
 }

@@ -1,4 +1,4 @@
-//! `squall demo` from the outside, in one process and on a cluster.
+//! Tests `squall demo` end to end, locally and on a cluster.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write as _};
@@ -79,7 +79,7 @@ fn an_input_that_can_t_be_read_is_an_error_before_anything_starts() {
     let missing = dir.path().join("missing.jsonl");
     let (code, stdout, stderr) = ran(demo().arg(&missing));
     let reason = fs::File::open(&missing).unwrap_err();
-    let first = format!("error[SQ3101]: can't open {}\ncause: {reason}\n", missing.display());
+    let first = format!("error[SQ3101]: cannot open {}\ncause: {reason}\n", missing.display());
     assert!(stderr.starts_with(&first), "{stderr}");
     assert_eq!((code, stdout.as_str()), (Some(1), ""));
 
@@ -129,7 +129,7 @@ fn garbage_is_counted_and_only_its_first_lines_are_shown() {
     let (code, stdout, stderr) = ran(demo().arg(file(&dir, &garbage)));
     assert!(stdout.contains(&format!("bad lines skipped {lines}\n")), "{lines} lines\n{stdout}");
     assert_eq!(stderr.lines().count(), 5, "{stderr}");
-    assert!(stderr.ends_with("; further ones are only counted\n"), "{stderr}");
+    assert!(stderr.ends_with("; further bad lines are counted but not shown\n"), "{stderr}");
     assert_eq!(code, Some(0));
 }
 
@@ -183,7 +183,7 @@ fn signal(child: &Child, signal: &str) {
 #[test]
 fn ctrl_c_drains_and_the_books_come_last() {
     let here = || (demo(), &[][..]);
-    let on_a_cluster = || (on_its_cluster(), &["is up for it", "uploading"][..]);
+    let on_a_cluster = || (on_its_cluster(), &["started a demo cluster", "uploading"][..]);
     for (signalled, (mut command, said_first)) in [("INT", here()), ("TERM", here()), ("INT", on_a_cluster())] {
         let (child, mut stdout, mut said) = at_work(&mut command);
         signal(&child, signalled);
@@ -264,7 +264,7 @@ fn on_a_cluster_of_its_own_a_file_is_counted_alike_and_nothing_is_left() {
     assert_eq!(stable(&stdout, &path), golden, "{stderr}");
     let notes: String = stderr.split_inclusive('\n').filter(|line| line.starts_with("line ")).collect();
     assert_eq!(notes, include_str!("../golden/demo.err"));
-    assert!(stderr.contains("a cluster of 1 master(s) and 2 worker(s) is up for it"), "{stderr}");
+    assert!(stderr.contains("started a demo cluster with 1 master(s) and 2 worker(s)"), "{stderr}");
     assert_eq!(code, Some(0));
     assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0, "its folder is gone");
 }
@@ -276,7 +276,7 @@ fn what_is_piped_in_is_counted_in_this_process_unless_a_cluster_is_asked_for() {
     let golden = include_str!("../golden/demo.txt").replace("posts from FILE", "posts from standard input");
     let (code, stdout, stderr) = ran(on_its_cluster().arg("-").stdin(fs::File::open(&path).unwrap()));
     assert_eq!((stable(&stdout, &path), code), (golden, Some(0)));
-    let said = "only this process can read the posts: the demo runs in it, without a cluster\n";
+    let said = "the input is a pipe, so the demo runs in this process without a cluster\n";
     assert_eq!(stderr, said.to_owned() + include_str!("../golden/demo.err"));
 
     for cluster in [&["--workers", "1"][..], &["--masters", "1"], &["--connect", "127.0.0.1:1"]] {

@@ -1,4 +1,4 @@
-//! What `deploy/` has is read by the real loader, and started by verbs that there are.
+//! Tests the configuration files, units and scripts in `deploy/`.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Posts that are made up.
+//! Emits generated posts at a configured rate.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Posts that are made up: tags as frequent as Zipf's law has it, and now and then one that everybody talks about.
+//! Generates posts whose hashtags follow a Zipf distribution, with occasional bursts.
 
 const OPENINGS: [&str; 12] = [
     "Can't stop thinking about",

@@ -1,4 +1,4 @@
-//! Lines of a file or of standard input.
+//! Reads lines from a file or standard input, with a timeout and a length limit.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -14,18 +14,18 @@ use super::post::BadLine;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// It can't be opened.
-    #[error("can't open {}", path.display())]
+    #[error("cannot open {}", path.display())]
     Open {
-        /// What was given.
+        /// The input path.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
     /// It is a directory.
     #[error("{} is a directory, not a file of posts", path.display())]
     Directory {
-        /// What was given.
+        /// The input path.
         path: PathBuf,
     },
 }

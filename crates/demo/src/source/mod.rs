@@ -1,4 +1,4 @@
-//! Where posts come from.
+//! The `posts` spout, which emits generated or replayed posts.
 
 mod generated;
 mod generator;

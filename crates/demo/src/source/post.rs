@@ -1,4 +1,4 @@
-//! A post as a line of JSON.
+//! Parses a post from a line of JSON.
 
 use std::borrow::Cow;
 
@@ -17,13 +17,13 @@ pub struct Post {
 pub enum BadLine {
     #[error("longer than {0} bytes")]
     TooLong(usize),
-    #[error("not UTF-8 from byte {} on", .0.valid_up_to() + 1)]
+    #[error("invalid UTF-8 at byte {}", .0.valid_up_to() + 1)]
     NotUtf8(#[source] std::str::Utf8Error),
-    #[error("not a JSON object, which a post is")]
+    #[error("expected a JSON object")]
     NotAnObject,
     #[error("not a post: {}", brief(&.0.to_string().replace(" at line 1 column ", ", column ")))]
     NotAPost(#[source] serde_json::Error),
-    #[error("created_at {:?} is no time: {source}", brief(at))]
+    #[error("invalid created_at {:?}: {source}", brief(at))]
     BadTime { at: String, source: <Timestamp as std::str::FromStr>::Err },
 }
 
@@ -85,18 +85,18 @@ mod tests {
     fn a_bad_line_says_what_is_wrong() {
         let cases: [(&[u8], &str); 7] = [
             (b"{", "not a post: EOF while parsing an object, column 1"),
-            (b"17", "not a JSON object, which a post is"),
+            (b"17", "expected a JSON object"),
             (b"{\"created_at\": \"2014-08-14T16:50:00Z\"}", "not a post: missing field `text`, column 38"),
             (b"{\"text\": \"\"}", "not a post: missing field `created_at`, column 12"),
             (
                 b"{\"created_at\": \"2014-02-30T16:50:00Z\", \"text\": \"\"}",
-                "created_at \"2014-02-30T16:50:00Z\" is no time: no such date or time",
+                "invalid created_at \"2014-02-30T16:50:00Z\": no such date or time",
             ),
             (
                 b"{\"created_at\": 5, \"text\": \"\"}",
                 "not a post: invalid type: integer `5`, expected a string, column 16",
             ),
-            (b"{\"text\": \"\xFF\"}", "not UTF-8 from byte 11 on"),
+            (b"{\"text\": \"\xFF\"}", "invalid UTF-8 at byte 11"),
         ];
         for (line, why) in cases {
             assert_eq!(parse(line).unwrap_err().to_string(), why);

@@ -1,4 +1,4 @@
-//! Posts that were written before.
+//! Replays posts from a file or standard input.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ impl Replayed {
 
     /// Says what is wrong with a line.
     fn note(&self, number: u64, why: &BadLine) {
-        let rest = if self.bad.get() == Self::SHOWN { "; further ones are only counted" } else { "" };
+        let rest = if self.bad.get() == Self::SHOWN { "; further bad lines are counted but not shown" } else { "" };
         let mut notes: Vec<String> = serde_json::from_str(&self.notes.get()).unwrap_or_default();
         notes.push(format!("line {number} skipped: {why}{rest}"));
         self.notes.set(&serde_json::json!(notes).to_string());

@@ -1,4 +1,4 @@
-//! What slots have counted, as one snapshot: as if all ran in one process.
+//! Merges the metrics of all slots into one snapshot.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use squall::metrics::{ComponentSnapshot, LatencySnapshot, Snapshot, TaskMetrics,
 use squall_proto::v1;
 use squall_types::{ComponentId, Spread};
 
-/// The figures of all slots together.
+/// Sums the slots' metrics by component.
 pub(super) fn snapshot(slots: &[v1::SlotStats]) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let mut spreads: BTreeMap<(String, String), Spread> = BTreeMap::new();

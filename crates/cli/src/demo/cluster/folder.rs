@@ -1,6 +1,6 @@
-//! The folder of a demo's own cluster, which goes with it: also with one that was killed, as soon as another is started.
+//! Manages the demo cluster's temporary directory and removes those left by killed demos.
 //!
-//! Whoever writes the log holds a lock on it, the cluster's process included. Where nobody does, nobody lives.
+//! Every process that writes the log holds a lock on it, so an unlocked log marks an abandoned directory.
 
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -13,14 +13,14 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use crate::error::CliError;
 
 const NAME: &str = "squall-demo-";
-/// A folder without a log may be one that is being made: for so long.
+/// Grace period for a directory without a log, which another demo may still be creating.
 const YOUNG: Duration = Duration::from_secs(60);
 
-/// A folder for this user alone, gone when this is dropped.
+/// A private temporary directory, removed on drop.
 pub(super) struct Folder(PathBuf);
 
 impl Folder {
-    /// Makes one in another folder, with a log that is to be written by who lives there.
+    /// Creates the directory and returns it with its locked log file.
     pub(super) fn make(within: &Path) -> Result<(Self, File), CliError> {
         let mut number = [0; 8];
         let no_random = |_| CliError::System { what: "randomness", source: io::Error::other("there is none") };
@@ -53,7 +53,7 @@ impl Drop for Folder {
     }
 }
 
-/// Removes what demos of this user have left that were killed.
+/// Removes this user's abandoned demo directories.
 pub(super) fn clear(within: &Path) {
     let entries = std::fs::read_dir(within).into_iter().flatten().flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(NAME)).map(|entry| entry.path());
@@ -61,7 +61,7 @@ pub(super) fn clear(within: &Path) {
     named.filter(|path| is_left(path)).for_each(|path| _ = std::fs::remove_dir_all(path));
 }
 
-/// Whether a folder is this user's, and nobody lives there.
+/// Returns `true` if the directory belongs to this user and is not in use.
 fn is_left(path: &Path) -> bool {
     let Ok(folder) = path.symlink_metadata() else { return false };
     if !folder.is_dir() || folder.uid() != rustix::process::getuid().as_raw() {

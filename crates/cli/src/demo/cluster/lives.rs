@@ -1,4 +1,4 @@
-//! What all lives of the topology's slots have counted: a process that is killed begins its books anew, the demo's go on.
+//! Accumulates metrics across slot restarts, because each new process counts from zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,27 +8,27 @@ use squall_proto::v1;
 use super::figures::snapshot;
 use crate::verbs::top::{History, figures};
 
-/// A slot and which of its lives: its worker, its number there, its incarnation.
+/// Identifies a slot process by worker, slot number and incarnation.
 pub(super) type Life = (String, u32, u64);
 
-/// Whose figures these are.
+/// Returns the ID of the process that sent a report.
 pub(super) fn life(slot: &v1::SlotStats) -> Life {
     let v1::Slot { worker, number, .. } = slot.slot.clone().unwrap_or_default();
     (worker, number, slot.incarnation)
 }
 
-/// The lives of the topology's slots.
+/// Metrics of all current and past slot processes.
 #[derive(Default)]
 pub(super) struct Lives {
-    /// What each has said last.
+    /// The latest report of each process.
     said: BTreeMap<Life, v1::SlotStats>,
-    /// Those that have ended, and what is to be said of them.
+    /// Processes that have exited.
     gone: BTreeSet<Life>,
     news: Vec<String>,
     /// How old the oldest process with a spout is, and how old the oldest had become when they ended, in nanoseconds.
     age_ns: u64,
     before_ns: u64,
-    /// What those that run now say and said: each has a clock of its own.
+    /// Recent reports of the running processes, used for rates.
     history: History,
 }
 
@@ -40,7 +40,7 @@ impl Lives {
         let gone: BTreeSet<_> = self.ended(now).map(life).collect();
         for (worker, number, _) in gone.difference(&self.gone) {
             self.news
-                .push(format!("the process at {worker}/{number} has ended: the hashtags it had counted begin anew"));
+                .push(format!("the process in slot {worker}/{number} exited: its hashtag counts restart from zero"));
         }
         self.gone = gone;
         let ended = self.ended(now).map(ended);

@@ -1,4 +1,4 @@
-//! The demo on a cluster: submitted, watched by its figures, and taken away at the end.
+//! Runs the demo on a cluster: submits the topology, displays its metrics, then kills it.
 
 mod figures;
 mod folder;
@@ -112,7 +112,7 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
 
 /// Says that there is nothing to be said.
 fn ended_early() -> ExitCode {
-    crate::output::say("ended before a post was emitted\n");
+    crate::output::say("stopped before any post was emitted\n");
     ExitCode::SUCCESS
 }
 
@@ -125,8 +125,10 @@ async fn place(args: &Args, settings: &Settings, session: &mut Session, is_ours:
 
 async fn submit(args: &Args, settings: &Settings, session: &mut Session, is_ours: &Cell<bool>) -> Result<(), CliError> {
     // This program is the topology's too: started as a slot, it runs it.
-    let package =
-        Package::of(&std::env::current_exe().map_err(|source| CliError::System { what: "its own path", source })?)?;
+    let package = Package::of(
+        &std::env::current_exe()
+            .map_err(|source| CliError::System { what: "locate the running executable", source })?,
+    )?;
     upload::bring(session, &package).await?;
     // Not before: its time runs from here, however long the package took.
     let description = description(args, settings)?;

@@ -1,4 +1,4 @@
-//! A cluster that is there for the demo alone.
+//! Starts and stops a temporary local cluster for the demo.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::demo::Args;
 use crate::error::CliError;
 use crate::verbs::Stop;
 
-/// How long it may take to end by itself.
+/// Time allowed for a graceful shutdown.
 const FAREWELL: Duration = Duration::from_secs(15);
 
-/// `squall up`, in a process that ends with this one, however this one ends.
+/// A `squall up` child process that exits when this process does.
 pub(super) struct Own {
     child: Child,
     /// It ends when this is closed.
@@ -35,7 +35,7 @@ impl Own {
         folder::clear(&temporary);
         let (dir, stderr) = Folder::make(&temporary)?;
         let log = dir.log();
-        let failed = |source| CliError::System { what: "a process", source };
+        let failed = |source| CliError::System { what: "start a process", source };
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SQUALL_")) {
@@ -66,11 +66,11 @@ impl Own {
         let said: Value = serde_json::from_str(&line).unwrap_or_default();
         let Some(connect) = said["connect"].as_str().map(str::to_owned) else {
             let said = std::fs::read_to_string(&log).unwrap_or_default();
-            let last = said.lines().last().unwrap_or("it said nothing").to_owned();
-            return Err(CliError::System { what: "a cluster for the demo", source: std::io::Error::other(last) });
+            let last = said.lines().last().unwrap_or("its log is empty").to_owned();
+            return Err(CliError::System { what: "start the demo cluster", source: std::io::Error::other(last) });
         };
         crate::output::say(&format!(
-            "a cluster of {} is up for it: look at it with `squall --connect {connect} status`\n",
+            "started a demo cluster with {}; inspect it with `squall --connect {connect} status`\n",
             processes(&said)
         ));
         Ok(Some(Self { child, _stdin: stdin, connect, _dir: dir }))

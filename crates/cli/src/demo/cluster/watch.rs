@@ -1,4 +1,4 @@
-//! Watches the topology by its figures until it ends, or is told to.
+//! Polls the demo topology's metrics until it finishes or the user stops it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -197,11 +197,11 @@ impl<'a> Watch<'a> {
             Err(error) => return error,
         };
         let said = slots.into_iter().map(|slot| slot.text).find(|text| !text.is_empty());
-        let said = said.unwrap_or_else(|| "they say nothing".to_owned());
-        let what = format!("no process of {NAME} runs after {} s: {said}", FIRST.as_secs());
+        let said = said.unwrap_or_else(|| "no error was reported".to_owned());
+        let what = format!("no process of {NAME} is running after {} s: {said}", FIRST.as_secs());
         CliError::NotYet {
             what,
-            next: "look at what they say; `squall demo --local` runs it without a cluster".to_owned(),
+            next: "check the worker logs, or run `squall demo --local` without a cluster".to_owned(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A daemon's configuration file, and a flag for each of its settings.
+//! Builds a daemon's command-line flags from its settings table.
 
 use std::marker::PhantomData;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ impl<C: Configured> DaemonArgs<C> {
     /// The arguments, but for the settings that whoever calls sets itself.
     pub(super) fn augment(command: Command, but: &[&str]) -> Command {
         let file = Arg::new("config").long("config").value_name("FILE").value_parser(clap::value_parser!(PathBuf));
-        let command = command.arg(file.help("The configuration file, in TOML"));
+        let command = command.arg(file.help("Configuration file (TOML)"));
         let orphan = Arg::new(UNTIL_STDIN_ENDS).long(UNTIL_STDIN_ENDS).action(ArgAction::SetTrue).hide(true);
         let command = command.arg(orphan);
         C::settings().iter().filter(|it| !but.contains(&it.key)).fold(command, |command, it| command.arg(arg(it)))
@@ -55,7 +55,7 @@ impl<C: Configured> DaemonArgs<C> {
 fn arg<C: Configured>(setting: &Setting<C>) -> Arg {
     let help = setting.help.split_inclusive(". ").next().unwrap_or_default().trim_end().trim_end_matches('.');
     let arg = Arg::new(setting.key).long(setting.flag()).value_name("VALUE").action(ArgAction::Set);
-    let arg = arg.help(help.to_owned()).help_heading("Settings, over the file and the environment");
+    let arg = arg.help(help.to_owned()).help_heading("Settings (override the file and the environment)");
     // `--insecure` alone says it all.
     if setting.kind == "true or false" { arg.num_args(0..=1).default_missing_value("true") } else { arg }
 }

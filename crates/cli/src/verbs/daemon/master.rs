@@ -1,4 +1,4 @@
-//! `squall master`: a master in this process.
+//! `squall master`: runs a master in this process.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The daemons: `squall master`, `squall worker`, and `squall node` and `squall up`, which are both.
+//! Commands that run daemons: `squall master`, `squall worker`, `squall node` and `squall up`.
 
 mod args;
 mod master;
@@ -32,10 +32,10 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::client::now;
 use crate::error::CliError;
 
-/// How long the process may take to end after its daemon has: what still hangs then is left.
+/// Time allowed for remaining tasks to finish after the daemon stops.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
-/// Where a daemon's data goes on this machine unless it is told.
+/// Returns the default data directory for a kind of daemon.
 pub fn data_dir(kind: &str) -> Option<PathBuf> {
     config::default_data_dir(kind, rustix::process::geteuid().is_root(), |name| std::env::var(name).ok())
 }
@@ -46,13 +46,13 @@ pub fn read(path: &Path) -> Result<String, CliError> {
     std::fs::read_to_string(path).map_err(|source| CliError::Config(unreadable(source).into()))
 }
 
-/// All that configures a daemon.
+/// Collects a daemon's configuration file, environment and flags.
 pub fn layers<C: Configured>(args: &DaemonArgs<C>) -> Result<Layers, CliError> {
     let file = args.file.as_ref().map(|path| Ok::<_, CliError>((path.clone(), read(path)?))).transpose()?;
     Ok(Layers { file, environment: std::env::vars().collect(), flags: args.flags.clone() })
 }
 
-/// A daemon's configuration; what it warns of is said.
+/// Loads a daemon's configuration and prints its warnings.
 pub fn load<C: Configured>(args: &DaemonArgs<C>) -> Result<C, CliError> {
     let config = config::load::<C>(&layers(args)?, data_dir(C::ROLE))?.config;
     for warning in config.warnings() {
@@ -84,22 +84,22 @@ fn certificate(
     host.map_or(Ok(()), |host| Ok(material.is_for(&host, &files.cert)?))
 }
 
-/// Runs a daemon to its end.
+/// Runs a daemon to completion on a multi-threaded runtime.
 fn on_threads(work: impl Future<Output = Result<ExitCode, CliError>>) -> Result<ExitCode, CliError> {
     allow_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|source| CliError::System { what: "threads", source })?;
+    let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
     let ended = runtime.block_on(work);
     runtime.shutdown_timeout(LAST_WORDS);
     ended
 }
 
-/// Each worker and each client is a connection, and so a file: the process takes as many as the system lets it have.
+/// Raises the open file limit to its maximum, because every worker and client needs a connection.
 fn allow_files() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, files) {
-        tracing::warn!("the limit of open files can't be raised: {error}");
+        tracing::warn!("cannot raise the open file limit: {error}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! `squall node`: a master and a worker in this process, each as its part of one file says.
+//! `squall node`: runs a master and a worker in one process from one configuration file.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,15 +14,15 @@ use super::{log, on_threads, part, read, ready};
 use crate::client::{Output, now};
 use crate::error::CliError;
 
-/// Where the configuration is.
+/// Arguments of `squall node`.
 #[derive(clap::Args)]
 pub struct NodeArgs {
-    /// The configuration file, in TOML: what stands in `[master]` is the master's, in `[worker]` the worker's, the rest for both
+    /// Configuration file (TOML); settings outside `[master]` and `[worker]` apply to both
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 }
 
-/// Both parts' configurations.
+/// The master and worker configurations of a node.
 pub struct Both {
     /// The master's.
     pub master: Effective<MasterConfig>,
@@ -55,7 +55,7 @@ fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective
             if let Some(toml::Value::Table(own)) = own {
                 overlay(&mut all, own);
             }
-            (format!("{}, [{}] and what is for both", path.display(), C::ROLE).into(), all.to_string())
+            (format!("{}, [{}] and shared settings", path.display(), C::ROLE).into(), all.to_string())
         }
         // Where it is no TOML its reader says so.
         Err(_) => (path.to_owned(), text.to_owned()),

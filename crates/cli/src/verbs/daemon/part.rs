@@ -1,4 +1,4 @@
-//! What a master and a worker are to the process that runs them.
+//! Starts, runs and stops a master or worker through one interface.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ pub(super) trait Part: Sized {
     /// Its kind.
     const ROLE: &'static str;
 
-    /// What it is called.
+    /// The name.
     fn called(&self) -> String;
 
     /// Where it listens, and where it is monitored, if it is.
@@ -108,7 +108,7 @@ impl Part for squall_worker::Node {
     }
 }
 
-/// What is said of a daemon that can be used.
+/// Builds the readiness announcement of a running daemon.
 pub(super) fn said<P: Part>(part: &P, data_dir: PathBuf) -> Ready {
     let (grpc, http) = part.listens();
     Ready {

@@ -1,4 +1,4 @@
-//! Which daemons `squall up` starts where each has a process of its own, with which settings, and on which ports.
+//! Assigns names, ports and settings to the processes of a multi-process `squall up`.
 
 use std::collections::BTreeMap;
 use std::io;

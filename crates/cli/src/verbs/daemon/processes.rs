@@ -1,4 +1,4 @@
-//! A cluster of real processes on this machine, torn down together.
+//! Starts, monitors and stops the processes of a multi-process `squall up`.
 
 use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
@@ -77,7 +77,8 @@ struct Started {
 impl Start {
     fn spawn(self) -> Result<Started, CliError> {
         let Self { role, name, data_dir, arguments } = self;
-        let program = std::env::current_exe().map_err(|source| CliError::System { what: "its own path", source })?;
+        let program = std::env::current_exe()
+            .map_err(|source| CliError::System { what: "locate the running executable", source })?;
         let settings = std::env::vars().filter(|(name, _)| name.starts_with("SQUALL_"));
         let mut command = Command::new(program);
         for (name, _) in settings {
@@ -87,7 +88,7 @@ impl Start {
         // A group of its own: Ctrl-C is for this process, which ends them in order.
         // And its stdin is this process's to close, however it ends: then so does the daemon.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut child = command.spawn().map_err(|source| CliError::System { what: "a process", source })?;
+        let mut child = command.spawn().map_err(|source| CliError::System { what: "start a process", source })?;
         let stdin = child.stdin.take();
         Ok(Started { role, name, data_dir, child, stdin })
     }
@@ -96,12 +97,14 @@ impl Start {
 impl Started {
     /// Reads the line that it says once it is ready.
     async fn ready(&mut self) -> Result<Ready, CliError> {
-        let failed =
-            || CliError::System { what: "a daemon", source: std::io::Error::other("it ended before it was ready") };
+        let failed = || CliError::System {
+            what: "start a daemon",
+            source: std::io::Error::other("the daemon exited before it was ready"),
+        };
         let stdout = self.child.stdout.take().ok_or_else(failed)?;
         let mut line = String::new();
         let read = BufReader::new(stdout).read_line(&mut line).await;
-        read.map_err(|source| CliError::System { what: "a daemon", source })?;
+        read.map_err(|source| CliError::System { what: "start a daemon", source })?;
         let said: serde_json::Value = serde_json::from_str(&line).map_err(|_| failed())?;
         Ok(Ready {
             role: self.role,
@@ -131,7 +134,7 @@ async fn watch(daemons: Vec<Daemon>, mut stop: Stop) {
             () = stop.asked() => break,
             Some(Ok((ready, status))) = ends.join_next() => {
                 let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                eprintln!("{} {} (process {}) ended: {how}", ready.role, ready.name, ready.pid);
+                eprintln!("{} {} (process {}) exited: {how}", ready.role, ready.name, ready.pid);
                 stopped.retain(|(_, pid)| *pid != ready.pid);
                 if stopped.is_empty() {
                     return;
@@ -154,7 +157,7 @@ async fn watch(daemons: Vec<Daemon>, mut stop: Stop) {
             }
         };
         if tokio::time::timeout(FAREWELL, all_ended).await.is_err() {
-            eprintln!("warning: a {role} didn't end in time, and is killed");
+            eprintln!("warning: killing a {role} that did not stop in time");
         }
     }
     // What is still there is killed with its handle.

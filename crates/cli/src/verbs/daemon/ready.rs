@@ -1,4 +1,4 @@
-//! The one line that a daemon says on stdout, once it can be used.
+//! Prints the line that announces that a daemon or cluster is ready.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ impl Ready {
         self
     }
 
-    /// Says it: who started the process reads a line and goes on.
+    /// Prints the announcement. A parent process can wait for this line.
     pub(super) fn say(&self, output: Output) -> Result<(), CliError> {
         match output {
             Output::Json => write(&format!("{}\n", self.json())),
@@ -48,7 +48,7 @@ impl Ready {
     }
 }
 
-/// Says that a whole cluster is up.
+/// Announces that a whole cluster is ready.
 pub(super) fn say(processes: &[Ready], data_dir: &std::path::Path, output: Output) -> Result<(), CliError> {
     let first = &processes[0];
     let masters: Vec<_> = processes.iter().filter(|it| it.role == "master").map(|it| it.grpc.as_str()).collect();
@@ -65,7 +65,7 @@ pub(super) fn say(processes: &[Ready], data_dir: &std::path::Path, output: Outpu
             write(&format!("{line}\n"))
         }
         Output::Table | Output::Wide => write(&format!(
-            "squall is up: {} master(s) and {} worker(s), data in {}; reach it with `squall --connect {connect} status`\n",
+            "squall is up: {} master(s) and {} worker(s), data in {}; check it with `squall --connect {connect} status`\n",
             masters.len(),
             processes.len() - masters.len(),
             data_dir.display()

@@ -1,4 +1,4 @@
-//! What asks a daemon to end.
+//! Waits for a shutdown request: SIGTERM, Ctrl-C or the parent process closing stdin.
 
 use std::os::fd::AsFd as _;
 
@@ -20,9 +20,9 @@ pub(crate) struct Stop {
 impl Stop {
     /// From here on these signals come here. `until_stdin_ends`: stdin is a pipe, and its end counts like one.
     pub(crate) fn new(until_stdin_ends: bool) -> Result<Self, CliError> {
-        let of = |kind| signal(kind).map_err(|source| CliError::System { what: "a signal handler", source });
+        let of = |kind| signal(kind).map_err(|source| CliError::System { what: "install a signal handler", source });
         let parent = if until_stdin_ends {
-            let unusable = |source| CliError::System { what: "to watch stdin, which has to be a pipe", source };
+            let unusable = |source| CliError::System { what: "watch stdin, which must be a pipe", source };
             let stdin = std::io::stdin().as_fd().try_clone_to_owned().map_err(unusable)?;
             Some(pipe::Receiver::from_owned_fd(stdin).map_err(unusable)?)
         } else {

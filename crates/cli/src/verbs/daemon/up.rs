@@ -1,4 +1,4 @@
-//! `squall up`: a whole cluster on this machine, in this process or in several.
+//! `squall up`: runs a local cluster in one process or several.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -32,11 +32,8 @@ impl clap::Args for UpArgs {
             Arg::new(name).long(name).value_name("N").value_parser(clap::value_parser!(u16).range(1..=64)).help(help)
         };
         let command = command
-            .arg(number(
-                "masters",
-                "So many masters, each a process of its own, on port 7400 and up unless --listen says otherwise",
-            ))
-            .arg(number("workers", "So many workers, each a process of its own"));
+            .arg(number("masters", "Start this many master processes, on ports from 7400 unless --listen is set"))
+            .arg(number("workers", "Start this many worker processes"));
         DaemonArgs::<MasterConfig>::augment(command, &NOT_FOR_UP)
     }
 

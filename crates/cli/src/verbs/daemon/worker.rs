@@ -1,4 +1,4 @@
-//! `squall worker`: a worker in this process.
+//! `squall worker`: runs a worker in this process.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! A tar file, compressed by gzip.
+//! Writes the debug bundle as a gzip-compressed tar archive.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! `squall debug bundle`: one file with what helps to find out what is wrong, without secrets.
+//! `squall debug bundle`: collects diagnostics into an archive and redacts secrets.
 
 mod archive;
 
@@ -16,25 +16,25 @@ use crate::client::{Settings, now};
 use crate::error::CliError;
 use crate::output::{View, show, size};
 
-/// The verbs about finding out what is wrong.
+/// Subcommands of `squall debug`.
 #[derive(clap::Subcommand)]
 pub enum DebugVerb {
-    /// One file with status, events, topologies, figures, configurations and the ends of logs; secrets are left out
+    /// Archive status, events, topologies, metrics, configuration and recent logs, with secrets redacted
     Bundle(BundleArgs),
 }
 
 /// What goes into a bundle besides what the cluster says.
 #[derive(clap::Args)]
 pub struct BundleArgs {
-    /// The file to write [default: squall-bundle-TIME.tar.gz]
+    /// Output file [default: squall-bundle-TIME.tar.gz]
     file: Option<PathBuf>,
-    /// A configuration to take along
+    /// Include this configuration file
     #[arg(long, value_name = "FILE")]
     config: Vec<PathBuf>,
-    /// A daemon's folder of data: the ends of the logs in it are taken along
-    #[arg(long, value_name = "FOLDER")]
+    /// Include the end of each log in this data directory
+    #[arg(long, value_name = "DIR")]
     data_dir: Vec<PathBuf>,
-    /// Where a daemon serves `/metrics`, in plain text
+    /// Include `/metrics` from this address (plain HTTP)
     #[arg(long, value_name = "HOST:PORT")]
     metrics: Vec<String>,
 }
@@ -69,7 +69,7 @@ impl View for Bundle {
         let listed: String = self.files.iter().filter(|_| wide).map(|file| format!("  {file}\n")).collect();
         let (file, files) = (self.file.display(), self.files.len());
         format!(
-            "wrote {file}: {files} files, {}; what looked like a secret was left out: look through it before you pass it on\n{listed}",
+            "wrote {file}: {files} files, {}; likely secrets were redacted, but review the bundle before sharing it\n{listed}",
             size(self.bytes)
         )
     }
@@ -79,7 +79,7 @@ impl View for Bundle {
     }
 }
 
-/// Does it.
+/// Runs the subcommand.
 pub fn run(verb: &DebugVerb, settings: &Settings) -> Result<ExitCode, CliError> {
     let DebugVerb::Bundle(args) = verb;
     let at = now();
@@ -120,7 +120,7 @@ fn gathered(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
         files.push((format!("cluster/topologies/{topology}.why.json"), said(settings, &["why", &topology])));
     }
     for path in &args.config {
-        let text = std::fs::read_to_string(path).unwrap_or_else(|error| format!("it can't be read: {error}"));
+        let text = std::fs::read_to_string(path).unwrap_or_else(|error| format!("cannot read the file: {error}"));
         files.push((format!("configs/{}", flat(path)), text));
     }
     for folder in &args.data_dir {
@@ -128,12 +128,12 @@ fn gathered(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
         find_logs(folder, DEEP, &mut logs);
         logs.sort();
         for path in logs {
-            let text = end_of(&path).unwrap_or_else(|error| format!("it can't be read: {error}"));
+            let text = end_of(&path).unwrap_or_else(|error| format!("cannot read the log: {error}"));
             files.push((format!("logs/{}", flat(&path)), text));
         }
     }
     for address in &args.metrics {
-        let text = metrics(address).unwrap_or_else(|error| format!("they can't be had: {error}"));
+        let text = metrics(address).unwrap_or_else(|error| format!("cannot fetch metrics: {error}"));
         files.push((format!("metrics/{}.txt", address.replace(':', "_")), text));
     }
     files
@@ -151,7 +151,7 @@ fn about(settings: &Settings) -> String {
     format!("{about:#}\n")
 }
 
-/// What a verb says as JSON; below it, what it says on stderr, if it does.
+/// Runs a command with JSON output and returns its stdout followed by its stderr.
 fn said(settings: &Settings, verb: &[&str]) -> String {
     let Ok(program) = std::env::current_exe() else { return String::new() };
     let connect: Vec<_> = settings.connect.iter().map(ToString::to_string).collect();
@@ -172,7 +172,7 @@ fn said(settings: &Settings, verb: &[&str]) -> String {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             text(&output.stdout) + &text(&output.stderr)
         }
-        Err(error) => format!("it can't be asked: {error}"),
+        Err(error) => format!("cannot run the command: {error}"),
     }
 }
 
@@ -214,7 +214,7 @@ fn end_of(path: &Path) -> std::io::Result<String> {
 /// What is served at `/metrics`.
 fn metrics(address: &str) -> std::io::Result<String> {
     const MOST: u64 = 16 << 20;
-    let nowhere = || std::io::Error::other("the address leads nowhere");
+    let nowhere = || std::io::Error::other("the address does not resolve");
     let to = address.to_socket_addrs()?.next().ok_or_else(nowhere)?;
     let mut stream = TcpStream::connect_timeout(&to, METRICS)?;
     stream.set_read_timeout(Some(METRICS))?;

@@ -1,4 +1,4 @@
-//! What a measurement says of a machine: whether that is well, and the way out if it isn't. Pure: all figures come in.
+//! Grades the doctor's measurements and suggests fixes. Does no I/O.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Finding {
 /// How many files a process may open: each worker, client and slot is one.
 pub fn open_files(most: Option<u64>) -> Finding {
     const WHAT: &str = "open files";
-    const NEXT: &str = "raise it: LimitNOFILE=65536 in the unit, or `ulimit -Hn 65536`";
+    const NEXT: &str = "raise the limit with LimitNOFILE=65536 in the systemd unit, or `ulimit -Hn 65536`";
     match most {
         None => Finding::green(WHAT, "no limit"),
         Some(most @ ..1_024) => Finding::wrong(Grade::Red, WHAT, format!("at most {most}"), NEXT),
@@ -58,8 +58,8 @@ pub fn fsync(mut took: Vec<Duration>) -> Finding {
     let (Some(median), Some(slowest)) = (at(0.5), took.last()) else {
         return Finding::green(WHAT, "not measured");
     };
-    let found = format!("{:.1} ms, the slowest {:.1} ms", median.as_secs_f64() * 1e3, slowest.as_secs_f64() * 1e3);
-    let next = "give masters a disk of their own, best an SSD with a battery or a power-loss capacitor";
+    let found = format!("median {:.1} ms, max {:.1} ms", median.as_secs_f64() * 1e3, slowest.as_secs_f64() * 1e3);
+    let next = "give each master a dedicated disk, ideally an SSD with power-loss protection";
     match slowest.as_millis() {
         200.. => Finding::wrong(Grade::Red, WHAT, found, next),
         _ if median.as_millis() >= 20 => Finding::wrong(Grade::Amber, WHAT, found, next),
@@ -72,7 +72,7 @@ pub fn room(path: &str, free: u64, all: u64) -> Finding {
     const MIB: u64 = 1 << 20;
     let what = format!("room on the disk of {path}");
     let found = format!("{} of {} free", crate::output::size(free), crate::output::size(all));
-    let next = "make room, or put data_dir on another disk: masters that can't write stop, workers can't take packages";
+    let next = "free up space or move data_dir: on a full disk, masters stop and workers cannot download packages";
     if free < 512 * MIB {
         Finding::wrong(Grade::Red, what, found, next)
     } else if free < 4_096 * MIB || free < all / 50 {
@@ -85,9 +85,10 @@ pub fn room(path: &str, free: u64, all: u64) -> Finding {
 /// How far this machine's clock is from a master's, in milliseconds, give or take half of how long the question took.
 pub fn clock(master: &str, offset_ms: i64, round_ms: u64) -> Finding {
     let what = format!("clock against {master}");
-    let found = format!("{offset_ms:+} ms, give or take {}", round_ms / 2);
+    let found = format!("{offset_ms:+} ms ± {} ms", round_ms / 2);
     let surely = offset_ms.unsigned_abs().saturating_sub(round_ms / 2);
-    let next = "set both by NTP (chrony, systemd-timesyncd): certificates, tokens and events go by the clock";
+    let next =
+        "synchronise both clocks with NTP (chrony, systemd-timesyncd): certificates, tokens and events depend on them";
     match surely {
         30_000.. => Finding::wrong(Grade::Red, what, found, next),
         500.. => Finding::wrong(Grade::Amber, what, found, next),
@@ -102,8 +103,8 @@ pub fn release(master: &str, theirs: &str, ours: &str) -> Finding {
         return Finding::green(what, theirs);
     }
     let theirs = if theirs.is_empty() { "before 0.1" } else { theirs };
-    let next = "upgrade one after the other, masters first, until all are alike";
-    Finding::wrong(Grade::Amber, what, format!("{theirs}; this program is {ours}"), next)
+    let next = "upgrade the daemons one at a time, masters first, to the same release";
+    Finding::wrong(Grade::Amber, what, format!("{theirs}; this client is {ours}"), next)
 }
 
 /// Whether an address can be listened on.
@@ -111,9 +112,11 @@ pub fn port(setting: &str, address: &str, bound: Result<(), String>, answers: bo
     let what = format!("{setting} {address}");
     match bound {
         Ok(()) => Finding::green(what, "free"),
-        Err(_) if answers => Finding::green(what, "taken, and somebody answers: the daemon itself, if it runs"),
+        Err(_) if answers => {
+            Finding::green(what, "in use and accepting connections (expected if the daemon is running)")
+        }
         Err(error) => {
-            let next = "see who has it (`ss -ltnp`), or take another address in the configuration";
+            let next = "find the process using the port (`ss -ltnp`), or configure another address";
             Finding::wrong(Grade::Red, what, error, next)
         }
     }
@@ -123,7 +126,7 @@ pub fn port(setting: &str, address: &str, bound: Result<(), String>, answers: bo
 pub fn certificate(role: &str, wrong: Option<(String, String)>) -> Finding {
     let what = format!("{role}'s certificate");
     match wrong {
-        None => Finding::green(what, "as it should be, or none: plain text"),
+        None => Finding::green(what, "valid, or TLS is disabled"),
         Some((found, next)) => Finding::wrong(Grade::Red, what, found, next),
     }
 }
@@ -135,18 +138,18 @@ pub fn cgroups(controllers: Option<&str>) -> Finding {
         None => Finding::wrong(
             Grade::Amber,
             WHAT,
-            "not there",
-            "boot with systemd.unified_cgroup_hierarchy=1: without it nothing holds a slot to its memory and CPU",
+            "not available",
+            "boot with systemd.unified_cgroup_hierarchy=1: slot memory and CPU limits require cgroup v2",
         ),
         Some(has) if !["cpu", "memory"].iter().all(|it| has.split_whitespace().any(|has| has == *it)) => {
             Finding::wrong(
                 Grade::Amber,
                 WHAT,
-                format!("there, without cpu or memory ({has})"),
-                "delegate both: Delegate=cpu memory and DelegateSubgroup=daemon in the worker's unit",
+                format!("the cpu or memory controller is missing (available: {has})"),
+                "set Delegate=cpu memory and DelegateSubgroup=daemon in the worker's systemd unit",
             )
         }
-        Some(has) => Finding::green(WHAT, format!("there: {has}")),
+        Some(has) => Finding::green(WHAT, format!("available: {has}")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Measures this machine.
+//! Measures this machine's resource limits, disks and ports.
 
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use squall_daemon::config::HostPort;
 
 use super::findings::{self, Finding, Grade};
 
-/// What a daemon's configuration names on this machine.
+/// The ports, directories and masters to check.
 #[derive(Clone, Debug, Default)]
 pub struct Places {
     /// Settings, and where they listen.
@@ -54,7 +54,7 @@ fn disk(path: &Path) -> Vec<Finding> {
     match synced(there) {
         Ok(took) => found.push(findings::fsync(took)),
         Err(error) => {
-            let next = "run this as the user that the daemon runs as, or give that user the folder";
+            let next = "run this command as the daemon's user, or give that user write access to the directory";
             let what = format!("writing to {}", there.display());
             found.push(Finding::wrong(Grade::Red, what, error.to_string(), next));
         }
@@ -62,7 +62,7 @@ fn disk(path: &Path) -> Vec<Finding> {
     found
 }
 
-/// How long it takes until a little is on the disk, several times.
+/// Measures the latency of several small synced writes.
 fn synced(folder: &Path) -> io::Result<Vec<Duration>> {
     const TIMES: usize = 20;
     let path = folder.join(format!(".squall-doctor-{}", std::process::id()));
@@ -95,7 +95,7 @@ mod tests {
         let found = machine(&places);
         let of = |what: &str| found.iter().find(|it| it.what.starts_with(what)).unwrap_or_else(|| panic!("{found:?}"));
         assert!(of("room").found.contains(" free") && of("fsync").found.contains(" ms"));
-        assert!(of("listen").found.contains("somebody answers"));
+        assert!(of("listen").found.contains("accepting connections"));
         assert!(found.iter().all(|it| it.what != "cgroup v2"), "nothing here is to have limits");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }

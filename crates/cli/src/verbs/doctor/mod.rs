@@ -1,4 +1,4 @@
-//! `squall doctor`: whether this machine, and the way to the masters, are fit for it.
+//! `squall doctor`: checks this machine and its connection to the masters.
 
 mod findings;
 mod measure;
@@ -26,16 +26,16 @@ const WITHIN: Duration = Duration::from_secs(3);
 /// What is looked at besides this machine.
 #[derive(clap::Args)]
 pub struct DoctorArgs {
-    /// A daemon's configuration: its ports and folders are looked at
+    /// Also check the ports and directories in this daemon configuration
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The kind of daemon that it is for
+    /// Type of daemon that the file configures
     #[arg(long, value_enum, default_value_t = Role::Master, requires = "config")]
     role: Role,
-    /// Doesn't call the masters
+    /// Do not contact the masters
     #[arg(long)]
     offline: bool,
-    /// Ends with 6 if something is amber, with 7 if something is red
+    /// Exit with 6 if any check is amber, or 7 if any is red
     #[arg(long)]
     check: bool,
 }
@@ -53,13 +53,13 @@ const fn word(grade: Grade) -> &'static str {
 
 impl View for Findings {
     fn text(&self, _: bool) -> String {
-        let mut table = Table::new(["", "WHAT", "FOUND"]);
+        let mut table = Table::new(["", "CHECK", "RESULT"]);
         for it in &self.0 {
             table.row([word(it.grade).to_owned(), it.what.clone(), it.found.clone()]);
         }
         let wrong = self.0.iter().filter(|it| it.grade > Grade::Green);
         let next: String = wrong.map(|it| format!("{}: {}\n  next: {}\n", word(it.grade), it.what, it.next)).collect();
-        table.text("nothing was looked at") + &next
+        table.text("no checks were run") + &next
     }
 
     fn json(&self) -> Value {
@@ -150,8 +150,11 @@ async fn ask(master: &HostPort, settings: &Settings) -> Vec<Finding> {
         let (found, next) = said.map_or_else(Default::default, |said| (found(&said), said.next));
         // Others may answer, so this one is what is to be looked at.
         let is_silent = matches!(error, CliError::NoMaster { .. });
-        let next =
-            if is_silent { "start it there; if it runs, see what is between: a firewall, its `listen`" } else { &next };
+        let next = if is_silent {
+            "start the master; if it is running, check firewalls and its `listen` setting"
+        } else {
+            &next
+        };
         vec![Finding::wrong(Grade::Red, format!("master {name}"), found, next)]
     };
     let mut client = match Client::new(&alone) {

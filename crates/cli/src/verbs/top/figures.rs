@@ -1,4 +1,4 @@
-//! Rates, latencies and queues of components and of the edges between them, over all slots.
+//! Computes rates, latencies and queue depths per component and edge from slot reports.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::history::History;
 /// A topology's figures.
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
-    /// What it is called.
+    /// The name.
     pub name: String,
     /// Processes that are heard.
     pub slots: usize,
@@ -27,7 +27,7 @@ pub struct Topology {
 /// A component's figures. Rates are a second's.
 #[derive(Clone, Debug, Default)]
 pub struct Component {
-    /// What it is called.
+    /// The name.
     pub id: String,
     /// Whether it is a spout.
     pub is_spout: bool,

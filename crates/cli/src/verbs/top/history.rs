@@ -1,10 +1,10 @@
-//! What slots have said, and what they had said before: figures of the time between.
+//! Keeps the last two reports of each slot, from which rates are computed.
 
 use std::collections::BTreeMap;
 
 use squall_proto::v1;
 
-/// A slot in one of its lives.
+/// Identifies one incarnation of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
     /// Which topology it runs.
@@ -16,7 +16,7 @@ pub struct Life {
     incarnation: u64,
 }
 
-/// What a slot said last, and what it had said before that.
+/// A slot's two most recent reports.
 #[derive(Clone, Debug)]
 pub struct Said {
     /// The last.

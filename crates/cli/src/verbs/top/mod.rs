@@ -1,4 +1,4 @@
-//! `squall top`: what topologies do right now.
+//! `squall top`: polls and displays live topology metrics.
 
 pub mod figures;
 mod history;
@@ -30,12 +30,12 @@ const LARGEST: usize = 256 << 20;
 /// What is watched, and how.
 #[derive(clap::Args)]
 pub struct TopArgs {
-    /// The topology [default: all]
+    /// Topology name [default: all]
     topology: Option<String>,
-    /// Shows it once and ends
+    /// Print once and exit
     #[arg(long)]
     once: bool,
-    /// How often it is shown
+    /// Refresh interval
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "1s", conflicts_with = "once")]
     every: Duration,
 }
@@ -118,7 +118,7 @@ mod tests {
     fn a_program_is_given_an_object_a_line_and_a_terminal_no_more_than_fits() {
         let figures = Figures { topologies: Vec::new(), silent: Vec::new() };
         assert_eq!(frame(&figures, Output::Json, false), "{\"silent\":[],\"topologies\":[]}\n");
-        assert_eq!(frame(&figures, Output::Table, false), "no process of a topology is heard\n\n");
+        assert_eq!(frame(&figures, Output::Table, false), "no processes are reporting metrics\n\n");
         let drawn = frame(&figures, Output::Table, true);
         assert!(drawn.starts_with("\x1b[Hno process") && drawn.ends_with("\x1b[K\n\x1b[J"), "{drawn:?}");
     }

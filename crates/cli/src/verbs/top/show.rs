@@ -1,4 +1,4 @@
-//! Figures as people and programs read them.
+//! Renders the metrics of `squall top` as tables or JSON.
 
 use serde_json::{Value, json};
 use squall_proto::v1;
@@ -7,11 +7,11 @@ use squall_types::Spread;
 use super::figures::{Component, Edge, Queue, Topology};
 use crate::output::{Grouped, Micros, Table, View, slot};
 
-/// What is shown at a time.
+/// The metrics shown in one refresh.
 pub struct Figures {
-    /// What is heard.
+    /// Topologies that are reporting.
     pub topologies: Vec<Topology>,
-    /// Processes that should be heard, and aren't.
+    /// Processes whose reports are missing.
     pub silent: Vec<v1::SilentSlot>,
 }
 
@@ -37,7 +37,7 @@ impl View for Figures {
     fn text(&self, wide: bool) -> String {
         let silent: String = self.silent.iter().map(unheard).collect();
         if self.topologies.is_empty() {
-            return format!("no process of a topology is heard\n{silent}");
+            return format!("no processes are reporting metrics\n{silent}");
         }
         let heard = self.topologies.iter().map(|topology| one(topology, wide)).collect::<Vec<_>>().join("\n");
         if silent.is_empty() { heard } else { format!("{heard}\n{silent}") }
@@ -55,7 +55,7 @@ impl View for Figures {
 
 fn unheard(it: &v1::SilentSlot) -> String {
     let why: String = it.why.chars().filter(|letter| !letter.is_control()).take(200).collect();
-    format!("not heard: {} of {}: {why}\n", slot(it.slot.as_ref()), it.topology)
+    format!("no metrics from {} of {}: {why}\n", slot(it.slot.as_ref()), it.topology)
 }
 
 fn one(topology: &Topology, wide: bool) -> String {
@@ -77,7 +77,7 @@ fn one(topology: &Topology, wide: bool) -> String {
     text += &edges(&topology.edges).text("no edges");
     for it in topology.components.iter().filter(|it| it.errors > 0) {
         let last: String = it.last_error.chars().filter(|letter| !letter.is_control()).take(200).collect();
-        text += &format!("{}: {} errors and panics, the last: {last}\n", it.id, Grouped(it.errors));
+        text += &format!("{}: {} errors and panics, most recent: {last}\n", it.id, Grouped(it.errors));
     }
     text
 }
@@ -86,7 +86,7 @@ fn components(components: &[Component], wide: bool) -> Table {
     let mut heads = vec!["COMPONENT", "TASKS", "IN/S", "OUT/S", "ACKED/S", "FAILED/S", "BUSY", "BLOCKED", "QUEUE"];
     heads.extend(["EXECUTE P50", "P99", "PROCESS P50", "P99"]);
     if wide {
-        heads.extend(["PENDING", "OLDEST", "ERRORS", "OWN"]);
+        heads.extend(["PENDING", "OLDEST", "ERRORS", "CUSTOM"]);
     }
     let mut table = Table::new(heads);
     for it in components {

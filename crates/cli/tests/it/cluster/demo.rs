@@ -1,4 +1,4 @@
-//! The demo on a cluster that is there.
+//! Tests the demo on an existing cluster.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -17,9 +17,9 @@ fn the_demo_is_shown_on_a_cluster_that_is_there_and_leaves_nothing_on_it() {
     let emitted = books.split(": ").nth(1).and_then(|books| books.split(" emitted").next()).unwrap();
     let whole = format!(": {emitted} emitted, {emitted} acked, 0 failed, 0 timed out, 0 lost, 0 left");
     assert!(books.starts_with("ended after ") && books.ends_with(&whole) && emitted != "0", "{books}");
-    assert!(!stderr.contains("is up for it"), "{stderr}");
+    assert!(!stderr.contains("started a demo cluster"), "{stderr}");
     assert_eq!(code, 0);
-    let none = "no topologies; `squall submit BINARY` brings one\n";
+    let none = "no topologies; submit one with `squall submit BINARY`\n";
     until("it is gone", || up.table("topologies") == none);
 }
 

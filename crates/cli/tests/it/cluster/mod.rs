@@ -1,4 +1,4 @@
-//! The verbs against a real master: `squall up` in a process of its own, and the binary as an operator calls it.
+//! Tests commands against real daemon processes.
 
 mod demo;
 mod packages;
@@ -26,9 +26,9 @@ fn an_empty_cluster_is_shown_as_it_is() {
         ),
         "{status}"
     );
-    assert_eq!(up.table("topologies"), "no topologies; `squall submit BINARY` brings one\n");
+    assert_eq!(up.table("topologies"), "no topologies; submit one with `squall submit BINARY`\n");
     assert_eq!(up.table("blobs list"), "no packages\n");
-    assert_eq!(up.table("tokens list"), "no tokens; `squall tokens create USER --role ROLE` makes one\n");
+    assert_eq!(up.table("tokens list"), "no tokens; create one with `squall tokens create USER --role ROLE`\n");
     let masters = up.json("masters list");
     assert_eq!((&masters["masters"][0]["role"], &masters["masters"][0]["name"]), (&"leader".into(), &"m-1".into()));
     assert_eq!(up.run("status --check").0, 0);
@@ -50,7 +50,7 @@ fn tokens_are_made_listed_and_revoked_and_the_events_tell() {
     let up = Up::start(&[]);
     let (code, secret, talk) = up.run("tokens create ann --role operate");
     assert!(code == 0 && secret.starts_with("sqt_") && secret.len() == 69, "{secret}");
-    assert!(talk.contains("of ann; keep it now") && !talk.contains(secret.trim()), "{talk}");
+    assert!(talk.contains("for ann; save it now") && !talk.contains(secret.trim()), "{talk}");
     let tokens = up.json("tokens list");
     let id = tokens["tokens"][0]["id"].as_str().unwrap();
     assert_eq!((&tokens["tokens"][0]["user"], &tokens["tokens"][0]["role"]), (&"ann".into(), &"operate".into()));
@@ -90,11 +90,11 @@ fn a_cluster_goes_on_from_its_disk_or_from_a_backup_in_a_new_epoch() {
 
     let dir = up.ended();
     let (code, stdout, stderr) = offline(&["recover"], "data/master", dir.path());
-    assert!(code == 0 && stderr == "nothing was changed; to do it: the same with --force\n", "{stderr}");
+    assert!(code == 0 && stderr == "dry run: nothing was changed; add --force to recover\n", "{stderr}");
     assert!(stdout.contains(", tokens 2, packages 0\n"), "{stdout}");
-    assert!(stdout.ends_with("\n\nit has no other members\n"), "{stdout}");
+    assert!(stdout.ends_with("\n\nthe cluster has no other masters\n"), "{stdout}");
     let (code, stdout, _) = offline(&["recover", "--force"], "data/master", dir.path());
-    assert!(code == 0 && stdout.contains(&format!(", with m-1 at {listen} as its one master\n")), "{stdout}");
+    assert!(code == 0 && stdout.contains(&format!(", with m-1 at {listen} as its only master\n")), "{stdout}");
     let (code, _, stderr) = offline(&["restore", "state.bin"], "data/master", dir.path());
     assert!(code == 1 && stderr.starts_with("error[SQ6522]: "), "{stderr}");
     let (code, stdout, stderr) = offline(&["restore", "state.bin"], "new/master", dir.path());
@@ -117,7 +117,7 @@ fn nobody_there_is_said_soon_and_with_its_own_exit_code() {
     drop(listener);
     let (code, stdout, stderr) = ran(squall().args(["--connect", &address, "status"]));
     assert_eq!((code, stdout.as_str()), (3, ""));
-    assert!(stderr.starts_with(&format!("error[SQ7001]: no master answers at {address}\n")), "{stderr}");
+    assert!(stderr.starts_with(&format!("error[SQ7001]: cannot reach a master at {address}\n")), "{stderr}");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn with_tls_a_certificate_or_a_token_opens_and_everything_else_says_why_not() {
     assert_eq!(certs("issue master --name m-1 --host 127.0.0.1").0, 0);
     assert_eq!(certs("issue user --name ann --role admin").0, 0);
     let (code, _, stderr) = certs("issue user --name ann");
-    assert!(code == 1 && stderr.contains("error[SQ6111]: certs/ann.crt is there already"), "{stderr}");
+    assert!(code == 1 && stderr.contains("error[SQ6111]: certs/ann.crt already exists"), "{stderr}");
 
     let at = |name: &str| dir.path().join("certs").join(name).display().to_string();
     let (cert, key, ca) = (at("m-1.crt"), at("m-1.key"), at("ca.crt"));

@@ -1,4 +1,4 @@
-//! Packages over connections that break.
+//! Tests package transfers and backups over failing connections.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ fn an_upload_that_breaks_goes_on_where_it_broke_and_a_download_too() {
     let broken = breaking(&up.address, Breaks::Up(2_500_000));
     let (code, stdout, stderr) = at(&broken, dir, "-o json blobs put package");
     assert_eq!(code, 0, "{stderr}");
-    assert!(stderr.contains("4.8 MiB: uploading") && stderr.contains("the upload goes on at "), "{stderr}");
+    assert!(stderr.contains("4.8 MiB: uploading") && stderr.contains("resuming upload at "), "{stderr}");
     let id = serde_json::from_str::<Value>(&stdout).unwrap()["id"].as_str().unwrap().to_owned();
 
     let broken = breaking(&up.address, Breaks::Down(2_500_000));
@@ -41,7 +41,7 @@ fn an_upload_that_breaks_goes_on_where_it_broke_and_a_download_too() {
     assert_eq!(std::fs::read(dir.join("again")).unwrap(), bytes());
     assert_eq!(files(dir), ["again", "package"]);
     // What is there is not sent again.
-    assert!(up.run("blobs put package").2.ends_with("the masters have it\n"));
+    assert!(up.run("blobs put package").2.ends_with("already uploaded\n"));
 }
 
 #[test]
@@ -51,9 +51,9 @@ fn an_upload_that_was_given_up_is_gone_on_with_by_the_next() {
     std::fs::write(dir.join("package"), bytes()).unwrap();
     let broken = breaking(&up.address, Breaks::UpForGood(2_500_000));
     let (code, _, stderr) = at(&broken, dir, "--timeout 500ms blobs put package");
-    assert!(code == 3 && stderr.contains("what has come is kept"), "{code} {stderr}");
+    assert!(code == 3 && stderr.contains("again to resume the upload"), "{code} {stderr}");
     let (code, _, stderr) = up.run("blobs put package");
-    assert!(code == 0 && stderr.contains("the upload goes on at "), "{code} {stderr}");
+    assert!(code == 0 && stderr.contains("resuming upload at "), "{code} {stderr}");
 }
 
 #[test]
@@ -61,10 +61,10 @@ fn a_backup_is_whole_or_not_there() {
     let up = Up::start(&[]);
     let dir = up.dir.path();
     let (code, stdout, stderr) = up.run("masters backup state.bin");
-    assert!(code == 0 && stdout.starts_with("state.bin has the whole state, "), "{stdout} {stderr}");
+    assert!(code == 0 && stdout.starts_with("wrote backup state.bin ("), "{stdout} {stderr}");
     let (code, _, stderr) = at("127.0.0.1:1", dir, "--timeout 200ms masters backup other.bin");
     assert!(code == 3 && stderr.contains("SQ7001"), "{stderr}");
     let (code, _, stderr) = up.run("masters backup state.bin");
-    assert!(code == 1 && stderr.contains("never replaced"), "{stderr}");
+    assert!(code == 1 && stderr.contains("will not be overwritten"), "{stderr}");
     assert_eq!(files(dir), ["state.bin"]);
 }

@@ -1,4 +1,4 @@
-//! A connection that breaks once.
+//! A TCP proxy that drops connections after a set number of bytes.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

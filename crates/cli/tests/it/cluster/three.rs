@@ -1,4 +1,4 @@
-//! Three masters, of which some die.
+//! Tests client failover in a three-master cluster.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
@@ -100,7 +100,10 @@ async fn without_a_majority_what_is_known_is_said_and_marked_and_the_way_out_is_
     let (code, stdout, stderr) = three.run("events --tail 1");
     assert!(code == 0 && stdout.lines().count() == 1 && stderr.starts_with("stale: "), "{stdout}{stderr}");
     let (code, _, stderr) = three.run("--timeout 1s kill words");
-    assert!(code == 3 && stderr.starts_with("error[SQ7002]: no answer within 1s; it may have been done"), "{stderr}");
+    assert!(
+        code == 3 && stderr.starts_with("error[SQ7002]: request timed out after 1s; the change may have been applied"),
+        "{stderr}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

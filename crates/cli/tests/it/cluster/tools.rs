@@ -1,4 +1,4 @@
-//! Tools for operators, on real processes.
+//! Tests `up`, `node`, `doctor` and `debug bundle` with real processes.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -144,9 +144,9 @@ fn the_doctor_looks_at_the_machine_and_asks_each_master() {
     let mut command = squall();
     command.args(["--connect", "127.0.0.1:1", "doctor", "--check", "--config"]).arg(&config);
     let (code, stdout, stderr) = ran(&mut command);
-    assert!(stdout.contains("master's listen") && stdout.contains("somebody answers"), "{stdout}{stderr}");
+    assert!(stdout.contains("master's listen") && stdout.contains("accepting connections"), "{stdout}{stderr}");
     assert!(stdout.contains("fsync") && stdout.contains("room on the disk of "), "{stdout}");
-    assert!(stdout.contains("red: master 127.0.0.1:1\n  next: start it there"), "{stdout}");
+    assert!(stdout.contains("red: master 127.0.0.1:1\n  next: start the master"), "{stdout}");
     assert_eq!(code, 7);
 }
 
@@ -189,5 +189,5 @@ fn a_bundle_has_what_the_cluster_says_configurations_logs_and_figures_and_no_sec
     }
     assert!(!text.contains("hunter") && !text.contains(&secret[4..]), "a secret came through");
     let (code, _, stderr) = up.output(&words);
-    assert!(code == 1 && stderr.contains("is never replaced"), "{stderr}");
+    assert!(code == 1 && stderr.contains("will not be overwritten"), "{stderr}");
 }

@@ -1,4 +1,4 @@
-//! A topology's life, from its program to its end.
+//! Tests a topology's lifecycle from submit to kill.
 
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     assert!(code == 1 && stderr.contains("there is a topology word-count already"), "{stderr}");
     let (code, stdout, stderr) = up.run(&format!("submit {program} --update --wait"));
     assert_eq!((code, stdout.as_str()), (0, "word-count is submitted as version 2\n"), "{stderr}");
-    assert!(stderr.ends_with(": the masters have it\n"), "{stderr}");
+    assert!(stderr.ends_with(": already uploaded\n"), "{stderr}");
     // The one before is still there, and goes on.
     assert_eq!(up.run("rollback word-count@1 --wait").1, "word-count is rolled back as version 1\n");
     let again = format!("submit {program} --update --in-place --wait");
@@ -87,7 +87,7 @@ fn what_waits_ends_with_its_own_code_and_says_what_is_in_the_way() {
 
     // These workers never say that its trees have finished.
     let (code, _, stderr) = up.run("kill word-count --after 1h --wait --wait-timeout 0s");
-    assert!(code == 4 && stderr.starts_with("error[SQ7006]: word-count isn't gone"), "{stderr}");
+    assert!(code == 4 && stderr.starts_with("error[SQ7006]: word-count is still stopping"), "{stderr}");
     let (code, _, stderr) = up.run("activate word-count --wait");
     assert!(code == 1 && stderr.contains("is killed"), "{stderr}");
     drop(first);
@@ -118,7 +118,7 @@ fn why_says_which_places_there_are_and_what_keeps_an_executor_off_the_rest() {
     assert_eq!(considered[1]["reason"], "has no slot of its topology, which may use 1 and does");
     assert!(texts(&why["executors"], "component").len() == 1, "{why}");
     let (_, table, _) = up.output(&["why", &name]);
-    assert!(table.contains("1     ") && table.contains("the best place"), "{table}");
+    assert!(table.contains("1     ") && table.contains("best candidate"), "{table}");
 
     let (code, _, stderr) = up.run("why word-count/cuont");
     assert!(code == 1 && stderr.contains("did you mean count?"), "{stderr}");

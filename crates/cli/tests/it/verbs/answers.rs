@@ -1,4 +1,4 @@
-//! The fixed answers. Sentences are those that masters give.
+//! Defines the fake master's responses.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -40,28 +40,24 @@ fn unplaced() -> Unplaced {
 fn concerns(mood: Mood) -> Vec<v1::Concern> {
     let amber = |subject: &str, code, text: &str| concern(v1::Health::Amber, subject, code, text);
     let red = |subject: &str, code, text: &str| concern(v1::Health::Red, subject, code, text);
-    let no_leader = "the masters have no leader: nothing can be changed, and no work is moved, what runs goes on; start the masters that are \
-                     down, and see that they reach each other; if a majority is lost for good: docs/operations.md";
+    let no_leader = "the masters have no leader: topologies keep running, but changes and rescheduling are blocked; \
+        start the masters that are down and check their connectivity; if quorum is lost, see docs/operations.md";
     match mood {
         Mood::Amber => vec![
             amber(
                 "worker node-2",
                 codes::WORKER_AMBER,
-                "it is dead; start it again, or if it is gone for good: squall forget node-2",
+                "the worker is dead; restart it, or remove it with `squall forget node-2`",
             ),
-            amber(
-                "topology word-count",
-                codes::UNPLACED,
-                &format!("1 of its 3 executors have no place: {}", unplaced()),
-            ),
+            amber("topology word-count", codes::UNPLACED, &format!("1 of 3 executors are not placed: {}", unplaced())),
         ],
         Mood::Red => vec![
             red(
                 "topology word-count",
                 codes::UNPLACED,
-                &format!("3 of its 3 executors have no place: {}", Unplaced::NoWorkers),
+                &format!("3 of 3 executors are not placed: {}", Unplaced::NoWorkers),
             ),
-            amber("master m-3", codes::MASTER_AMBER, "it doesn't answer; start it, or look at its log"),
+            amber("master m-3", codes::MASTER_AMBER, "the master is unreachable; start it, or check its log"),
         ],
         Mood::Stale => vec![red("cluster", codes::NO_QUORUM, no_leader)],
         _ => Vec::new(),
@@ -259,7 +255,7 @@ fn processes(mood: Mood) -> Vec<v1::SlotStatus> {
     };
     let second = match mood {
         Mood::Healthy => process("w-2", v1::SlotState::Running, ""),
-        _ => process("w-2", v1::SlotState::Waiting, "ended with exit code 1; it starts again in 1.6 s"),
+        _ => process("w-2", v1::SlotState::Waiting, "exited with code 1; restarting in 1.6 s"),
     };
     if mood == Mood::Red { Vec::new() } else { vec![process("w-1", v1::SlotState::Running, ""), second] }
 }
@@ -296,7 +292,7 @@ pub fn plan(mood: Mood) -> v1::PlanResponse {
         _ => vec![
             moved("words", (1, 1), None, Some(slot("node-1", 0)), "it is new"),
             moved("split", (2, 2), Some(slot("node-1", 0)), Some(slot("node-2", 1)), "node-1 is being drained"),
-            moved("", (9, 9), Some(slot("node-2", 0)), None, "it is no more"),
+            moved("", (9, 9), Some(slot("node-2", 0)), None, "executor removed"),
         ],
     };
     let stuck = format!("executor [4 4] of other would stay there: {}", Unplaced::NoWorkers);
@@ -325,7 +321,7 @@ pub fn plan(mood: Mood) -> v1::PlanResponse {
 pub fn why(mood: Mood, asked: &str) -> v1::WhyResponse {
     let one = asked.contains('[');
     let executors: Vec<_> = executors(mood).into_iter().filter(|it| !one || it.component == "count").collect();
-    let mut lines = vec!["word-count@3 is active: it is to run".to_owned()];
+    let mut lines = vec!["word-count@3 is active".to_owned()];
     let considered = match (mood, one) {
         (Mood::Healthy, true) => considered(),
         (Mood::Amber, true) => considered().into_iter().filter(|it| it.slot.is_none()).collect(),
@@ -333,9 +329,9 @@ pub fn why(mood: Mood, asked: &str) -> v1::WhyResponse {
     };
     if !considered.is_empty() {
         lines.push(match mood {
-            Mood::Amber => format!("count[3 5]: it has no place: {}", unplaced()),
+            Mood::Amber => format!("count[3 5]: not placed: {}", unplaced()),
             _ => {
-                let verdict = "it stays on node-2/0: nothing speaks against its place, and what may stay isn't moved";
+                let verdict = "stays on node-2/0: its placement is still valid";
                 format!("count[3 5]: {verdict}")
             }
         });
@@ -378,7 +374,7 @@ pub fn events(mood: Mood, request: &v1::WatchRequest) -> Vec<v1::Event> {
         request_id: if actor.is_empty() { String::new() } else { "019c15f2-7f40-7000-8000-000000000001".to_owned() },
     };
     let all = vec![
-        event(38, "worker-registered", "worker node-1", "node-1 registered in its life 7", ""),
+        event(38, "worker-registered", "worker node-1", "node-1 registered with incarnation 7", ""),
         event(40, "topology-submitted", "topology word-count", "word-count was submitted as version 3", "ann"),
         event(
             41,
@@ -387,7 +383,7 @@ pub fn events(mood: Mood, request: &v1::WatchRequest) -> Vec<v1::Event> {
             "word-count has assignment 7: all 3 executors are placed",
             "",
         ),
-        event(42, "worker-dead", "worker node-2", "node-2 is dead: nothing of it answered for 3100 ms", ""),
+        event(42, "worker-dead", "worker node-2", "node-2 is dead: no response for 3100 ms", ""),
     ];
     let wanted = |it: &v1::Event| {
         (request.from_oldest || it.revision >= request.from_revision)
@@ -446,7 +442,7 @@ pub fn logs(mood: Mood, request: &v1::LogsRequest) -> Vec<v1::LogsResponse> {
         some("node-1", v1::LogSource::Stdout, &["ready"]),
     ];
     if mood == Mood::Amber {
-        let notice = "worker node-2 isn't linked to the leader".to_owned();
+        let notice = "worker node-2 is not connected to the leader".to_owned();
         all.push(v1::LogsResponse { slot: slot("node-2"), notice, ..v1::LogsResponse::default() });
     } else {
         all.push(some("node-2", v1::LogSource::Stdout, &["ready too"]));
@@ -457,7 +453,7 @@ pub fn logs(mood: Mood, request: &v1::LogsRequest) -> Vec<v1::LogsResponse> {
 /// What two slots of a topology have counted: twice as much when they are asked again, a second later.
 pub fn stats(mood: Mood, asked: u64) -> v1::StatsResponse {
     let all = [1, 2].map(|worker| counted(worker, asked + 1)).to_vec();
-    let (topology, why) = ("word-count".to_owned(), "its worker isn't heard".to_owned());
+    let (topology, why) = ("word-count".to_owned(), "its worker is not reporting".to_owned());
     let gone = v1::SilentSlot { slot: Some(slot("w-2", 1)), topology, why };
     match mood {
         Mood::Empty => v1::StatsResponse::default(),

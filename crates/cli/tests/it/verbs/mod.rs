@@ -1,7 +1,8 @@
-//! What every verb says, as transcripts: each file of `tests/golden/verbs` is a list of commands with what came of each below it.
+//! Compares command output with the transcripts in `tests/golden/commands`.
 //!
-//! A line `$ squall …` is run against a master that gives fixed answers; `@ …` says how its cluster is doing from there on. Below stand the
-//! lines of stdout, indented; those of stderr, after `!`; and the exit code, after `=`, if it isn't 0. `SQUALL_WRITE_GOLDEN=1` writes them anew.
+//! A `$ squall …` line runs against a fake master, and an `@ …` line sets the state of its cluster. Each command is
+//! followed by its stdout (indented), its stderr (after `!`) and any non-zero exit code (after `=`).
+//! `SQUALL_WRITE_GOLDEN=1` regenerates the files.
 
 mod answers;
 mod fake;
@@ -21,7 +22,11 @@ fn holds(name: &str) {
         std::fs::write(&file, told).unwrap();
     } else {
         let differ = written.lines().zip(told.lines()).find(|(written, told)| written != told);
-        assert!(written == told, "{}: first {differ:?}; write it anew with SQUALL_WRITE_GOLDEN=1", file.display());
+        assert!(
+            written == told,
+            "{}: first difference {differ:?}; regenerate with SQUALL_WRITE_GOLDEN=1",
+            file.display()
+        );
     }
 }
 

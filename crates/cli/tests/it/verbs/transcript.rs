@@ -1,4 +1,4 @@
-//! Runs transcripts.
+//! Runs the commands of a transcript and records their output.
 
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};
