@@ -1,26 +1,23 @@
 //! Creates output files without overwriting existing ones or leaving partial downloads.
 
-use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+
+use tempfile::{NamedTempFile, PersistError};
 
 /// Creates a new file. Only the owner can read a `secret` file.
 ///
 /// # Errors
 /// Fails if the file exists or cannot be created.
 pub fn create(path: &Path, secret: bool) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, if secret { 0o600 } else { 0o644 });
-    options.open(path)
+    OpenOptions::new().write(true).create_new(true).mode(if secret { 0o600 } else { 0o644 }).open(path)
 }
 
 /// A temporary file that is moved to its target path when complete, or deleted on drop.
 pub struct Partial {
-    file: File,
-    beside: PathBuf,
+    file: NamedTempFile,
     target: PathBuf,
     written: u64,
 }
@@ -34,11 +31,10 @@ impl Partial {
         if target.symlink_metadata().is_ok() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let mut name = OsString::from(".");
-        name.push(target.file_name().ok_or(io::ErrorKind::InvalidFilename)?);
-        name.push(format!(".{}.part", std::process::id()));
-        let beside = target.with_file_name(name);
-        Ok(Self { file: create(&beside, secret)?, beside, target: target.to_owned(), written: 0 })
+        let dir = target.file_name().and(target.parent()).ok_or(io::ErrorKind::InvalidFilename)?;
+        let file =
+            tempfile::Builder::new().prefix(".squall-").suffix(".part").make_in(dir, |path| create(path, secret))?;
+        Ok(Self { file, target: target.to_owned(), written: 0 })
     }
 
     /// Returns the number of bytes written.
@@ -51,7 +47,7 @@ impl Partial {
     /// # Errors
     /// Fails on an I/O error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all(bytes)?;
+        self.file.as_file().write_all(bytes)?;
         self.written += bytes.len() as u64;
         Ok(())
     }
@@ -61,7 +57,7 @@ impl Partial {
     /// # Errors
     /// Fails on an I/O error.
     pub fn start_over(&mut self) -> io::Result<()> {
-        self.file.set_len(0)?;
+        self.file.as_file().set_len(0)?;
         self.file.rewind()?;
         self.written = 0;
         Ok(())
@@ -72,27 +68,22 @@ impl Partial {
     /// # Errors
     /// Fails if the target now exists, or on an I/O error.
     pub fn keep(self) -> io::Result<u64> {
-        self.file.sync_all()?;
-        match std::fs::hard_link(&self.beside, &self.target) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(error),
-            // Some file systems have no links. Nothing is there as of now.
-            Err(_) if self.target.symlink_metadata().is_err() => std::fs::rename(&self.beside, &self.target)?,
-            Err(_) => return Err(io::ErrorKind::AlreadyExists.into()),
+        self.file.as_file().sync_all()?;
+        if let Err(PersistError { error, file }) = self.file.persist_noclobber(&self.target) {
+            if error.kind() == io::ErrorKind::AlreadyExists || self.target.symlink_metadata().is_ok() {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            // Some file systems support neither exclusive renames nor hard links.
+            file.persist(&self.target)?;
         }
         Ok(self.written)
     }
 }
 
-impl Drop for Partial {
-    fn drop(&mut self) {
-        // After a rename there is none.
-        let _ = std::fs::remove_file(&self.beside);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use super::*;
 
     fn names(dir: &Path) -> Vec<OsString> {

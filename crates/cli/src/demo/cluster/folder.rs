@@ -2,9 +2,9 @@
 //!
 //! Every process that writes the log holds a lock on it, so an unlocked log marks an abandoned directory.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,18 +17,14 @@ const NAME: &str = "squall-demo-";
 const YOUNG: Duration = Duration::from_secs(60);
 
 /// A private temporary directory, removed on drop.
-pub(super) struct Folder(PathBuf);
+pub(super) struct Folder(tempfile::TempDir);
 
 impl Folder {
     /// Creates the directory and returns it with its locked log file.
     pub(super) fn make(within: &Path) -> Result<(Self, File), CliError> {
-        let mut number = [0; 8];
-        let no_random = |_| CliError::System { what: "randomness", source: io::Error::other("there is none") };
-        getrandom::fill(&mut number).map_err(no_random)?;
-        let path = within.join(format!("{NAME}{:016x}", u64::from_ne_bytes(number)));
-        let made = DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(|source| CliError::File { what: "make", path: path.clone(), source })?;
-        let folder = Self(path);
+        let dir = tempfile::Builder::new().prefix(NAME).permissions(Permissions::from_mode(0o700)).tempdir_in(within);
+        let failed = |source| CliError::File { what: "create a directory in", path: within.to_owned(), source };
+        let folder = Self(dir.map_err(failed)?);
         let log = File::create(folder.log()).and_then(|log| {
             flock(&log, FlockOperation::NonBlockingLockExclusive)?;
             Ok(log)
@@ -38,18 +34,11 @@ impl Folder {
     }
 
     pub(super) fn log(&self) -> PathBuf {
-        self.0.join("log")
+        self.0.path().join("log")
     }
 
     pub(super) fn data(&self) -> PathBuf {
-        self.0.join("data")
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // The next demo removes what can't be removed now.
-        let _ = std::fs::remove_dir_all(&self.0);
+        self.0.path().join("data")
     }
 }
 
@@ -102,7 +91,7 @@ mod tests {
             names
         };
         clear(dir.path());
-        let own = lives.0.file_name().unwrap().to_str().unwrap().to_owned();
+        let own = lives.0.path().file_name().unwrap().to_str().unwrap().to_owned();
         let mut stay =
             vec!["others".to_owned(), own, "squall-demo-being-made".to_owned(), "squall-demo-link".to_owned()];
         stay.sort();

@@ -102,8 +102,7 @@ pub fn run(verb: &DebugVerb, settings: &Settings) -> Result<ExitCode, CliError> 
 
 /// A new file that nobody else can read.
 fn private(path: &Path) -> Result<std::fs::File, CliError> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    match std::fs::File::options().write(true).create_new(true).mode(0o600).open(path) {
+    match crate::file::create(path, true) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(CliError::Exists(path.to_owned())),
         opened => opened.map_err(|source| CliError::File { what: "write", path: path.to_owned(), source }),
     }

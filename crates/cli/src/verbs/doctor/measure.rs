@@ -65,18 +65,15 @@ fn disk(path: &Path) -> Vec<Finding> {
 /// Measures the latency of several small synced writes.
 fn synced(folder: &Path) -> io::Result<Vec<Duration>> {
     const TIMES: usize = 20;
-    let path = folder.join(format!(".squall-doctor-{}", std::process::id()));
-    let mut file = std::fs::File::options().create_new(true).write(true).open(&path)?;
-    let measured = (0..TIMES)
+    let mut file = tempfile::tempfile_in(folder)?;
+    (0..TIMES)
         .map(|_| {
             let start = Instant::now();
             file.write_all(&[7; 4_096])?;
             file.sync_data()?;
             Ok(start.elapsed())
         })
-        .collect();
-    std::fs::remove_file(path)?;
-    measured
+        .collect()
 }
 
 #[cfg(test)]
