@@ -16,13 +16,13 @@ pub fn create(path: &Path, secret: bool) -> io::Result<File> {
 }
 
 /// A temporary file that is moved to its target path when complete, or deleted on drop.
-pub struct Partial {
+pub struct PartialFile {
     file: NamedTempFile,
     target: PathBuf,
     written: u64,
 }
 
-impl Partial {
+impl PartialFile {
     /// Creates a temporary file next to `target`. Only the owner can read a `secret` file.
     ///
     /// # Errors
@@ -94,12 +94,12 @@ mod tests {
     fn a_file_is_there_as_a_whole_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("state.bin");
-        let mut partial = Partial::begin(&target, true).unwrap();
+        let mut partial = PartialFile::begin(&target, true).unwrap();
         partial.write(b"wrong").unwrap();
         drop(partial);
         assert!(names(dir.path()).is_empty());
 
-        let mut partial = Partial::begin(&target, true).unwrap();
+        let mut partial = PartialFile::begin(&target, true).unwrap();
         partial.write(b"wrong again").unwrap();
         partial.start_over().unwrap();
         partial.write(b"right").unwrap();
@@ -117,11 +117,11 @@ mod tests {
     fn a_file_that_is_there_is_never_replaced_not_even_one_that_came_meanwhile() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("x");
-        let mut partial = Partial::begin(&target, false).unwrap();
+        let mut partial = PartialFile::begin(&target, false).unwrap();
         partial.write(b"new").unwrap();
         std::fs::write(&target, "old").unwrap();
         assert_eq!(partial.keep().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        assert_eq!(Partial::begin(&target, false).err().unwrap().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(PartialFile::begin(&target, false).err().unwrap().kind(), io::ErrorKind::AlreadyExists);
         assert_eq!((std::fs::read(&target).unwrap(), names(dir.path()).len()), (b"old".to_vec(), 1));
     }
 }

@@ -4,93 +4,49 @@
 //! `docs/cli.md` lists the exit codes.
 
 mod client;
+mod commands;
 mod demo;
-#[cfg(test)]
-mod documented;
 mod error;
 mod file;
+mod help;
 mod output;
-mod verbs;
+mod rates;
+mod shutdown;
+#[cfg(test)]
+mod tests;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory as _, FromArgMatches as _};
 
-use client::{Output, SettingsFlags};
+use client::Output;
+use commands::Cli;
 use error::CliError;
-use output::say;
-use verbs::Verb;
+use output::write_stderr;
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const EXIT_CODES: &str = "\
-Exit codes:
-  0  success
-  1  the command failed or was rejected
-  2  invalid arguments, settings or configuration
-  3  no master responded in time; a change may have been applied
-  4  the --wait condition was not met
-  5  authentication failed or permission denied
-  6  status --check: health is amber
-  7  status --check: health is red";
-
-/// Squall, a distributed real-time stream processor.
-#[derive(Parser)]
-#[command(name = "squall", version, after_help = EXIT_CODES)]
-struct Cli {
-    #[command(flatten)]
-    settings: SettingsFlags,
-    #[command(subcommand)]
-    verb: Verb,
-}
-
 fn main() -> ExitCode {
     if demo::is_slot() {
         return squall_demo::slot();
     }
-    let Cli { settings, verb } = Cli::parse();
-    match verbs::run(verb, &settings) {
+    let matches = help::grouped(Cli::command()).get_matches();
+    let Cli { settings, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match commands::run(command, &settings) {
         Ok(code) => code,
-        Err(error) => report(&error, verbs::settings(&settings).map_or(settings.output, |known| Some(known.output))),
+        Err(error) => report(&error, client::settings(&settings).map_or(settings.output, |known| Some(known.output))),
     }
 }
 
 /// Prints an error to stderr in the requested format and returns its exit code.
 fn report(error: &CliError, output: Option<Output>) -> ExitCode {
-    for said in error.said() {
+    for diagnostic in error.diagnostics() {
         match output {
-            Some(Output::Json) => say(&format!("{}\n", said.json())),
-            Some(Output::Table | Output::Wide) | None => say(&said.text()),
+            Some(Output::Json) => write_stderr(&format!("{}\n", diagnostic.json())),
+            Some(Output::Table | Output::Wide) | None => write_stderr(&diagnostic.text()),
         }
     }
     error.exit().into()
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory as _;
-
-    use super::*;
-
-    #[test]
-    fn the_command_line_is_well_formed() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn the_page_has_the_exit_codes_that_help_lists() {
-        let page = include_str!("../../../docs/cli.md");
-        for line in EXIT_CODES.lines().skip(1) {
-            let (code, meaning) = line.trim().split_once("  ").expect("a code and its meaning");
-            assert!(
-                page.contains(&format!(
-                    "| {code} | {} |",
-                    meaning.replace("--wait", "`--wait`").replace("status --check", "`status --check`")
-                )),
-                "{line}"
-            );
-        }
-    }
 }

@@ -6,7 +6,7 @@ use squall::{
 };
 
 use super::rows::{Partial, Tagged};
-use super::settings::Told as _;
+use super::settings::SettingsContext as _;
 
 /// The counter of hashtags that came when the last window that could count them was closed.
 pub const LATE: &str = "late";

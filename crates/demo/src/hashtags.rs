@@ -13,7 +13,7 @@ use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
 use super::rows::{Post, Tagged};
-use super::settings::Told as _;
+use super::settings::SettingsContext as _;
 
 /// Emits each hashtag of a post, once: who repeats a tag within a post doesn't make it trend.
 #[derive(Default)]

@@ -5,10 +5,10 @@
 //! cluster.
 
 mod count;
-mod figures;
-mod found;
 mod hashtags;
 mod merge;
+mod metrics;
+mod results;
 mod rows;
 mod settings;
 mod show;
@@ -17,8 +17,8 @@ mod source;
 mod tests;
 mod topology;
 
-pub use figures::Figures;
-pub use found::Found;
+pub use metrics::Metrics;
+pub use results::Results;
 pub use settings::{End, Posts, Settings};
 pub use show::Trend;
 pub use source::{Input, OpenError};

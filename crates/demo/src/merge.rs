@@ -6,7 +6,7 @@ use squall::metrics::Histogram;
 use squall::{Bolt, BoltContext, Collector, Declarer, Result, Timestamp, TopK, Tuple};
 
 use super::rows::{Partial, Trending};
-use super::settings::Told as _;
+use super::settings::SettingsContext as _;
 
 /// Merges partial tops by window. A window is complete when the watermark has passed it: then every counting task has spoken.
 #[derive(Default)]

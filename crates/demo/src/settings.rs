@@ -102,7 +102,7 @@ impl Settings {
 }
 
 /// Reads the demo's settings from a component's context.
-pub trait Told {
+pub trait SettingsContext {
     /// The demo's.
     ///
     /// # Errors
@@ -110,13 +110,13 @@ pub trait Told {
     fn settings(&self) -> Result<Settings, ContextError>;
 }
 
-impl Told for BoltContext<'_> {
+impl SettingsContext for BoltContext<'_> {
     fn settings(&self) -> Result<Settings, ContextError> {
         self.required_setting(KEY)
     }
 }
 
-impl Told for SpoutContext<'_> {
+impl SettingsContext for SpoutContext<'_> {
     fn settings(&self) -> Result<Settings, ContextError> {
         self.required_setting(KEY)
     }

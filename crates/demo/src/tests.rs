@@ -10,9 +10,9 @@ use std::time::Duration;
 use squall::testing::BoltHarness;
 use squall::{Bolt, Collector, Delivery, Outcome, Runner, Timestamp, Tuple};
 
-use super::figures::Figures;
 use super::hashtags::hashtags;
 use super::merge::Merge;
+use super::metrics::Metrics;
 use super::rows::Partial;
 use super::settings::{Posts, Settings};
 use super::show::{Show, Trend};
@@ -138,7 +138,7 @@ fn a_bolt_that_panics_over_and_over_loses_no_post_and_counts_none_twice() {
     assert_eq!((books.acked, books.given_up, books.left), (300, 0, 0));
     assert!(books.failed >= 3, "{books:?}");
     assert_eq!(books.emitted, 300 + books.failed, "each that failed was emitted again");
-    let Figures { posts, again, .. } = Figures::of(&outcome.last);
+    let Metrics { posts, again, .. } = Metrics::of(&outcome.last);
     assert_eq!((posts - again, again), (300, books.failed));
 }
 

@@ -14,8 +14,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::connect::{Bearer, Link, connect};
+use super::deadline::Deadline;
 use super::ids::request_id;
-use super::pace::Pace;
 use super::settings::Settings;
 use crate::error::{CliError, Fault};
 
@@ -74,7 +74,7 @@ enum Attempt<T> {
     /// The request may succeed later or on another master.
     Again {
         leader: Option<HostPort>,
-        error: Met,
+        error: Retryable,
     },
     /// The request failed permanently.
     Ended(CliError),
@@ -117,7 +117,7 @@ impl Client {
         &mut self,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
-        self.call("nothing was changed", &Pace::short(), call).await
+        self.call("nothing was changed", &Deadline::short(), call).await
     }
 
     /// Asks for what a master that finds no leader answers from what it knows. Another may find one, so each is asked before that is believed.
@@ -150,10 +150,10 @@ impl Client {
     /// If a master refuses, or none answers, or bytes stay away.
     pub async fn receive<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
-        pace: &Pace,
+        deadline: &Deadline,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
-        self.call("nothing was changed", pace, call).await
+        self.call("nothing was changed", deadline, call).await
     }
 
     /// Sends something that is long: the time begins anew with each byte.
@@ -162,10 +162,10 @@ impl Client {
     /// If a master refuses, or none answers, or takes no more bytes.
     pub async fn send<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
-        pace: &Pace,
+        deadline: &Deadline,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
-        self.call("run the command again to resume the upload", pace, call).await
+        self.call("run the command again to resume the upload", deadline, call).await
     }
 
     /// Changes something. The same request, request id included, is sent with each attempt.
@@ -176,46 +176,51 @@ impl Client {
         &mut self,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
-        self.call("the change may have been applied, or may still be", &Pace::short(), call).await
+        self.call("the change may have been applied, or may still be", &Deadline::short(), call).await
     }
 
     async fn call<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
         outcome: &'static str,
-        pace: &Pace,
+        deadline: &Deadline,
         call: impl Fn(Link) -> F,
     ) -> Result<T, CliError> {
         let start = Instant::now();
         let (timeout, mut pause, mut reached) = (self.timeout, FIRST_PAUSE, false);
-        let mut met: Option<Met> = None;
+        let mut last_error: Option<Retryable> = None;
         loop {
-            let within = pace.answered_within(timeout).map(|left| self.share(left));
+            let within = deadline.answered_within(timeout).map(|left| self.share(left));
             let attempt = tokio::select! {
                 biased;
                 attempt = self.attempt(&call, within, &mut reached) => Some(attempt),
-                () = pace.over(timeout) => None,
+                () = deadline.over(timeout) => None,
             };
             let leader = match attempt {
                 Some(Attempt::Answered(answer)) => return Ok(answer),
                 Some(Attempt::Ended(error)) => return Err(error),
                 Some(Attempt::Again { leader, error }) => {
                     // What a master says tells more than that others can't be reached.
-                    met = met.filter(|met| met.is_word() && !error.is_word()).or(Some(error));
+                    last_error = last_error
+                        .filter(|last_error| last_error.is_rejection() && !error.is_rejection())
+                        .or(Some(error));
                     leader
                 }
                 None => None,
             };
-            pace.broke();
-            let timeout =
-                if met.as_ref().is_some_and(Met::is_without_cluster) { timeout.min(PATIENCE) } else { timeout };
-            let over = pace.left(timeout) <= pause;
+            deadline.broke();
+            let timeout = if last_error.as_ref().is_some_and(Retryable::is_without_cluster) {
+                timeout.min(PATIENCE)
+            } else {
+                timeout
+            };
+            let over = deadline.left(timeout) <= pause;
             if !reached && (over || start.elapsed() >= PATIENCE.min(self.timeout)) {
                 let tried: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
-                return Err(CliError::NoMaster { tried: tried.join(", "), source: met.map(Into::into) });
+                return Err(CliError::NoMaster { tried: tried.join(", "), source: last_error.map(Into::into) });
             }
             if over {
-                let next = met.as_ref().and_then(Met::next_step);
-                let (within, source) = (duration::format(timeout), met.map(Into::into));
+                let next = last_error.as_ref().and_then(Retryable::next_step);
+                let (within, source) = (duration::format(timeout), last_error.map(Into::into));
                 return Err(CliError::TimedOut { within, outcome, next, source });
             }
             self.turn(leader);
@@ -302,7 +307,7 @@ fn unreachable<T>(address: HostPort, error: tonic::transport::Error) -> Attempt<
         Some(fault) if !matches!(fault, TlsFault::Broken(_)) => {
             Attempt::Ended(CliError::Tls { address: address.to_string(), fault: Fault(Box::new(fault)) })
         }
-        _ => Attempt::Again { leader: None, error: Met::Broken(innermost(&error)) },
+        _ => Attempt::Again { leader: None, error: Retryable::Broken(innermost(&error)) },
     }
 }
 
@@ -314,7 +319,7 @@ fn judge<T>(address: &HostPort, status: Status) -> Attempt<T> {
         return match failure.retry {
             Retry::Later if !refused => {
                 let Failure { code, cause, next_step, .. } = failure;
-                Attempt::Again { leader, error: Met::Word { code, cause, next_step } }
+                Attempt::Again { leader, error: Retryable::Rejected { code, cause, next_step } }
             }
             Retry::Later | Retry::No => Attempt::Ended(CliError::Refused(failure)),
         };
@@ -324,11 +329,11 @@ fn judge<T>(address: &HostPort, status: Status) -> Attempt<T> {
     }
     match status.code() {
         Code::Cancelled | Code::DeadlineExceeded => {
-            let error = Met::Broken(format!("{address} accepted the request but did not respond in time"));
+            let error = Retryable::Broken(format!("{address} accepted the request but did not respond in time"));
             Attempt::Again { leader: None, error }
         }
         Code::Unavailable | Code::Unknown | Code::Aborted => {
-            Attempt::Again { leader: None, error: Met::Broken(innermost(&status)) }
+            Attempt::Again { leader: None, error: Retryable::Broken(innermost(&status)) }
         }
         _ => Attempt::Ended(CliError::NotAMaster { address: address.to_string(), source: Box::new(status) }),
     }
@@ -336,10 +341,10 @@ fn judge<T>(address: &HostPort, status: Status) -> Attempt<T> {
 
 /// A failure after which the request can be retried.
 #[derive(Debug, thiserror::Error)]
-enum Met {
+enum Retryable {
     /// A master asked to try again.
     #[error("{code}: {cause}")]
-    Word {
+    Rejected {
         /// The error code.
         code: squall_types::Code,
         /// The error message.
@@ -352,19 +357,19 @@ enum Met {
     Broken(String),
 }
 
-impl Met {
-    const fn is_word(&self) -> bool {
-        matches!(self, Self::Word { .. })
+impl Retryable {
+    const fn is_rejection(&self) -> bool {
+        matches!(self, Self::Rejected { .. })
     }
 
     /// Whether it comes from a master that is to be given a cluster first: that takes somebody who does it.
     fn is_without_cluster(&self) -> bool {
-        matches!(self, Self::Word { code, .. } if *code == codes::NO_CLUSTER)
+        matches!(self, Self::Rejected { code, .. } if *code == codes::NO_CLUSTER)
     }
 
     fn next_step(&self) -> Option<String> {
         match self {
-            Self::Word { next_step, .. } => Some(next_step.clone()),
+            Self::Rejected { next_step, .. } => Some(next_step.clone()),
             Self::Broken(_) => None,
         }
     }

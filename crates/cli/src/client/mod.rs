@@ -5,12 +5,20 @@
 
 mod call;
 mod connect;
+mod deadline;
+pub mod follow;
 mod ids;
-mod pace;
+pub mod package;
+mod session;
 mod settings;
+pub mod upload;
+pub mod wait;
 
 pub use call::Client;
 pub use connect::Link;
+pub use deadline::Deadline;
 pub use ids::now;
-pub use pace::Pace;
-pub use settings::{Output, Settings, SettingsError, SettingsFlags};
+pub use session::{Session, on_runtime, settings};
+pub use settings::{Settings, SettingsFlags};
+
+pub use crate::output::Output;

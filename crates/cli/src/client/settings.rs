@@ -6,26 +6,15 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use squall_daemon::certs::{self, DefaultTimeProvider, Material};
-use squall_daemon::config::{HostPort, NotAHostPort, TlsFiles};
-use squall_types::duration::{self, NotADuration};
+use squall_daemon::config::{HostPort, TlsFiles};
+use squall_types::duration;
 use squall_types::nearest;
 
-use crate::client::now;
-use crate::error::CliError;
+use super::ids::now;
+use crate::error::{CliError, SettingsError};
+use crate::output::Output;
 
 const KEYS: [&str; 7] = ["connect", "token", "ca", "cert", "key", "timeout", "output"];
-
-/// The output format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    /// Human-readable table
-    #[default]
-    Table,
-    /// Table with all columns
-    Wide,
-    /// Machine-readable JSON
-    Json,
-}
 
 /// Flags accepted by every command.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -73,81 +62,6 @@ pub struct Settings {
     pub timeout: Duration,
 }
 
-/// The settings can't be used.
-#[derive(Debug, thiserror::Error)]
-pub enum SettingsError {
-    /// The file can't be read.
-    #[error("cannot read client settings from {}", path.display())]
-    Unreadable {
-        /// The file's path.
-        path: PathBuf,
-        /// The underlying error.
-        source: std::io::Error,
-    },
-    /// The file is not valid TOML.
-    #[error("invalid TOML in {}", path.display())]
-    Syntax {
-        /// The file's path.
-        path: PathBuf,
-        /// The parse error.
-        source: Box<toml::de::Error>,
-    },
-    /// There is no such setting.
-    #[error("{}: unknown setting {key}", path.display())]
-    Unknown {
-        /// The file's path.
-        path: PathBuf,
-        /// As it was written.
-        key: String,
-        /// The closest known key.
-        nearest: Option<&'static str>,
-    },
-    /// A value is not a string.
-    #[error("{}: {key} must be a quoted string", path.display())]
-    NotText {
-        /// The file's path.
-        path: PathBuf,
-        /// The setting's key.
-        key: String,
-    },
-    /// A master address is invalid.
-    #[error("invalid master address in `connect`")]
-    Address(#[source] NotAHostPort),
-    /// There is no master to call.
-    #[error("`connect` lists no master addresses")]
-    Nobody,
-    /// The timeout is invalid.
-    #[error("invalid duration in `timeout`")]
-    Timeout(#[source] NotADuration),
-    /// A certificate without a key, or the other way round, or both without an authority.
-    #[error("a client certificate requires ca, cert and key together")]
-    Partial,
-    /// The output format is unknown.
-    #[error("`output` must be one of table, wide, json")]
-    Output,
-    /// The token is malformed.
-    #[error("invalid token: expected sqt_ followed by 64 hexadecimal digits")]
-    Token,
-}
-
-impl SettingsError {
-    /// The suggested fix.
-    pub fn next_step(&self) -> String {
-        match self {
-            Self::Unknown { nearest: Some(nearest), .. } => format!("did you mean {nearest}?"),
-            Self::Unknown { nearest: None, .. } => format!("valid settings are {}", KEYS.join(", ")),
-            Self::Unreadable { .. } | Self::Syntax { .. } | Self::NotText { .. } => {
-                "fix the file, or point SQUALL_CLIENT_CONFIG at another one".to_owned()
-            }
-            Self::Address(_) | Self::Nobody => "use the form --connect master-1:7400,master-2:7400".to_owned(),
-            Self::Timeout(_) => "use the form --timeout 15s".to_owned(),
-            Self::Partial => "set all three, or use --ca with a token".to_owned(),
-            Self::Output => "choose a format, for example -o json".to_owned(),
-            Self::Token => "copy the whole token, or ask an admin to run `squall tokens create`".to_owned(),
-        }
-    }
-}
-
 impl Settings {
     /// Puts flags over the environment over the file. `lookup` finds variables, `read` reads a file (none: it isn't there).
     ///
@@ -180,7 +94,7 @@ impl Settings {
         let pair = match (path(&flags.cert, "cert"), path(&flags.key, "key")) {
             (Some(cert), Some(key)) if ca.is_some() => Some((cert, key)),
             (None, None) => None,
-            _ => return Err(SettingsError::Partial),
+            _ => return Err(SettingsError::PartialFile),
         };
         let token = flags.token.clone().or_else(|| of("token"));
         if token.as_ref().is_some_and(|token| squall_master::tokens::Secret::parse(token).is_none()) {
@@ -214,7 +128,7 @@ impl Settings {
 fn addresses(text: &str) -> Result<Vec<HostPort>, SettingsError> {
     let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
     let addresses = items.map(str::parse).collect::<Result<Vec<_>, _>>().map_err(SettingsError::Address)?;
-    if addresses.is_empty() { Err(SettingsError::Nobody) } else { Ok(addresses) }
+    if addresses.is_empty() { Err(SettingsError::NoAddress) } else { Ok(addresses) }
 }
 
 fn settings_file(lookup: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
@@ -233,6 +147,7 @@ fn values(path: &Path, text: std::io::Result<Option<String>>) -> Result<toml::Ta
                 path: path.to_owned(),
                 key: key.clone(),
                 nearest: nearest(key, KEYS),
+                known: &KEYS,
             });
         }
         if !value.is_str() {

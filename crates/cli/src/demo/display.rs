@@ -3,12 +3,15 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use squall::{Outcome, Progress};
-use squall_demo::{Figures, Found, Trend};
+use squall_demo::{Metrics, Results, Trend};
 
 use crate::output::{Grouped, Micros};
 
+/// How often the display is refreshed.
+pub const REFRESH: Duration = Duration::from_secs(1);
 /// The longest bar, in columns, and the shortest that is worth its place.
 const BARS: RangeInclusive<usize> = 8..=32;
 
@@ -37,7 +40,7 @@ pub struct Display<W> {
     terminal: Option<fn() -> Size>,
     /// Lines that the next refresh overwrites.
     drawn: usize,
-    before: Figures,
+    before: Metrics,
     /// Notes that the user has been told.
     told: usize,
     /// What the user is to be told with the next refresh.
@@ -48,7 +51,7 @@ impl<W: Write + IsTerminal> Display<W> {
     /// A display on `out`.
     pub fn new(out: W, title: String) -> Self {
         let terminal = out.is_terminal().then_some(Size::now as fn() -> Size);
-        Self { out, title, terminal, drawn: 0, before: Figures::default(), told: 0, news: Vec::new() }
+        Self { out, title, terminal, drawn: 0, before: Metrics::default(), told: 0, news: Vec::new() }
     }
 }
 
@@ -66,29 +69,29 @@ impl<W: Write> Display<W> {
 
     /// Shows what there is now. How many posts there are a second is told, or else counted since the last refresh.
     pub fn refresh(&mut self, progress: &Progress<'_>, rate: Option<u64>) -> io::Result<()> {
-        let figures = Figures::of(progress.snapshot);
-        let rate = rate.unwrap_or_else(|| figures.rate_since(&self.before));
-        let found = Found::of(progress.snapshot);
+        let metrics = Metrics::of(progress.snapshot);
+        let rate = rate.unwrap_or_else(|| metrics.rate_since(&self.before));
+        let found = Results::of(progress.snapshot);
         self.erase()?;
         self.tell(&found.notes);
         if let Some(size) = self.terminal {
-            self.draw(&found, &figures, rate, progress.draining, size())?;
+            self.draw(&found, &metrics, rate, progress.draining, size())?;
         } else {
-            writeln!(self.out, "{}", plain(&found, &figures, rate))?;
+            writeln!(self.out, "{}", plain(&found, &metrics, rate))?;
         }
-        self.before = figures;
+        self.before = metrics;
         self.out.flush()
     }
 
     /// Says how it ended: what went wrong, the last window, the whole input, and last the books.
     pub fn end(&mut self, outcome: &Outcome) -> io::Result<()> {
-        let found = Found::of(&outcome.last);
+        let found = Results::of(&outcome.last);
         self.erase()?;
         self.tell(&found.notes);
-        crate::output::say(&outcome.report());
-        let figures = Figures::of(&outcome.last);
+        crate::output::write_stderr(&outcome.report());
+        let metrics = Metrics::of(&outcome.last);
         let columns = self.terminal.map_or(usize::MAX, |size| size().columns);
-        for line in summary(&found, &figures, columns) {
+        for line in summary(&found, &metrics, columns) {
             writeln!(self.out, "{line}")?;
         }
         writeln!(self.out, "{outcome}")?;
@@ -99,7 +102,7 @@ impl<W: Write> Display<W> {
         for note in notes.iter().skip(self.told).chain(&self.news) {
             // It may come from another machine.
             let shown: String = note.chars().filter(|letter| !letter.is_control()).collect();
-            crate::output::say(&format!("{shown}\n"));
+            crate::output::write_stderr(&format!("{shown}\n"));
         }
         self.told = self.told.max(notes.len());
         self.news.clear();
@@ -114,8 +117,8 @@ impl<W: Write> Display<W> {
         }
     }
 
-    fn draw(&mut self, found: &Found, figures: &Figures, rate: u64, draining: bool, size: Size) -> io::Result<()> {
-        let lines = live(found, figures, rate, draining, size);
+    fn draw(&mut self, found: &Results, metrics: &Metrics, rate: u64, draining: bool, size: Size) -> io::Result<()> {
+        let lines = live(found, metrics, rate, draining, size);
         // Without line wrap a line is a line, should the terminal have become narrower since it was asked. What is too long would
         // overwrite the last column, so lines are cut before.
         write!(self.out, "\x1b[?7l")?;
@@ -129,17 +132,17 @@ impl<W: Write> Display<W> {
 }
 
 /// The live display, at most as high as the terminal.
-fn live(found: &Found, now: &Figures, rate: u64, draining: bool, size: Size) -> Vec<String> {
+fn live(found: &Results, now: &Metrics, rate: u64, draining: bool, size: Size) -> Vec<String> {
     let mut lines = match &found.window {
         Some(window) => trend(&format!("Window ending {}", window.end), window, size.columns),
         None => vec![String::new(), "no window is complete yet".to_owned()],
     };
-    let mut figures = fold(&format!("{} posts/s    {}", Grouped(rate), latency(now)), size.columns);
-    figures.extend(fold(&counts(now), size.columns));
+    let mut metrics = fold(&format!("{} posts/s    {}", Grouped(rate), latency(now)), size.columns);
+    metrics.extend(fold(&counts(now), size.columns));
     // An empty line above, what ends it below, and the cursor on a line of its own.
-    lines.truncate(size.lines.saturating_sub(figures.len() + 3));
+    lines.truncate(size.lines.saturating_sub(metrics.len() + 3));
     lines.push(String::new());
-    lines.extend(figures);
+    lines.extend(metrics);
     lines.push(match &found.next_post {
         _ if draining => "draining".to_owned(),
         Some(away) => format!("next post in {away}; press Ctrl-C to stop"),
@@ -179,7 +182,7 @@ fn cut(line: &str, columns: usize) -> Cow<'_, str> {
 }
 
 /// A refresh in one line.
-fn plain(found: &Found, now: &Figures, rate: u64) -> String {
+fn plain(found: &Results, now: &Metrics, rate: u64) -> String {
     let window = found.window.as_ref().map_or_else(
         || "no window is complete yet".to_owned(),
         |window| {
@@ -192,16 +195,16 @@ fn plain(found: &Found, now: &Figures, rate: u64) -> String {
     format!("{window} | {} posts/s, {}, {}{next}", Grouped(rate), latency(now), counts(now))
 }
 
-fn latency(figures: &Figures) -> String {
-    if figures.latency.count == 0 {
+fn latency(metrics: &Metrics) -> String {
+    if metrics.latency.count == 0 {
         return "emit to merge -".to_owned();
     }
-    let (p50, p99) = (Micros(figures.latency.p50), Micros(figures.latency.p99));
+    let (p50, p99) = (Micros(metrics.latency.p50), Micros(metrics.latency.p99));
     format!("emit to merge p50 {p50}, p99 {p99}")
 }
 
-fn counts(figures: &Figures) -> String {
-    let Figures { pending, acked, failed, late, bad_lines, .. } = figures;
+fn counts(metrics: &Metrics) -> String {
+    let Metrics { pending, acked, failed, late, bad_lines, .. } = metrics;
     let mut text = format!("{} pending, {} acked, {} failed", Grouped(*pending), Grouped(*acked), Grouped(*failed));
     for (count, what) in [(late, "late"), (bad_lines, "skipped")] {
         if *count > 0 {
@@ -212,7 +215,7 @@ fn counts(figures: &Figures) -> String {
 }
 
 /// The end, but for the books.
-fn summary(found: &Found, figures: &Figures, columns: usize) -> Vec<String> {
+fn summary(found: &Results, metrics: &Metrics, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(window) = &found.window {
         lines.extend(trend(&format!("Last window, ending {}", window.end), window, columns));
@@ -220,11 +223,11 @@ fn summary(found: &Found, figures: &Figures, columns: usize) -> Vec<String> {
     if let Some(overall) = &found.overall {
         lines.extend(trend("Over all posts", overall, columns));
     }
-    let Figures { posts, again, hashtags, late, bad_lines, .. } = figures;
+    let Metrics { posts, again, hashtags, late, bad_lines, .. } = metrics;
     let repeated = if *again > 0 { format!(", replayed {}", Grouped(*again)) } else { String::new() };
     lines.push(String::new());
     let (posts, hashtags) = (Grouped(posts.saturating_sub(*again)), Grouped(*hashtags));
-    lines.push(format!("posts {posts}{repeated}, hashtags {hashtags}, {}", latency(figures)));
+    lines.push(format!("posts {posts}{repeated}, hashtags {hashtags}, {}", latency(metrics)));
     lines.push(format!("late hashtags {}, bad lines skipped {}", Grouped(*late), Grouped(*bad_lines)));
     lines
 }
@@ -259,8 +262,6 @@ fn columns_of(letter: char) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use squall::metrics::{ComponentSnapshot, Snapshot, UserSnapshot};
     use squall::{Books, Cause, Delivery, Timestamp};
 
@@ -271,8 +272,8 @@ mod tests {
         Trend { end: Timestamp::from_millis(60_000), ranked }
     }
 
-    fn found(window: Trend) -> Found {
-        Found { window: Some(window), ..Found::default() }
+    fn found(window: Trend) -> Results {
+        Results { window: Some(window), ..Results::default() }
     }
 
     /// What a terminal of this size shows after so many characters: no more than the sequences that the display writes.
@@ -349,7 +350,7 @@ mod tests {
 
     #[test]
     fn each_refresh_on_a_terminal_takes_the_place_of_the_one_before_and_the_end_of_the_last() {
-        let (title, before) = ("the title".to_owned(), Figures::default());
+        let (title, before) = ("the title".to_owned(), Metrics::default());
         let mut display =
             Display { out: Vec::new(), title, terminal: Some(small), drawn: 0, before, told: 0, news: Vec::new() };
         display.start().unwrap();
@@ -385,18 +386,18 @@ mod tests {
         let tags: Vec<_> = tags.iter().map(|(tag, count)| (tag.as_str(), *count)).collect();
         for lines in [5, 12, 30] {
             let size = Size { columns: 80, lines };
-            let drawn = live(&found(ranked(&tags)), &Figures::default(), 0, false, size);
+            let drawn = live(&found(ranked(&tags)), &Metrics::default(), 0, false, size);
             assert_eq!(drawn.len(), lines - 1, "the cursor has the last line");
         }
     }
 
     #[test]
     fn where_it_is_narrow_figures_take_more_lines_and_hashtags_are_cut() {
-        let figures = Figures { pending: 1_264, acked: 159_912, failed: 7, ..Figures::default() };
+        let metrics = Metrics { pending: 1_264, acked: 159_912, failed: 7, ..Metrics::default() };
         let trending = found(ranked(&[("southernsunset_and_more_of_it", 1_000)]));
         for columns in [24, 30, 40] {
             let size = Size { columns, lines: 24 };
-            let drawn = live(&trending, &figures, 0, false, size);
+            let drawn = live(&trending, &metrics, 0, false, size);
             let drawn: Vec<_> = drawn.iter().map(|line| cut(line, columns)).collect();
             assert!(drawn.iter().all(|line| line.chars().count() <= columns), "{drawn:?}");
             let words = drawn.join(" ");

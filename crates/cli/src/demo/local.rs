@@ -2,12 +2,17 @@
 
 use std::io::{ErrorKind, stdout};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use squall::{Outcome, Runner};
-use squall_demo::{Found, Input, trending};
+use squall_demo::{Input, Results, trending};
 
-use super::display::Display;
-use super::{Args, DemoError, GRACE, REFRESH};
+use super::args::Args;
+use super::display::{Display, REFRESH};
+use crate::error::DemoError;
+
+/// Time allowed for the input to stop and in-flight posts to finish after `--for` expires.
+const GRACE: Duration = Duration::from_secs(2);
 
 /// Runs the demo to its end.
 pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
@@ -42,7 +47,7 @@ pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
 
 /// How it went, as an exit code.
 pub fn ended(outcome: &Outcome) -> Result<ExitCode, DemoError> {
-    match Found::of(&outcome.last).read_failed {
+    match Results::of(&outcome.last).read_failed {
         Some(failure) => Err(DemoError::Read(std::io::Error::other(failure))),
         None => Ok(ExitCode::from(u8::from(!outcome.is_success()))),
     }

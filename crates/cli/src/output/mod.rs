@@ -1,17 +1,28 @@
 //! Writes command results to stdout as tables or JSON.
 
+mod format;
 mod numbers;
 mod table;
-mod words;
 
 use std::io::{self, Write as _};
 
+pub use format::{ago, bytes, health, master_role, role, silence, size, slot, topology_state, utc, worker_state};
 pub use numbers::{Grouped, Micros};
 pub use table::Table;
-pub use words::{ago, bytes, health, master_role, role, silence, size, slot, topology_state, utc, worker_state};
 
-use crate::client::Output;
 use crate::error::CliError;
+
+/// The output format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Output {
+    /// Human-readable table
+    #[default]
+    Table,
+    /// Table with all columns
+    Wide,
+    /// Machine-readable JSON
+    Json,
+}
 
 /// A command result that can be rendered as text or JSON.
 pub trait View {
@@ -22,7 +33,7 @@ pub trait View {
     fn json(&self) -> serde_json::Value;
 
     /// Returns a notice to print on stderr with text output. JSON output carries the same fact in a field.
-    fn aside(&self) -> &'static str {
+    fn notice(&self) -> &'static str {
         ""
     }
 }
@@ -38,13 +49,13 @@ pub fn show(view: &impl View, output: Output) -> Result<(), CliError> {
         Output::Json => format!("{:#}\n", view.json()),
     };
     if output != Output::Json {
-        say(view.aside());
+        write_stderr(view.notice());
     }
     write(&text)
 }
 
 /// Writes to stderr, ignoring write errors.
-pub fn say(text: &str) {
+pub fn write_stderr(text: &str) {
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 

@@ -48,7 +48,7 @@ fn a_configuration_that_is_wrong_is_not_read() {
 }
 
 #[test]
-fn units_start_verbs_that_there_are_with_flags_that_they_take() {
+fn units_start_commands_that_there_are_with_flags_that_they_take() {
     let mut units = Vec::new();
     files(&deploy(), "service", &mut units);
     assert_eq!(units.len(), 3);

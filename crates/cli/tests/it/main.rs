@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod cluster;
+mod commands;
 mod demo;
 mod deploy;
 mod new;
-mod verbs;

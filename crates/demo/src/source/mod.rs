@@ -12,7 +12,7 @@ use std::time::Duration;
 use squall::{Declarer, Next, Result, Spout, SpoutCollector, SpoutContext, Timestamp, WindowSpec};
 
 use super::rows;
-use super::settings::{Posts, Settings, Told as _};
+use super::settings::{Posts, Settings, SettingsContext as _};
 use generated::Generated;
 #[cfg(test)]
 pub use lines::Ready;

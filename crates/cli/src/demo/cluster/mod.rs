@@ -1,9 +1,9 @@
 //! Runs the demo on a cluster: submits the topology, displays its metrics, then kills it.
 
-mod figures;
 mod folder;
-mod lives;
-mod own;
+mod incarnations;
+mod metrics;
+mod temporary;
 mod watch;
 
 use std::cell::Cell;
@@ -16,15 +16,15 @@ use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 
-use self::own::Own;
+use self::temporary::TemporaryCluster;
 use self::watch::Watch;
+use super::args::{Args, is_piped};
 use super::display::Display;
-use super::{Args, DemoError, is_piped};
-use crate::client::{self, Client};
-use crate::error::CliError;
-use crate::verbs::package::{Package, forget_machine};
-use crate::verbs::wait::{self, WaitArgs};
-use crate::verbs::{self, Session, Stop, upload};
+use crate::client::package::{Package, forget_machine};
+use crate::client::wait::{self, WaitArgs};
+use crate::client::{self, Client, Session, upload};
+use crate::error::{CliError, DemoError};
+use crate::shutdown::Stop;
 
 /// How long the executors may take to be placed.
 const PLACED: Duration = Duration::from_secs(30);
@@ -34,12 +34,12 @@ pub fn run(args: &Args, called: client::Settings) -> Result<ExitCode, CliError> 
     let mut settings = args.settings()?;
     let elsewhere = called.named && args.masters.is_none() && args.workers.is_none();
     settings.posts = reachable(settings.posts, elsewhere)?;
-    verbs::on_runtime(async {
+    client::on_runtime(async {
         let mut stop = Stop::new(false)?;
         if elsewhere {
             return on(args, &settings, called, &mut stop).await;
         }
-        let Some(own) = Own::start(args, &mut stop).await? else { return Ok(ended_early()) };
+        let Some(own) = TemporaryCluster::start(args, &mut stop).await? else { return Ok(ended_early()) };
         let ended = on(args, &settings, own.settings(called), &mut stop).await;
         own.end().await;
         ended
@@ -112,7 +112,7 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
 
 /// Says that there is nothing to be said.
 fn ended_early() -> ExitCode {
-    crate::output::say("stopped before any post was emitted\n");
+    crate::output::write_stderr("stopped before any post was emitted\n");
     ExitCode::SUCCESS
 }
 
@@ -129,7 +129,7 @@ async fn submit(args: &Args, settings: &Settings, session: &mut Session, is_ours
         &std::env::current_exe()
             .map_err(|source| CliError::System { what: "locate the running executable", source })?,
     )?;
-    upload::bring(session, &package).await?;
+    upload::upload(session, &package).await?;
     // Not before: its time runs from here, however long the package took.
     let description = description(args, settings)?;
     let workers = {

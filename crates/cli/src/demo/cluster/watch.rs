@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use squall::metrics::Snapshot;
 use squall::{Books, Cause, Delivery, Outcome, Progress};
-use squall_demo::{End, Found, NAME};
+use squall_demo::{End, NAME, Results};
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
-use super::lives::{Life, Lives, life};
-use crate::client::Client;
-use crate::demo::display::Display;
-use crate::demo::{Args, REFRESH};
+use super::incarnations::{Incarnation, Incarnations, incarnation};
+use crate::client::{Client, Session};
+use crate::demo::args::Args;
+use crate::demo::display::{Display, REFRESH};
 use crate::error::CliError;
-use crate::verbs::{Session, Stop};
+use crate::shutdown::Stop;
 
 /// How often it is looked whether all is done.
 const LOOK: Duration = Duration::from_millis(250);
@@ -28,7 +28,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 const LATE: Duration = End::OPENING.saturating_add(Duration::from_secs(5));
 
 /// When each slot was heard, by its own clock: whoever has spoken since has a greater number, or another.
-type Heard = BTreeMap<Life, u64>;
+type ReportTimes = BTreeMap<Incarnation, u64>;
 
 /// Watches the topology.
 pub(super) struct Watch<'a> {
@@ -38,8 +38,8 @@ pub(super) struct Watch<'a> {
     began: Option<Instant>,
     draining: Option<Instant>,
     /// What was heard when the end was seen to come.
-    ending: Option<(Heard, Snapshot)>,
-    lives: Lives,
+    ending: Option<(ReportTimes, Snapshot)>,
+    incarnations: Incarnations,
     last: Snapshot,
 }
 
@@ -53,8 +53,8 @@ enum Next {
 impl<'a> Watch<'a> {
     pub(super) fn new(session: &'a mut Session, args: &Args) -> Self {
         let (end_after, delivery) = (args.end_after, args.shape().delivery);
-        let (lives, last) = Default::default();
-        Self { session, end_after, delivery, began: None, draining: None, ending: None, lives, last }
+        let (incarnations, last) = Default::default();
+        Self { session, end_after, delivery, began: None, draining: None, ending: None, incarnations, last }
     }
 
     /// Shows it until its end.
@@ -82,9 +82,9 @@ impl<'a> Watch<'a> {
                 Next::Show if shown.is_ok() && self.began.is_some() => {
                     let running_for = self.began.map_or(Duration::ZERO, |began| began.elapsed());
                     let draining = self.draining.is_some();
-                    self.lives.news().into_iter().for_each(|news| display.note(news));
+                    self.incarnations.news().into_iter().for_each(|news| display.note(news));
                     let progress = Progress { snapshot: &self.last, running_for, draining };
-                    *shown = display.refresh(&progress, Some(self.lives.rate()));
+                    *shown = display.refresh(&progress, Some(self.incarnations.rate()));
                 }
                 // Nobody sees what would be shown.
                 Next::Show if self.began.is_some() && self.draining.is_none() => self.drain().await?,
@@ -126,8 +126,8 @@ impl<'a> Watch<'a> {
             return Ok(None);
         }
         let began = *self.began.get_or_insert_with(Instant::now);
-        self.last = self.lives.sum(&slots);
-        let is_over = Found::of(&self.last).overall.is_some();
+        self.last = self.incarnations.sum(&slots);
+        let is_over = Results::of(&self.last).overall.is_some();
         let late = self.end_after.is_some_and(|end| began.elapsed() > end + LATE);
         if !is_over && late && self.draining.is_none() {
             self.drain().await?;
@@ -145,12 +145,12 @@ impl<'a> Watch<'a> {
 
     /// Whether every slot has said twice that nothing is in flight, and nothing has changed between.
     fn is_still(&mut self, slots: &[v1::SlotStats]) -> bool {
-        let heard: Heard = slots.iter().map(|it| (life(it), it.at_ns)).collect();
+        let heard: ReportTimes = slots.iter().map(|it| (incarnation(it), it.at_ns)).collect();
         let Some((before, then)) = &self.ending else {
             self.ending = Some((heard, self.last.clone()));
             return false;
         };
-        let spoke = |(slot, at_ns): (&Life, &u64)| before.get(slot).is_some_and(|then| at_ns > then);
+        let spoke = |(slot, at_ns): (&Incarnation, &u64)| before.get(slot).is_some_and(|then| at_ns > then);
         if heard.len() != before.len() || !heard.iter().all(spoke) {
             // One that was started anew is waited for like any other.
             if heard.keys().ne(before.keys()) {

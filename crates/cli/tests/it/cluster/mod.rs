@@ -230,7 +230,7 @@ fn a_master_on_a_full_disk_or_on_one_that_it_may_not_write_to_says_so_and_ends()
 }
 
 #[test]
-fn bash_completes_verbs_and_flags() {
+fn bash_completes_commands_and_flags() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("squall.bash");
     std::fs::write(&file, ran(squall().args(["completions", "bash"])).1).unwrap();

@@ -1,0 +1,263 @@
+//! Implements `--wait` by polling until a change takes effect.
+
+use std::future::Future;
+use std::time::Duration;
+
+use squall_proto::v1;
+use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_types::{codes, duration};
+use tokio::time::Instant;
+
+use super::ids::now;
+use super::session::Session;
+use crate::error::CliError;
+use crate::output::topology_state;
+
+const EVERY: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_secs(120);
+/// What has failed before isn't held against what was submitted less than so long ago.
+const EARLY: Duration = Duration::from_secs(2);
+
+/// Whether to wait, and how long.
+#[derive(Clone, Debug, clap::Args)]
+pub struct WaitArgs {
+    /// Wait until the change takes effect: executors running, topology removed or worker empty
+    #[arg(long)]
+    pub wait: bool,
+    /// Timeout for --wait [default: 2m; for `kill`, counted from the topology's stop deadline]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "wait")]
+    pub wait_timeout: Option<Duration>,
+}
+
+impl WaitArgs {
+    /// How long to wait for what may take so long by itself.
+    pub fn patience(&self, lasting: Duration) -> Duration {
+        self.wait_timeout.unwrap_or(PATIENCE + lasting)
+    }
+}
+
+/// Looks until `look` finds nothing that is missing, so long at most. What it finds is said if the time is over: what isn't so yet, and what to do.
+pub async fn until<F: Future<Output = Result<Option<Unmet>, CliError>>>(
+    patience: Duration,
+    mut look: impl FnMut() -> F,
+) -> Result<(), CliError> {
+    let start = Instant::now();
+    while let Some(Unmet { what, next, achievable }) = look().await? {
+        if !achievable || start.elapsed() >= patience {
+            let what = if achievable { format!("{what}, after {}", duration::format(patience)) } else { what };
+            return Err(CliError::NotYet { what, next });
+        }
+        tokio::time::sleep(EVERY).await;
+    }
+    Ok(())
+}
+
+/// A condition that is not met yet.
+pub struct Unmet {
+    /// A description of the current state.
+    pub what: String,
+    /// The suggested fix.
+    pub next: String,
+    /// Whether the condition can still be met.
+    pub achievable: bool,
+}
+
+/// Until all executors of a topology are placed and run, and it is in this state, if one is wanted.
+pub async fn placed(
+    session: &mut Session,
+    args: &WaitArgs,
+    name: &str,
+    state: Option<v1::TopologyState>,
+) -> Result<(), CliError> {
+    let began = Instant::now();
+    lacks_nothing(session, args, name, |topology| {
+        // For a moment masters may still know of processes that an earlier topology of this name had.
+        let is_early = began.elapsed() < EARLY;
+        let down =
+            || not_up(name, topology).map(|missing| Unmet { achievable: missing.achievable || is_early, ..missing });
+        not_placed(name, topology.summary.as_ref(), state).or_else(down)
+    })
+    .await
+}
+
+/// Until the version from before runs again, and the one that it had been upgraded to is gone.
+pub async fn returned(session: &mut Session, args: &WaitArgs, name: &str) -> Result<(), CliError> {
+    lacks_nothing(session, args, name, |topology| {
+        let runs = topology.summary.as_ref().map_or(0, |summary| summary.version);
+        let ending = topology.beside.as_ref().map(|beside| Unmet {
+            what: format!("{name} is still rolling back: {}", stage(beside, runs)),
+            next: format!("run `squall describe {name}` to see progress"),
+            achievable: true,
+        });
+        ending.or_else(|| not_placed(name, topology.summary.as_ref(), None)).or_else(|| not_up(name, topology))
+    })
+    .await
+}
+
+/// Until nothing is missing of a topology, if that is wanted.
+async fn lacks_nothing(
+    session: &mut Session,
+    args: &WaitArgs,
+    name: &str,
+    missing: impl Fn(&v1::Topology) -> Option<Unmet>,
+) -> Result<(), CliError> {
+    if !args.wait {
+        return Ok(());
+    }
+    let cell = tokio::sync::Mutex::new(session);
+    until(args.patience(Duration::ZERO), || async {
+        Ok(match look(&mut **cell.lock().await, name).await? {
+            Lookup::Stale => Some(stale(name)),
+            Lookup::Gone => not_placed(name, None, None),
+            Lookup::Exists(topology) => missing(&topology),
+        })
+    })
+    .await
+}
+
+fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v1::TopologyState>) -> Option<Unmet> {
+    let who = || format!("run `squall events --about 'topology {name}'` to see who killed it");
+    let Some(it) = summary else {
+        return Some(Unmet { what: format!("{name} no longer exists"), next: who(), achievable: false });
+    };
+    if it.state() == v1::TopologyState::Killed {
+        return Some(Unmet { what: format!("{name} has been killed"), next: who(), achievable: false });
+    }
+    if state.is_none_or(|state| it.state() == state) && it.placed == it.executors {
+        return None;
+    }
+    let is = topology_state(it.state);
+    let wanted = state.filter(|state| *state != it.state());
+    let wanted = wanted.map_or_else(String::new, |state| format!(", not {}", topology_state(state.into())));
+    let what = format!("{name} is {is}{wanted}, with {} of {} executors placed", it.placed, it.executors);
+    Some(Unmet { what, next: format!("run `squall why {name}` to see what blocks placement"), achievable: true })
+}
+
+/// Until a topology runs this version, if one is wanted, all its executors are where they are to be, and nothing is on its way any more.
+pub async fn settled(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
+    lacks_nothing(session, args, name, |topology| {
+        not_upgraded(name, topology, version).or_else(|| not_settled(name, topology))
+    })
+    .await
+}
+
+fn not_settled(name: &str, topology: &v1::Topology) -> Option<Unmet> {
+    let runs = topology.summary.as_ref().map_or(0, |summary| summary.version);
+    let what = match &topology.beside {
+        Some(beside) => format!("{name} runs version {runs}: {}", stage(beside, runs)),
+        None if topology.moving => format!("executors of {name} are still migrating"),
+        None => return None,
+    };
+    Some(Unmet { what, next: format!("run `squall describe {name}` to see progress"), achievable: true })
+}
+
+/// A process that doesn't run yet, or doesn't stay up. A topology without a program has none that could.
+fn not_up(name: &str, topology: &v1::Topology) -> Option<Unmet> {
+    /// From so many failures in a row on it is no chance.
+    const LOOP: u32 = 3;
+    let is_down = |slot: &&v1::SlotStatus| slot.state() != v1::SlotState::Running;
+    let down = || topology.slots.iter().filter(is_down).filter(|_| !topology.package.is_empty());
+    let worst = down().max_by_key(|slot| slot.failures)?;
+    let (count, all) = (down().count(), topology.slots.len());
+    let said = if worst.text.is_empty() { String::new() } else { format!(": {}", worst.text.replace('\n', " | ")) };
+    let what = format!("{name} is placed, but {count} of its {all} processes are not running{said}");
+    let next = format!("check `squall logs {name}` and `squall why {name}`");
+    Some(Unmet { what, next, achievable: worst.failures < LOOP })
+}
+
+/// Until a topology runs this version, which was started beside the one before.
+pub async fn upgraded(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
+    lacks_nothing(session, args, name, |topology| not_upgraded(name, topology, version)).await
+}
+
+fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Unmet> {
+    let summary = topology.summary.as_ref();
+    let is = summary.map_or(0, |summary| summary.version);
+    match &topology.beside {
+        // It is switched to only once its processes run.
+        _ if is >= version => not_placed(name, summary, None),
+        Some(beside) if beside.version == version && beside.stage() != v1::beside::Stage::Return => {
+            let what = format!("{name} still runs version {is}: {}", stage(beside, is));
+            let next = format!("run `squall describe {name}` to see progress, or `squall rollback {name}` to cancel");
+            Some(Unmet { what, next, achievable: true })
+        }
+        Some(_) | None => {
+            let undone = codes::UPGRADE_UNDONE.to_string();
+            let why = topology.concerns.iter().rfind(|concern| concern.code == undone);
+            let what = why.map_or_else(
+                || format!("the upgrade of {name} to version {version} was rolled back: version {is} is still running"),
+                |concern| concern.cause.clone(),
+            );
+            Some(Unmet {
+                what,
+                next: format!("run `squall events --about 'topology {name}'` for details"),
+                achievable: false,
+            })
+        }
+    }
+}
+
+/// How far an upgrade has come, in words.
+pub fn stage(beside: &v1::Beside, runs: u64) -> String {
+    use v1::beside::Stage;
+    let version = beside.version;
+    match beside.stage() {
+        Stage::Prepare => format!("version {version} is starting alongside the current version"),
+        Stage::Drain => format!("draining in-flight tuples before switching to version {version}"),
+        Stage::Hand => format!("transferring keyed state to version {version}"),
+        Stage::Wait => format!("version {version} is on standby in case version {runs} fails"),
+        Stage::Return => format!("stopping version {version} before version {runs} resumes"),
+        Stage::Unspecified => format!("version {version} is on standby"),
+    }
+}
+
+/// Until a topology is gone.
+pub async fn gone(session: &mut Session, args: &WaitArgs, name: &str) -> Result<(), CliError> {
+    if !args.wait {
+        return Ok(());
+    }
+    let stops_at = match look(session, name).await? {
+        Lookup::Exists(topology) => topology.stops_at_ms,
+        Lookup::Gone | Lookup::Stale => 0,
+    };
+    let lasting = Duration::from_millis(stops_at.saturating_sub(now().get()));
+    let cell = tokio::sync::Mutex::new(session);
+    until(args.patience(lasting), || async {
+        let next = format!(
+            "run `squall describe {name}` to see when it stops, or `squall kill {name} --after 0s` to stop it now"
+        );
+        Ok(match look(&mut **cell.lock().await, name).await? {
+            Lookup::Stale => Some(stale(name)),
+            Lookup::Gone => None,
+            Lookup::Exists(_) => Some(Unmet { what: format!("{name} is still stopping"), next, achievable: true }),
+        })
+    })
+    .await
+}
+
+/// The result of looking up a topology.
+enum Lookup {
+    Exists(Box<v1::Topology>),
+    Gone,
+    /// The masters have no quorum, so the state is unknown.
+    Stale,
+}
+
+fn stale(name: &str) -> Unmet {
+    let what = format!("the state of {name} is unknown because the masters have no quorum");
+    Unmet { what, next: "run `squall status` for recovery steps".to_owned(), achievable: true }
+}
+
+async fn look(session: &mut Session, name: &str) -> Result<Lookup, CliError> {
+    let call = |link| {
+        let request = v1::GetTopologyRequest { name: name.to_owned() };
+        async move { TopologiesClient::new(link).get(request).await }
+    };
+    match session.client.ask(call).await {
+        Ok(topology) if topology.stale => Ok(Lookup::Stale),
+        Ok(topology) if topology.summary.is_none() => Ok(Lookup::Gone),
+        Ok(topology) => Ok(Lookup::Exists(Box::new(topology))),
+        Err(CliError::Refused(failure)) if failure.code == codes::UNKNOWN_TOPOLOGY => Ok(Lookup::Gone),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,159 @@
+//! Starts, runs and stops a master or worker through one interface.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use squall_daemon::http::Readiness;
+
+use super::ready::Ready;
+use crate::error::CliError;
+use crate::shutdown::Stop;
+
+/// A daemon in this process.
+pub(super) trait Daemon: Sized {
+    /// Its kind.
+    const ROLE: &'static str;
+
+    /// The name.
+    fn called(&self) -> String;
+
+    /// Where it listens, and where it is monitored, if it is.
+    fn listens(&self) -> (SocketAddr, Option<SocketAddr>);
+
+    /// Whether it can be used.
+    fn readiness(&self) -> Readiness;
+
+    /// Waits until it can be used, or is over.
+    async fn ready(&self);
+
+    /// Waits until it has ended by itself.
+    async fn over(&self);
+
+    /// How it has ended by itself.
+    async fn ended(self) -> Result<(), CliError>;
+
+    /// Has its work go elsewhere, before it ends.
+    async fn retire(&self) {}
+
+    /// Ends it in order.
+    async fn end(self) -> Result<(), CliError>;
+}
+
+impl Daemon for squall_master::Node {
+    const ROLE: &'static str = "master";
+
+    fn called(&self) -> String {
+        self.name().to_string()
+    }
+
+    fn listens(&self) -> (SocketAddr, Option<SocketAddr>) {
+        (self.address(), self.monitoring())
+    }
+
+    fn readiness(&self) -> Readiness {
+        self.readiness().borrow().clone()
+    }
+
+    async fn ready(&self) {
+        self.ready().await;
+    }
+
+    async fn over(&self) {
+        self.over().await;
+    }
+
+    async fn ended(self) -> Result<(), CliError> {
+        Ok(self.ended().await?)
+    }
+
+    async fn end(self) -> Result<(), CliError> {
+        Ok(self.shutdown().await?)
+    }
+}
+
+impl Daemon for squall_worker::Node {
+    const ROLE: &'static str = "worker";
+
+    fn called(&self) -> String {
+        self.name().to_string()
+    }
+
+    fn listens(&self) -> (SocketAddr, Option<SocketAddr>) {
+        (self.address(), self.monitoring())
+    }
+
+    fn readiness(&self) -> Readiness {
+        self.readiness().borrow().clone()
+    }
+
+    async fn ready(&self) {
+        self.ready().await;
+    }
+
+    async fn over(&self) {
+        self.over().await;
+    }
+
+    async fn ended(self) -> Result<(), CliError> {
+        Ok(self.ended().await?)
+    }
+
+    async fn retire(&self) {
+        self.retire().await;
+    }
+
+    async fn end(self) -> Result<(), CliError> {
+        Ok(self.leave().await?)
+    }
+}
+
+/// Builds the readiness announcement of a running daemon.
+pub(super) fn announcement<P: Daemon>(daemon: &P, data_dir: PathBuf) -> Ready {
+    let (grpc, http) = daemon.listens();
+    Ready {
+        role: P::ROLE,
+        name: daemon.called(),
+        pid: std::process::id(),
+        grpc: grpc.to_string(),
+        http: http.map(|address| address.to_string()),
+        data_dir,
+    }
+}
+
+/// Waits until a daemon can be used. None: it was told to end before.
+pub(super) async fn ready<P: Daemon>(
+    daemon: P,
+    data_dir: PathBuf,
+    stop: &mut Stop,
+) -> Result<Option<(P, Ready)>, CliError> {
+    let asked = tokio::select! {
+        () = daemon.ready() => false,
+        () = stop.asked() => true,
+    };
+    if asked {
+        daemon.end().await?;
+        return Ok(None);
+    }
+    if matches!(daemon.readiness(), Readiness::Failed { .. }) {
+        daemon.ended().await?;
+        return Ok(None);
+    }
+    let ready = announcement(&daemon, data_dir);
+    Ok(Some((daemon, ready)))
+}
+
+/// Runs a daemon until it is told to end, or ends by itself.
+pub(super) async fn run<P: Daemon>(daemon: P, stop: &mut Stop) -> Result<ExitCode, CliError> {
+    tokio::select! {
+        () = daemon.over() => {
+            daemon.ended().await?;
+            Ok(ExitCode::FAILURE)
+        }
+        () = stop.asked() => {
+            stop.first(daemon.retire()).await;
+            daemon.end().await?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}

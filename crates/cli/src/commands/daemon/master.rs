@@ -1,0 +1,43 @@
+//! `squall master`: runs a master in this process.
+
+use std::process::ExitCode;
+
+use squall_master::config::MasterConfig;
+use squall_master::{Env, Node, Secured};
+
+use super::args::DaemonArgs;
+use super::lifecycle;
+use super::ready::Ready;
+use super::setup::{Certified, certificate, load, log, on_threads};
+use crate::client::Output;
+use crate::error::CliError;
+use crate::shutdown::Stop;
+
+/// Runs a master until it is told to end.
+pub fn master(args: &DaemonArgs<MasterConfig>, output: Output) -> Result<ExitCode, CliError> {
+    let config = load(args)?;
+    log(&config.log);
+    on_threads(serve(config, args.until_stdin_ends, output))
+}
+
+async fn serve(config: MasterConfig, until_stdin_ends: bool, output: Output) -> Result<ExitCode, CliError> {
+    // From the first moment on: a signal that comes early ends it well too.
+    let mut stop = Stop::new(until_stdin_ends)?;
+    let Some((node, ready)) = start(config, &mut stop).await? else { return Ok(ExitCode::SUCCESS) };
+    ready.announce(output)?;
+    lifecycle::run(node, &mut stop).await
+}
+
+impl Certified for MasterConfig {
+    fn certificate(&self) -> Result<(), CliError> {
+        certificate(self.tls_files(), "master", self.advertise.as_ref(), self.listen)
+    }
+}
+
+/// Starts a master, and waits until calls are answered. None: it was told to end before.
+pub(super) async fn start(config: MasterConfig, stop: &mut Stop) -> Result<Option<(Node, Ready)>, CliError> {
+    let env = Env::machine();
+    let secured = Secured::of(&config, &env)?;
+    let data_dir = config.data_dir.clone();
+    lifecycle::ready(Node::start(config, secured, env).await?, data_dir, stop).await
+}

@@ -1,0 +1,19 @@
+//! Commands that run daemons: `squall master`, `squall worker`, `squall node` and `squall up`.
+
+mod args;
+mod lifecycle;
+mod master;
+mod node;
+mod plan;
+mod processes;
+mod ready;
+mod setup;
+mod up;
+mod worker;
+
+pub use args::DaemonArgs;
+pub use master::master;
+pub use node::{NodeArgs, NodeConfig, node, node_config};
+pub use setup::{Certified, data_dir, layers, load, read};
+pub use up::{UpArgs, up};
+pub use worker::worker;

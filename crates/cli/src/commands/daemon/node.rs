@@ -1,0 +1,171 @@
+//! `squall node`: runs a master and a worker in one process from one configuration file.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use squall_daemon::config::{self, Configured, Effective, Layers};
+use squall_daemon::http::Readiness;
+use squall_master::Env;
+use squall_master::config::MasterConfig;
+use squall_worker::config::WorkerConfig;
+
+use super::setup::{log, on_threads, read};
+use super::{lifecycle, ready};
+use crate::client::{Output, now};
+use crate::error::CliError;
+use crate::shutdown::Stop;
+
+/// Arguments of `squall node`.
+#[derive(clap::Args)]
+pub struct NodeArgs {
+    /// Configuration file (TOML); settings outside `[master]` and `[worker]` apply to both
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+}
+
+/// The master and worker configurations of a node.
+pub struct NodeConfig {
+    /// The master's.
+    pub master: Effective<MasterConfig>,
+    /// The worker's.
+    pub worker: Effective<WorkerConfig>,
+}
+
+/// Reads both parts of a file.
+///
+/// # Errors
+/// All that is wrong with the first part that isn't right.
+pub fn node_config(path: &Path) -> Result<NodeConfig, CliError> {
+    let text = read(path)?;
+    let (mut master, mut worker): (Effective<MasterConfig>, Effective<WorkerConfig>) =
+        (part(path, &text, "worker")?, part(path, &text, "master")?);
+    // One folder that is given for both has a folder for each.
+    if master.config.data_dir == worker.config.data_dir {
+        master.config.data_dir.push("master");
+        worker.config.data_dir.push("worker");
+    }
+    Ok(NodeConfig { master, worker })
+}
+
+/// A part's configuration: its own table over what is for both. The environment and flags would be for both parts alike, so none count.
+fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective<C>, CliError> {
+    let (name, own) = match text.parse::<toml::Table>() {
+        Ok(mut all) => {
+            all.remove(other);
+            let own = all.remove(C::ROLE);
+            if let Some(toml::Value::Table(own)) = own {
+                overlay(&mut all, own);
+            }
+            (format!("{}, [{}] and shared settings", path.display(), C::ROLE).into(), all.to_string())
+        }
+        // Where it is no TOML its reader says so.
+        Err(_) => (path.to_owned(), text.to_owned()),
+    };
+    let layers = Layers { file: Some((name, own)), ..Layers::default() };
+    Ok(config::load(&layers, super::setup::data_dir(C::ROLE))?)
+}
+
+/// Puts the values of a table over those of another.
+fn overlay(below: &mut toml::Table, over: toml::Table) {
+    for (key, value) in over {
+        match (below.get_mut(&key), value) {
+            (Some(toml::Value::Table(below)), toml::Value::Table(over)) => overlay(below, over),
+            (_, value) => drop(below.insert(key, value)),
+        }
+    }
+}
+
+/// Runs both until told to end.
+pub fn node(args: &NodeArgs, output: Output) -> Result<ExitCode, CliError> {
+    let NodeConfig { master, worker } = node_config(&args.config)?;
+    log(&master.config.log);
+    for warning in master.config.warnings().iter().chain(&worker.config.warnings()) {
+        eprintln!("warning: {warning}");
+    }
+    on_threads(serve(master.config, worker.config, output))
+}
+
+async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Result<ExitCode, CliError> {
+    let mut stop = Stop::new(false)?;
+    let env = Env::machine();
+    let secured = (squall_master::Secured::of(&master, &env)?, squall_worker::Secured::of(&worker, now())?);
+    let folders = [master.data_dir.clone(), worker.data_dir.clone()];
+    let (data_dir, advertise) = (common(&folders), master.advertise.clone());
+    let master = squall_master::Node::start(master, secured.0, env).await?;
+    // It doesn't wait for the master: what runs in its slots is taken over at once, whether there is a quorum or not.
+    let worker = squall_worker::Node::start(worker, secured.1).await?;
+    tokio::select! {
+        ((), ()) = async { tokio::join!(master.ready(), worker.ready()) } => {}
+        () = stop.asked() => {
+            worker.leave().await?;
+            master.shutdown().await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    let is_well = |readiness: &Readiness| !matches!(readiness, Readiness::Failed { .. });
+    if is_well(&master.readiness().borrow()) && is_well(&worker.readiness().borrow()) {
+        let [master_dir, worker_dir] = folders;
+        let all = [
+            lifecycle::announcement(&master, master_dir).reached_at(advertise.as_ref()),
+            lifecycle::announcement(&worker, worker_dir),
+        ];
+        ready::announce(&all, &data_dir, output)?;
+    }
+    tokio::select! {
+        // The other part ends with the process, without a goodbye: slots run on, and the next process takes them over.
+        () = master.over() => master.ended().await?,
+        () = worker.over() => worker.ended().await?,
+        () = stop.asked() => {
+            stop.first(worker.retire()).await;
+            worker.leave().await?;
+            master.shutdown().await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    Ok(ExitCode::FAILURE)
+}
+
+/// The folder that has both.
+fn common(folders: &[PathBuf; 2]) -> PathBuf {
+    let [one, other] = folders;
+    one.ancestors().find(|it| other.starts_with(it)).unwrap_or(one).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(text: &str) -> (tempfile::TempDir, PathBuf) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("node.toml");
+        std::fs::write(&path, text).unwrap();
+        (dir, path)
+    }
+
+    #[test]
+    fn each_part_has_its_own_table_over_what_is_for_both() {
+        let text = "masters = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\ndata_dir = \"/d\"\n[log]\nlevel = \"warn\"\n[master]\nlisten = \"127.0.0.1:1\"\n\
+                    [master.log]\nformat = \"json\"\n[worker]\nlisten = \"127.0.0.1:3\"\n[worker.slots]\ncount = 9\n";
+        let (_dir, path) = written(text);
+        let NodeConfig { master, worker } = node_config(&path).unwrap_or_else(|error| panic!("{error}"));
+        let (master, worker) = (master.config, worker.config);
+        assert_eq!((master.listen.port(), worker.listen.port(), worker.slots.count), (1, 3, 9));
+        assert_eq!((master.masters.len(), worker.masters.len()), (2, 2));
+        assert_eq!(master.log.level, worker.log.level);
+        assert_ne!(master.log.format, worker.log.format);
+        assert_eq!((master.data_dir, worker.data_dir), ("/d/master".into(), "/d/worker".into()));
+    }
+
+    #[test]
+    fn a_setting_that_a_part_doesn_t_have_is_refused_with_its_name() {
+        let (_dir, path) = written("[worker]\nslts = 1\n");
+        let diagnostic = node_config(&path).err().unwrap().diagnostics();
+        assert!(
+            diagnostic[0].text().contains("slts") && diagnostic[0].text().contains("[worker]"),
+            "{}",
+            diagnostic[0].text()
+        );
+        let (_dir, path) = written("= no toml");
+        assert!(node_config(&path).is_err());
+    }
+}

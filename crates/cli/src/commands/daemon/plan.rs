@@ -1,0 +1,215 @@
+//! Assigns names, ports and settings to the processes of a multi-process `squall up`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+
+use squall_daemon::config::{Configured as _, Effective, Origin};
+use squall_master::config::MasterConfig;
+use tokio::net::TcpSocket;
+
+use crate::error::CliError;
+
+/// Where workers' ports begin, unless the system is to choose.
+const WORKERS: u16 = squall_worker::config::PORT;
+/// Settings that each master would need a value of its own for, or that its workers couldn't do with.
+const OF_ONE: [&str; 9] =
+    ["name", "masters", "advertise", "insecure", "http.listen", "tls.cert", "tls.key", "tls.ca", "tokens.required"];
+/// Settings that are made out here for each process.
+const OF_EACH: [&str; 2] = ["listen", "data_dir"];
+
+/// How one daemon is started.
+#[derive(Debug)]
+pub(super) struct Start {
+    pub role: &'static str,
+    pub name: String,
+    pub data_dir: PathBuf,
+    pub arguments: Vec<String>,
+}
+
+/// What all masters, and what all workers are told, besides what each has for itself.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Shared {
+    /// Where the ports of masters begin. 0: the system chooses all.
+    from: u16,
+    masters: Vec<(String, String)>,
+    workers: Vec<(String, String)>,
+}
+
+impl Shared {
+    /// Reads it out of a master's configuration.
+    ///
+    /// # Errors
+    /// If something is set there that can't be so for several processes.
+    pub(super) fn of(config: &Effective<MasterConfig>) -> Result<Self, CliError> {
+        let listen = config.config.listen;
+        let (mut masters, mut workers) = (Vec::new(), Vec::new());
+        for (shown, setting) in config.shown().zip(MasterConfig::settings()) {
+            let is_elsewhere = shown.key == "listen" && listen.ip() != Ipv4Addr::LOCALHOST;
+            match (&shown.origin, shown.value) {
+                (Origin::Default, _) | (_, None) => {}
+                (origin, _) if is_elsewhere || OF_ONE.contains(&shown.key) => {
+                    return Err(CliError::PerDaemonSetting { setting: shown.key, origin: origin.to_string() });
+                }
+                (_, Some(_)) if OF_EACH.contains(&shown.key) => {}
+                (_, Some(value)) => {
+                    let told = (format!("--{}", setting.flag()), value.trim_matches('"').to_owned());
+                    if shown.key.starts_with("log.") {
+                        workers.push(told.clone());
+                    }
+                    masters.push(told);
+                }
+            }
+        }
+        Ok(Self { from: listen.port(), masters, workers })
+    }
+}
+
+/// So many masters and workers, and their ports. They have those again that they had in this folder before.
+pub(super) fn plan((masters, workers): (u16, u16), data_dir: &Path, shared: &Shared) -> io::Result<(Vec<Start>, Held)> {
+    std::fs::create_dir_all(data_dir)?;
+    let data_dir = data_dir.canonicalize()?;
+    let file = data_dir.join("ports.json");
+    let mut ports = Ports::read(&file);
+    let named = |role: &str, count: u16| (1..=count).map(|it| format!("{role}-{it}")).collect::<Vec<_>>();
+    let mut addresses = Vec::new();
+    for name in named("master", masters) {
+        addresses.push(format!("127.0.0.1:{}", ports.of(&name, shared.from)?));
+    }
+    let list = addresses.join(",");
+    let mut plan = Vec::new();
+    let of_workers = if shared.from == 0 { 0 } else { WORKERS };
+    for (role, count, from, told) in
+        [("master", masters, shared.from, &shared.masters), ("worker", workers, of_workers, &shared.workers)]
+    {
+        for name in named(role, count) {
+            let folder = data_dir.join(&name);
+            let own = [
+                ("--name", name.clone()),
+                ("--listen", format!("127.0.0.1:{}", ports.of(&name, from)?)),
+                ("--masters", list.clone()),
+                ("--http-listen", format!("127.0.0.1:{}", ports.of(&format!("{name}-http"), from)?)),
+                ("--data-dir", folder.display().to_string()),
+            ];
+            let own = own.into_iter().map(|(flag, value)| (flag.to_owned(), value));
+            let arguments = own.chain(told.iter().cloned()).flat_map(|(flag, value)| [flag, value]).collect();
+            plan.push(Start { role, name, data_dir: folder, arguments });
+        }
+    }
+    ports.write(&file)?;
+    Ok((plan, ports.held))
+}
+
+/// Keeps ports from everybody but who listens there: else the system could give them to another program before a daemon is up, or while it is
+/// started again.
+pub(super) type Held = Vec<TcpSocket>;
+
+/// A port that is held; 0: one that the system gives. What listens there may have it, for both say that it may be shared.
+fn hold(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
+}
+
+/// The ports that processes had, so that they have them again.
+#[derive(Debug, Default)]
+struct Ports {
+    by_name: BTreeMap<String, u16>,
+    held: Held,
+}
+
+impl Ports {
+    fn read(path: &Path) -> Self {
+        // What can't be read is chosen anew.
+        let by_name = std::fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Self { by_name: by_name.unwrap_or_default(), held: Held::new() }
+    }
+
+    /// The port of this name. A new one is the first that is free from `from` on; from 0 on, one that the system gives.
+    fn of(&mut self, name: &str, from: u16) -> io::Result<u16> {
+        if let Some(port) = self.by_name.get(name) {
+            // Where another program has it, the daemon says so.
+            self.held.extend(hold(*port));
+            return Ok(*port);
+        }
+        let is_new = |port: &u16| !self.by_name.values().any(|taken| taken == port);
+        let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+        let socket = if from == 0 {
+            hold(0)?
+        } else {
+            let port = (from..=u16::MAX).filter(is_new).find(is_free).ok_or(io::ErrorKind::AddrInUse)?;
+            hold(port)?
+        };
+        let port = socket.local_addr()?.port();
+        self.held.push(socket);
+        self.by_name.insert(name.to_owned(), port);
+        Ok(port)
+    }
+
+    fn write(&self, path: &Path) -> io::Result<()> {
+        std::fs::write(path, serde_json::to_vec(&self.by_name)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_daemon::config::{self, Layers};
+
+    use super::*;
+
+    fn shared(flags: &[(&str, &str)]) -> Result<Shared, CliError> {
+        let flags = flags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let layers = Layers { flags, ..Layers::default() };
+        Shared::of(&config::load::<MasterConfig>(&layers, Some("/d".into())).unwrap())
+    }
+
+    #[test]
+    fn ports_are_kept_and_no_two_processes_have_the_same() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("ports.json");
+        let mut ports = Ports::read(&file);
+        let chosen: Vec<_> = (0..20).map(|it| ports.of(&it.to_string(), 0).unwrap()).collect();
+        assert_eq!(chosen.iter().collect::<std::collections::BTreeSet<_>>().len(), 20);
+        ports.write(&file).unwrap();
+        let mut again = Ports::read(&file);
+        assert_eq!((0..20).map(|it| again.of(&it.to_string(), 7400).unwrap()).collect::<Vec<_>>(), chosen);
+    }
+
+    #[test]
+    fn a_port_is_kept_for_who_is_to_listen_there() {
+        let mut ports = Ports::default();
+        let port = ports.of("one", 0).unwrap();
+        let listens = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert!(std::net::TcpStream::connect(listens.local_addr().unwrap()).is_ok());
+        let others: Vec<_> = (0..200).map(|_| hold(0).unwrap().local_addr().unwrap().port()).collect();
+        assert!(!others.contains(&port));
+    }
+
+    #[test]
+    fn ports_follow_each_other_past_those_that_others_have() {
+        let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let from = taken.local_addr().unwrap().port();
+        let mut ports = Ports::default();
+        let [one, two] = ["one", "two"].map(|name| ports.of(name, from).unwrap());
+        assert!(from < one && one < two, "{from} {one} {two}");
+    }
+
+    #[test]
+    fn what_is_set_reaches_the_processes_or_is_refused() {
+        let flags = [("workers.dead_after", "9s"), ("log.level", "warn"), ("listen", "127.0.0.1:0")];
+        let shared = shared(&flags).unwrap_or_else(|error| panic!("{error}"));
+        let told = |flag: &str, value: &str| (flag.to_owned(), value.to_owned());
+        assert_eq!((shared.from, &shared.workers[..]), (0, &[told("--log-level", "warn")][..]));
+        assert_eq!(shared.masters, [told("--workers-dead-after", "9s"), told("--log-level", "warn")]);
+        let dir = tempfile::tempdir().unwrap();
+        let (plan, _held) = plan((2, 1), dir.path(), &shared).unwrap();
+        let dead_after = |it: &Start| it.arguments.windows(2).any(|it| it == ["--workers-dead-after", "9s"]);
+        assert_eq!(plan.iter().map(dead_after).collect::<Vec<_>>(), [true, true, false]);
+        for (key, value) in [("tokens.required", "true"), ("http.listen", "127.0.0.1:1"), ("name", "x")] {
+            let refused = self::shared(&[(key, value)]).unwrap_err().to_string();
+            assert!(refused.contains(&format!("--{}", key.replace('.', "-"))), "{refused}");
+        }
+    }
+}

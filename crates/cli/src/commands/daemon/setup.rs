@@ -1,0 +1,106 @@
+//! Prepares a daemon process: configuration, certificates, logging and the async runtime.
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit, setrlimit};
+use squall_daemon::certs::Material;
+use squall_daemon::config::{self, Configured, HostPort, Layers, Log, LogFormat, LogLevel, TlsFiles};
+use tracing_subscriber::filter::LevelFilter;
+
+use super::args::DaemonArgs;
+use crate::client::now;
+use crate::error::CliError;
+
+/// Time allowed for remaining tasks to finish after the daemon stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Returns the default data directory for a kind of daemon.
+pub fn data_dir(kind: &str) -> Option<PathBuf> {
+    config::default_data_dir(kind, rustix::process::geteuid().is_root(), |name| std::env::var(name).ok())
+}
+
+/// Reads a configuration file.
+pub fn read(path: &Path) -> Result<String, CliError> {
+    let unreadable = |source| config::ConfigError::Unreadable { path: path.to_owned(), source };
+    std::fs::read_to_string(path).map_err(|source| CliError::Config(unreadable(source).into()))
+}
+
+/// Collects a daemon's configuration file, environment and flags.
+pub fn layers<C: Configured>(args: &DaemonArgs<C>) -> Result<Layers, CliError> {
+    let file = args.file.as_ref().map(|path| Ok::<_, CliError>((path.clone(), read(path)?))).transpose()?;
+    Ok(Layers { file, environment: std::env::vars().collect(), flags: args.flags.clone() })
+}
+
+/// Loads a daemon's configuration and prints its warnings.
+pub fn load<C: Configured>(args: &DaemonArgs<C>) -> Result<C, CliError> {
+    let config = config::load::<C>(&layers(args)?, data_dir(C::ROLE))?.config;
+    for warning in config.warnings() {
+        eprintln!("warning: {warning}");
+    }
+    Ok(config)
+}
+
+/// A daemon's configuration that names a certificate.
+pub trait Certified: Configured {
+    /// Reads the certificate as the daemon does when it starts; nothing, if it is to speak plain text.
+    ///
+    /// # Errors
+    /// It can't be read here, doesn't belong to its key or isn't good now.
+    fn certificate(&self) -> Result<(), CliError>;
+}
+
+pub(super) fn certificate(
+    files: Option<TlsFiles>,
+    role: &'static str,
+    advertise: Option<&HostPort>,
+    listen: SocketAddr,
+) -> Result<(), CliError> {
+    let Some(files) = files else { return Ok(()) };
+    let material = Material::read(&files, now(), role)?;
+    let host = advertise.map(|it| it.host().to_owned());
+    // Where it listens everywhere, and says nothing else, its address turns out at its start.
+    let host = host.or_else(|| (!listen.ip().is_unspecified()).then(|| listen.ip().to_string()));
+    host.map_or(Ok(()), |host| Ok(material.is_for(&host, &files.cert)?))
+}
+
+/// Runs a daemon to completion on a multi-threaded runtime.
+pub(super) fn on_threads(work: impl Future<Output = Result<ExitCode, CliError>>) -> Result<ExitCode, CliError> {
+    allow_files();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
+    let ended = runtime.block_on(work);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    ended
+}
+
+/// Raises the open file limit to its maximum, because every worker and client needs a connection.
+fn allow_files() {
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, files) {
+        tracing::warn!("cannot raise the open file limit: {error}");
+    }
+}
+
+pub(super) fn log(log: &Log) {
+    let level = match log.level {
+        LogLevel::Off => LevelFilter::OFF,
+        LogLevel::Error => LevelFilter::ERROR,
+        LogLevel::Warn => LevelFilter::WARN,
+        LogLevel::Info => LevelFilter::INFO,
+        LogLevel::Debug => LevelFilter::DEBUG,
+        LogLevel::Trace => LevelFilter::TRACE,
+    };
+    let format = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(level);
+    // What the log says of itself would go to stderr as well, and end the daemon where that is full.
+    let format = format.log_internal_errors(false);
+    // The process has one log; it is set up here alone.
+    let _ = match log.format {
+        LogFormat::Text => tracing::subscriber::set_global_default(format.with_ansi(false).finish()),
+        LogFormat::Json => tracing::subscriber::set_global_default(format.json().flatten_event(true).finish()),
+    };
+}

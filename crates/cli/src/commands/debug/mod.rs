@@ -1,0 +1,224 @@
+//! `squall debug bundle`: collects diagnostics into an archive and redacts secrets.
+
+mod archive;
+
+use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use squall_daemon::redact;
+
+use self::archive::Archive;
+use crate::client::{Settings, now};
+use crate::error::CliError;
+use crate::output::{View, show, size};
+
+/// Subcommands of `squall debug`.
+#[derive(clap::Subcommand)]
+pub enum DebugCommand {
+    /// Archive status, events, topologies, metrics, configuration and recent logs, with secrets redacted
+    Bundle(BundleArgs),
+}
+
+/// What goes into a bundle besides what the cluster says.
+#[derive(clap::Args)]
+pub struct BundleArgs {
+    /// Output file [default: squall-bundle-TIME.tar.gz]
+    file: Option<PathBuf>,
+    /// Include this configuration file
+    #[arg(long, value_name = "FILE")]
+    config: Vec<PathBuf>,
+    /// Include the end of each log in this data directory
+    #[arg(long, value_name = "DIR")]
+    data_dir: Vec<PathBuf>,
+    /// Include `/metrics` from this address (plain HTTP)
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Vec<String>,
+}
+
+/// The end of each log that is taken.
+const LOG: u64 = 256 << 10;
+/// How deep logs are looked for.
+const DEEP: usize = 5;
+/// How long `/metrics` may take.
+const METRICS: Duration = Duration::from_secs(3);
+
+/// What the cluster is asked, and what the answers are called.
+const ASKED: [(&str, &[&str]); 8] = [
+    ("status.json", &["status"]),
+    ("topologies.json", &["topologies"]),
+    ("workers.json", &["workers"]),
+    ("masters.json", &["masters"]),
+    ("blobs.json", &["blobs"]),
+    ("top.json", &["top", "--once"]),
+    ("events.jsonl", &["events"]),
+    ("doctor.json", &["doctor"]),
+];
+
+struct Bundle {
+    file: PathBuf,
+    bytes: u64,
+    files: Vec<String>,
+}
+
+impl View for Bundle {
+    fn text(&self, wide: bool) -> String {
+        let listed: String = self.files.iter().filter(|_| wide).map(|file| format!("  {file}\n")).collect();
+        let (file, files) = (self.file.display(), self.files.len());
+        format!(
+            "wrote {file}: {files} files, {}; likely secrets were redacted, but review the bundle before sharing it\n{listed}",
+            size(self.bytes)
+        )
+    }
+
+    fn json(&self) -> Value {
+        json!({ "file": self.file, "bytes": self.bytes, "files": self.files })
+    }
+}
+
+/// Runs the subcommand.
+pub fn run(command: &DebugCommand, settings: &Settings) -> Result<ExitCode, CliError> {
+    let DebugCommand::Bundle(args) = command;
+    let at = now();
+    let stamp = at.utc().to_string().replace([':', '.'], "-");
+    let name = format!("squall-bundle-{stamp}");
+    let file = args.file.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
+    let failed = |source| CliError::File { what: "write", path: file.clone(), source };
+    let out = private(&file)?;
+    let mut files = Vec::new();
+    let mut archive = Archive::new(out, name, at.get() / 1_000);
+    for (name, text) in gathered(args, settings) {
+        archive.add(&name, redact::text(&text).as_bytes()).map_err(failed)?;
+        files.push(name);
+    }
+    let out = archive.end().map_err(failed)?;
+    let bytes = out.metadata().map_err(failed)?.len();
+    show(&Bundle { file, bytes, files }, settings.output)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A new file that nobody else can read.
+fn private(path: &Path) -> Result<std::fs::File, CliError> {
+    match crate::file::create(path, true) {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(CliError::Exists(path.to_owned())),
+        opened => opened.map_err(|source| CliError::File { what: "write", path: path.to_owned(), source }),
+    }
+}
+
+/// Names of files and their texts, secrets included. What can't be had is there too, as why.
+fn gathered(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
+    let mut files = vec![("about.json".to_owned(), about(settings))];
+    for (name, command) in ASKED {
+        files.push((format!("cluster/{name}"), capture(settings, command)));
+    }
+    for topology in topologies(&files) {
+        files.push((format!("cluster/topologies/{topology}.json"), capture(settings, &["describe", &topology])));
+        files.push((format!("cluster/topologies/{topology}.why.json"), capture(settings, &["why", &topology])));
+    }
+    for path in &args.config {
+        let text = std::fs::read_to_string(path).unwrap_or_else(|error| format!("cannot read the file: {error}"));
+        files.push((format!("configs/{}", flat(path)), text));
+    }
+    for folder in &args.data_dir {
+        let mut logs = Vec::new();
+        find_logs(folder, DEEP, &mut logs);
+        logs.sort();
+        for path in logs {
+            let text = end_of(&path).unwrap_or_else(|error| format!("cannot read the log: {error}"));
+            files.push((format!("logs/{}", flat(&path)), text));
+        }
+    }
+    for address in &args.metrics {
+        let text = metrics(address).unwrap_or_else(|error| format!("cannot fetch metrics: {error}"));
+        files.push((format!("metrics/{}.txt", address.replace(':', "_")), text));
+    }
+    files
+}
+
+fn about(settings: &Settings) -> String {
+    let system = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
+    let connect: Vec<_> = settings.connect.iter().map(ToString::to_string).collect();
+    let about = json!({
+        "release": env!("CARGO_PKG_VERSION"), "at": now().utc().to_string(), "connect": connect, "tls": settings.ca.is_some(),
+        "cores": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
+        "os": std::env::consts::OS, "arch": std::env::consts::ARCH, "kernel": system("/proc/sys/kernel/osrelease"),
+        "load": system("/proc/loadavg"), "pressure_cpu": system("/proc/pressure/cpu"), "pressure_io": system("/proc/pressure/io"),
+    });
+    format!("{about:#}\n")
+}
+
+/// Runs a command with JSON output and returns its stdout followed by its stderr.
+fn capture(settings: &Settings, args: &[&str]) -> String {
+    let Ok(program) = std::env::current_exe() else { return String::new() };
+    let connect: Vec<_> = settings.connect.iter().map(ToString::to_string).collect();
+    let mut command = Command::new(program);
+    command.args(["-o", "json", "--connect", &connect.join(",")]).args(args).stdin(Stdio::null());
+    // Not on the command line, where others see it.
+    if let Some(token) = &settings.token {
+        command.env("SQUALL_TOKEN", token);
+    }
+    if let Some(ca) = &settings.ca {
+        command.arg("--ca").arg(ca);
+    }
+    if let Some((cert, key)) = &settings.pair {
+        command.arg("--cert").arg(cert).arg("--key").arg(key);
+    }
+    match command.output() {
+        Ok(output) => {
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            text(&output.stdout) + &text(&output.stderr)
+        }
+        Err(error) => format!("cannot run the command: {error}"),
+    }
+}
+
+fn topologies(files: &[(String, String)]) -> Vec<String> {
+    let listed = files.iter().find(|(name, _)| name == "cluster/topologies.json").map(|(_, text)| text.as_str());
+    let listed: Value = serde_json::from_str(listed.unwrap_or_default()).unwrap_or_default();
+    let names = listed["topologies"].as_array().into_iter().flatten();
+    names.filter_map(|it| it["name"].as_str().map(str::to_owned)).collect()
+}
+
+/// A path as one name.
+fn flat(path: &Path) -> String {
+    path.display().to_string().trim_start_matches('/').replace('/', "_")
+}
+
+fn find_logs(folder: &Path, deep: usize, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let kind = entry.file_type();
+        if deep > 0 && kind.as_ref().is_ok_and(std::fs::FileType::is_dir) {
+            find_logs(&path, deep - 1, found);
+        } else if kind.is_ok_and(|kind| kind.is_file()) && path.extension().is_some_and(|it| it == "log") {
+            found.push(path);
+        }
+    }
+}
+
+fn end_of(path: &Path) -> std::io::Result<String> {
+    let mut file = std::fs::File::open(path)?;
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(LOG)))?;
+    let mut bytes = Vec::new();
+    file.take(LOG).read_to_end(&mut bytes)?;
+    let text = String::from_utf8_lossy(&bytes).into_owned();
+    // A line whose beginning is missing may end with a secret whose key isn't there.
+    Ok(if length > LOG { text.split_once('\n').map_or_else(String::new, |(_, rest)| rest.to_owned()) } else { text })
+}
+
+/// What is served at `/metrics`.
+fn metrics(address: &str) -> std::io::Result<String> {
+    const MOST: u64 = 16 << 20;
+    let nowhere = || std::io::Error::other("the address does not resolve");
+    let to = address.to_socket_addrs()?.next().ok_or_else(nowhere)?;
+    let mut stream = TcpStream::connect_timeout(&to, METRICS)?;
+    stream.set_read_timeout(Some(METRICS))?;
+    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
+    let mut text = Vec::new();
+    stream.take(MOST).read_to_end(&mut text)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}

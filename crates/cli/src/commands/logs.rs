@@ -1,0 +1,150 @@
+//! `squall logs`: prints and follows the output of a topology's slots.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::json;
+use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_proto::{Failure, v1};
+use squall_types::{Retry, duration};
+
+use super::placement;
+use crate::client::{Output, Session, now};
+use crate::error::CliError;
+use crate::output::write_on;
+
+/// How long after a stream that broke the next is opened.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Whose lines, and which.
+#[derive(clap::Args)]
+pub struct LogsArgs {
+    /// Topology name
+    topology: String,
+    /// Stream new lines until Ctrl-C or until the topology is removed
+    #[arg(short, long)]
+    follow: bool,
+    /// Show only lines that match this regular expression
+    #[arg(long, value_name = "REGEX")]
+    grep: Option<String>,
+    /// Show only lines newer than this duration, such as `10m`
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    since: Option<Duration>,
+    /// Show only slots that run this component
+    #[arg(long, value_name = "COMPONENT")]
+    component: Vec<String>,
+    /// Show only the last N lines of each file
+    #[arg(long, value_name = "N")]
+    tail: Option<u32>,
+}
+
+/// Shows what a topology's slots wrote, a line each, with its slot and where it stands.
+pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let since = args.since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
+    let mut request = v1::LogsRequest {
+        name: args.topology.clone(),
+        follow: args.follow,
+        grep: args.grep.clone().unwrap_or_default(),
+        since_ms: since.map_or(0, |since| now().get().saturating_sub(since)),
+        components: args.component.clone(),
+        tail: args.tail,
+        after: Vec::new(),
+    };
+    // Slots that can't be read. Masters say so each time that they try.
+    let mut missing = BTreeSet::new();
+    loop {
+        let call = |link| {
+            let request = request.clone();
+            async move { TopologiesClient::new(link).logs(request).await }
+        };
+        let mut stream = session.client.ask(call).await?;
+        loop {
+            let some = match stream.message().await {
+                Ok(Some(some)) => some,
+                Ok(None) => return Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
+                // The master went, or leads no more: another goes on where this one stood.
+                Err(status) if args.follow && may_go_on(&status) => break,
+                Err(status) => return Err(broken(&status)),
+            };
+            if let Some(news) = news(&mut missing, &some) {
+                eprintln!("{news}");
+            }
+            let text: String = some.lines.iter().map(|line| shown(&some, line, session.settings.output)).collect();
+            if !write_on(&text)? {
+                return Ok(ExitCode::SUCCESS);
+            }
+            remember(&mut request.after, some);
+        }
+        session.client.forget();
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// That a slot can't be read, or can again, if that is new.
+fn news(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Option<String> {
+    let slot = named(some);
+    match some.notice.as_str() {
+        "" => missing.remove(&slot).then(|| format!("slot {slot} is reachable again; resuming its log")),
+        why => missing.insert(slot.clone()).then(|| format!("warning: slot {slot}: {why}")),
+    }
+}
+
+/// Whether another master, or the same one later, may tell what comes after.
+fn may_go_on(status: &tonic::Status) -> bool {
+    Failure::from_status(status).is_none_or(|failure| failure.retry == Retry::Later)
+}
+
+/// Notes how far a slot's file was read.
+fn remember(places: &mut Vec<v1::LogPlace>, some: v1::LogsResponse) {
+    let v1::LogsResponse { slot, source, mark: Some(mark), .. } = some else { return };
+    match places.iter_mut().find(|place| place.slot == slot && place.source == source) {
+        Some(place) => place.mark = Some(mark),
+        None => places.push(v1::LogPlace { slot, source, mark: Some(mark) }),
+    }
+}
+
+/// A stream that doesn't go on: it was refused, or its master went.
+fn broken(status: &tonic::Status) -> CliError {
+    match Failure::from_status(status) {
+        Some(failure) => CliError::Refused(failure),
+        None => CliError::System {
+            what: "read the rest of the log stream",
+            source: std::io::Error::other(status.message().to_owned()),
+        },
+    }
+}
+
+fn named(some: &v1::LogsResponse) -> String {
+    some.slot.as_ref().map_or_else(String::new, |slot| format!("{}/{}", slot.worker, slot.number))
+}
+
+fn shown(some: &v1::LogsResponse, line: &str, output: Output) -> String {
+    let source = if some.source() == v1::LogSource::Stderr { "stderr" } else { "stdout" };
+    match output {
+        Output::Json => {
+            let slot = some.slot.as_ref().map(placement::place);
+            format!("{}\n", json!({ "slot": slot, "source": source, "line": line }))
+        }
+        // What a program wrote must not move a terminal's cursor, or colour what comes after.
+        Output::Table | Output::Wide => {
+            let line: String =
+                line.chars().map(|it| if it.is_control() && it != '\t' { '\u{fffd}' } else { it }).collect();
+            format!("{} {source} {line}\n", named(some))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn that_a_slot_is_missing_is_said_once_and_so_is_that_it_is_back() {
+        let mut missing = BTreeSet::new();
+        let is_said = |notice: &str| {
+            news(&mut missing, &v1::LogsResponse { notice: notice.to_owned(), ..Default::default() }).is_some()
+        };
+        assert_eq!(["", "gone", "not linked", "", ""].map(is_said), [false, true, false, true, false]);
+    }
+}

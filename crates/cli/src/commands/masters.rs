@@ -1,0 +1,217 @@
+//! `squall masters`: manages membership, leadership and backups.
+
+use std::cell::RefCell;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use serde_json::{Value, json};
+use squall_proto::v1;
+use squall_proto::v1::cluster_client::ClusterClient;
+use tokio_stream::StreamExt as _;
+use tonic::{Response, Status};
+
+use super::offline;
+use super::views::{self, Done};
+use crate::client::{Client, Deadline, Link, Session};
+use crate::error::CliError;
+use crate::file::PartialFile;
+use crate::output::{Table, View, master_role, size};
+
+/// Subcommands of `squall masters`.
+#[derive(Default, clap::Subcommand)]
+pub enum MastersCommand {
+    /// List masters
+    #[default]
+    List,
+    /// Add a master with an empty data directory; it joins as a learner, then becomes a voter
+    Add {
+        /// Address of the new master, which must be running
+        address: String,
+    },
+    /// Remove a master from the cluster
+    Remove {
+        /// Master name
+        name: String,
+    },
+    /// Replace a master that lost its data with a new member of the same name
+    Replace {
+        /// Master name
+        name: String,
+    },
+    /// Transfer leadership to another master
+    Transfer {
+        /// New leader [default: the most up-to-date master]
+        to: Option<String>,
+    },
+    /// Back up the replicated state to a file
+    Backup {
+        /// Output file; must not exist
+        file: PathBuf,
+    },
+    /// Create a single-master cluster from a backup, in an empty data directory
+    Restore(Box<offline::RestoreArgs>),
+    /// Create a single-master cluster from a surviving master's data after permanent loss of quorum
+    Recover(Box<offline::RecoverArgs>),
+}
+
+struct Masters(v1::MastersResponse);
+
+impl View for Masters {
+    fn text(&self, wide: bool) -> String {
+        let mut heads = vec!["NAME", "ROLE", "ALIVE", "ADDRESS", "LAG", "MISSING PACKAGES"];
+        if wide {
+            heads.extend(["RAFT ID", "APPLIED", "FEATURE LEVEL"]);
+        }
+        let mut table = Table::new(heads);
+        for it in &self.0.masters {
+            let alive = if it.alive { "yes" } else { "no" };
+            let mut cells =
+                vec![it.name.clone(), master_role(it.role).to_owned(), alive.to_owned(), it.address.clone()];
+            // Nothing is known of one that hasn't been heard since the leader came to lead.
+            let lag = if it.applied > 0 { it.lag.to_string() } else { "-".to_owned() };
+            cells.extend([lag, it.missing_blobs.to_string()]);
+            if wide {
+                cells.extend([it.raft_id.clone(), it.applied.to_string(), it.feature_level.to_string()]);
+            }
+            table.row(cells);
+        }
+        table.text("no masters")
+    }
+
+    fn json(&self) -> Value {
+        let master = |it: &v1::Master| {
+            json!({
+                "name": it.name, "raft_id": it.raft_id, "address": it.address, "role": master_role(it.role), "alive": it.alive,
+                "applied": it.applied, "lag": it.lag, "feature_level": it.feature_level, "missing_blobs": it.missing_blobs,
+            })
+        };
+        let masters: Vec<_> = self.0.masters.iter().map(master).collect();
+        json!({ "masters": masters, "revision": self.0.revision, "stale": self.0.stale })
+    }
+
+    fn notice(&self) -> &'static str {
+        views::stale(self.0.stale)
+    }
+}
+
+/// Runs the subcommand.
+pub async fn run(command: &MastersCommand, session: &mut Session) -> Result<ExitCode, CliError> {
+    match command {
+        MastersCommand::List => list(session).await,
+        MastersCommand::Add { address } => add(address, session).await,
+        MastersCommand::Remove { name } => remove(name, session).await,
+        MastersCommand::Replace { name } => replace(name, session).await,
+        MastersCommand::Transfer { to } => transfer(to.as_deref(), session).await,
+        MastersCommand::Backup { file } => backup(file, session).await,
+        MastersCommand::Restore(_) | MastersCommand::Recover(_) => {
+            unreachable!("offline commands are dispatched earlier")
+        }
+    }
+}
+
+async fn list(session: &mut Session) -> Result<ExitCode, CliError> {
+    let call = |link| async move { ClusterClient::new(link).masters(v1::MastersRequest {}).await };
+    let answer = session.client.look(call).await?;
+    session.show(&Masters(answer))
+}
+
+async fn add(address: &str, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request = v1::AddMasterRequest { mutation: Client::mutation()?, address: address.to_owned() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).add_master(request).await }
+    };
+    let applied = session.client.change(call).await?;
+    session.show(&Done::new(
+        format!("{address} was added as a learner and becomes a voter once it catches up"),
+        Some(applied),
+    ))
+}
+
+async fn remove(name: &str, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request = v1::RemoveMasterRequest { mutation: Client::mutation()?, name: name.to_owned() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).remove_master(request).await }
+    };
+    let applied = session.client.change(call).await?;
+    session.show(&Done::new(format!("{name} was removed from the cluster"), Some(applied)))
+}
+
+async fn replace(name: &str, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request = v1::ReplaceMasterRequest { mutation: Client::mutation()?, name: name.to_owned() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).replace_master(request).await }
+    };
+    let applied = session.client.change(call).await?;
+    session
+        .show(&Done::new(format!("{name} rejoined as a learner and becomes a voter once it catches up"), Some(applied)))
+}
+
+struct NewLeader(String);
+
+impl View for NewLeader {
+    fn text(&self, _: bool) -> String {
+        format!("{} is now the leader\n", self.0)
+    }
+
+    fn json(&self) -> Value {
+        json!({ "leader": self.0 })
+    }
+}
+
+async fn transfer(to: Option<&str>, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request =
+        v1::TransferLeadershipRequest { mutation: Client::mutation()?, to: to.unwrap_or_default().to_owned() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).transfer_leadership(request).await }
+    };
+    let answer = session.client.change(call).await?;
+    session.show(&NewLeader(answer.leader))
+}
+
+struct BackedUp {
+    file: String,
+    bytes: u64,
+}
+
+impl View for BackedUp {
+    fn text(&self, _: bool) -> String {
+        format!("wrote backup {} ({})\n", self.file, size(self.bytes))
+    }
+
+    fn json(&self) -> Value {
+        json!({ "file": self.file, "bytes": self.bytes })
+    }
+}
+
+async fn backup(file: &Path, session: &mut Session) -> Result<ExitCode, CliError> {
+    let failed = |source: io::Error| match source.kind() {
+        io::ErrorKind::AlreadyExists => CliError::Exists(file.to_owned()),
+        _ => CliError::File { what: "write", path: file.to_owned(), source },
+    };
+    // A backup of the whole state is for its owner's eyes: hashes of tokens are in it.
+    let partial = RefCell::new(PartialFile::begin(file, true).map_err(failed)?);
+    let deadline = Deadline::new(None);
+    let call = |link| {
+        let (partial, deadline) = (&partial, &deadline);
+        async move { state(link, partial, deadline).await.map(Response::new) }
+    };
+    session.client.receive(&deadline, call).await?.map_err(failed)?;
+    let bytes = partial.into_inner().keep().map_err(failed)?;
+    session.show(&BackedUp { file: file.display().to_string(), bytes })
+}
+
+/// Gets the state, from the beginning: what came before may be of another moment. What this machine's disk says is no answer of the master's.
+async fn state(link: Link, partial: &RefCell<PartialFile>, deadline: &Deadline) -> Result<io::Result<()>, Status> {
+    let mut chunks = ClusterClient::new(link).backup(v1::BackupRequest {}).await?.into_inner();
+    let mut written = partial.borrow_mut().start_over();
+    while let (Ok(()), Some(chunk)) = (&written, chunks.next().await) {
+        written = partial.borrow_mut().write(&chunk?.data);
+        deadline.reached(partial.borrow().written());
+    }
+    Ok(written)
+}

@@ -1,0 +1,217 @@
+//! Defines the command line and dispatches each command to its module.
+
+mod blobs;
+mod certs;
+mod config;
+mod daemon;
+mod debug;
+mod doctor;
+mod events;
+mod explain;
+mod logs;
+mod masters;
+mod new;
+mod offline;
+mod placement;
+mod status;
+mod submit;
+mod tokens;
+mod top;
+mod topologies;
+mod views;
+mod why;
+mod workers;
+
+use std::process::ExitCode;
+
+use clap::{Args, CommandFactory, Parser, Subcommand};
+use squall_master::config::MasterConfig;
+use squall_worker::config::WorkerConfig;
+
+use crate::client::{Client, Session, SettingsFlags, on_runtime, settings};
+use crate::demo;
+use crate::error::CliError;
+use crate::output::write_bytes;
+
+/// Squall, a distributed real-time stream processor.
+#[derive(Parser)]
+#[command(name = "squall", version)]
+pub struct Cli {
+    #[command(flatten)]
+    pub settings: SettingsFlags,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// The top-level commands. Each also needs an entry in `help::GROUPS`.
+#[derive(Subcommand)]
+pub enum Command {
+    /// Run a live demo that finds trending hashtags
+    Demo(Box<demo::Args>),
+    /// Run a local cluster until SIGTERM or Ctrl-C
+    Up(daemon::UpArgs),
+    /// Run a master until SIGTERM or Ctrl-C
+    Master(daemon::DaemonArgs<MasterConfig>),
+    /// Run a worker; it leaves the cluster on SIGTERM or Ctrl-C
+    Worker(daemon::DaemonArgs<WorkerConfig>),
+    /// Run a master and a worker in one process until SIGTERM or Ctrl-C
+    Node(daemon::NodeArgs),
+    /// Create a topology project
+    New(new::NewArgs),
+    /// Show cluster health and current problems
+    Status(status::StatusArgs),
+    /// Show live rates, latencies and queues
+    Top(top::TopArgs),
+    /// List topologies
+    #[command(alias = "list")]
+    Topologies,
+    /// Submit a topology, or a new version of one
+    Submit(submit::SubmitArgs),
+    /// Preview a submit, kill, rebalance, rollback or drain
+    Plan(submit::PlanArgs),
+    /// Show a topology's configuration, placement and processes
+    Describe(topologies::NameArgs),
+    /// Resume a topology's spouts
+    Activate(topologies::ChangeArgs),
+    /// Pause a topology's spouts and let in-flight tuples finish
+    Deactivate(topologies::ChangeArgs),
+    /// Change parallelism, or spread executors evenly
+    Rebalance(topologies::Waited<topologies::RebalanceArgs>),
+    /// Drain, stop and remove a topology
+    Kill(topologies::KillArgs),
+    /// Print a topology's stdout and stderr
+    Logs(logs::LogsArgs),
+    /// List a topology's versions
+    Versions(topologies::NameArgs),
+    /// Roll back a topology to an earlier version
+    Rollback(topologies::Waited<topologies::RollbackArgs>),
+    /// List workers
+    Workers,
+    /// Move all executors off a worker and stop scheduling on it
+    Drain(workers::DrainArgs),
+    /// Resume scheduling on a drained or quarantined worker
+    Undrain(workers::WorkerArgs),
+    /// Remove a permanently stopped worker from the cluster
+    Forget(workers::WorkerArgs),
+    /// List or change the cluster's masters
+    Masters {
+        #[command(subcommand)]
+        command: Option<masters::MastersCommand>,
+    },
+    /// Print the cluster's event log
+    Events(events::EventsArgs),
+    /// List, upload or download packages
+    Blobs {
+        #[command(subcommand)]
+        command: Option<blobs::BlobsCommand>,
+    },
+    /// Create a certificate authority and issue TLS certificates
+    #[command(subcommand)]
+    Certs(certs::CertsCommand),
+    /// List, create or revoke access tokens
+    Tokens {
+        #[command(subcommand)]
+        command: Option<tokens::TokensCommand>,
+    },
+    /// Validate or print daemon configuration
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Check this machine and its connection to the masters
+    Doctor(doctor::DoctorArgs),
+    /// Collect diagnostics for a bug report
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
+    /// Explain an error code and how to fix it
+    Explain(explain::ExplainArgs),
+    /// Explain where executors are placed, or why they are not
+    Why(why::WhyArgs),
+    /// Print a shell completion script
+    Completions(CompletionsArgs),
+}
+
+/// Arguments of `squall completions`.
+#[derive(Args)]
+pub struct CompletionsArgs {
+    /// Target shell
+    #[arg(value_enum)]
+    shell: clap_complete::Shell,
+}
+
+/// Runs a command to completion.
+pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
+    match command {
+        Command::Demo(args) => demo::run(&args, flags),
+        Command::Up(args) => daemon::up(&args, settings(flags)?.output),
+        Command::Master(args) => daemon::master(&args, settings(flags)?.output),
+        Command::Worker(args) => daemon::worker(&args, settings(flags)?.output),
+        Command::Node(args) => daemon::node(&args, settings(flags)?.output),
+        Command::New(args) => new::run(&args, settings(flags)?.output),
+        Command::Certs(command) => certs::run(&command, settings(flags)?.output),
+        Command::Config(command) => config::run(&command, settings(flags)?.output),
+        Command::Doctor(args) => {
+            let settings = settings(flags)?;
+            on_runtime(doctor::run(&args, &settings))
+        }
+        Command::Debug(command) => debug::run(&command, &settings(flags)?),
+        Command::Explain(args) => explain::run(&args, settings(flags)?.output),
+        Command::Masters { command: Some(masters::MastersCommand::Restore(args)) } => {
+            offline::restore(&args, settings(flags)?.output)
+        }
+        Command::Masters { command: Some(masters::MastersCommand::Recover(args)) } => {
+            offline::recover(&args, settings(flags)?.output)
+        }
+        Command::Tokens { command: Some(tokens::TokensCommand::Bootstrap(args)) } => {
+            tokens::bootstrap(&args, settings(flags)?.output)
+        }
+        Command::Completions(args) => {
+            let mut script = Vec::new();
+            clap_complete::generate(args.shell, &mut Cli::command(), "squall", &mut script);
+            write_bytes(&script)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        command => {
+            let settings = settings(flags)?;
+            let mut session = Session { client: Client::new(&settings)?, settings };
+            on_runtime(remote(command, &mut session))
+        }
+    }
+}
+
+async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, CliError> {
+    match command {
+        Command::Status(args) => status::run(&args, session).await,
+        Command::Top(args) => top::run(&args, session).await,
+        Command::Topologies => topologies::list(session).await,
+        Command::Submit(args) => submit::submit(&args, session).await,
+        Command::Plan(args) => submit::plan(&args, session).await,
+        Command::Describe(args) => topologies::describe(&args, session).await,
+        Command::Activate(args) => topologies::activate(&args, session).await,
+        Command::Deactivate(args) => topologies::deactivate(&args, session).await,
+        Command::Rebalance(args) => topologies::rebalance(&args, session).await,
+        Command::Kill(args) => topologies::kill(&args, session).await,
+        Command::Logs(args) => logs::run(&args, session).await,
+        Command::Versions(args) => topologies::versions(&args, session).await,
+        Command::Rollback(args) => topologies::rollback(&args, session).await,
+        Command::Workers => workers::list(session).await,
+        Command::Drain(args) => workers::drain(&args, session).await,
+        Command::Undrain(args) => workers::undrain(&args, session).await,
+        Command::Forget(args) => workers::forget(&args, session).await,
+        Command::Masters { command } => masters::run(&command.unwrap_or_default(), session).await,
+        Command::Events(args) => events::run(&args, session).await,
+        Command::Blobs { command } => blobs::run(&command.unwrap_or_default(), session).await,
+        Command::Tokens { command } => tokens::run(&command.unwrap_or_default(), session).await,
+        Command::Why(args) => why::run(&args, session).await,
+        Command::Demo(_)
+        | Command::Up(_)
+        | Command::Master(_)
+        | Command::Worker(_)
+        | Command::Node(_)
+        | Command::New(_)
+        | Command::Doctor(_)
+        | Command::Debug(_)
+        | Command::Certs(_)
+        | Command::Config(_)
+        | Command::Explain(_)
+        | Command::Completions(_) => unreachable!("offline commands are dispatched earlier"),
+    }
+}

@@ -1,0 +1,257 @@
+//! `squall submit` and `squall plan`: submit a topology, or preview a change.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use squall_proto::v1;
+use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_types::duration;
+
+use super::placement::{executor, named, place, unplaced};
+use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
+use super::views;
+use crate::client::package::{Package, describe};
+use crate::client::wait::{self, WaitArgs};
+use crate::client::{Client, Session, upload};
+use crate::error::CliError;
+use crate::output::{Table, View, slot};
+
+/// The topology and options shared by `submit` and `plan submit`.
+#[derive(clap::Args)]
+pub struct TopologyArgs {
+    /// Topology binary, which must call `squall::main`
+    #[arg(required_unless_present = "description")]
+    program: Option<PathBuf>,
+    /// Read the topology description from this JSON file; without a binary, the topology is placed but cannot run
+    #[arg(long, value_name = "FILE", conflicts_with = "args")]
+    description: Option<PathBuf>,
+    /// Override a topology setting
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
+    set: Vec<(String, String)>,
+    /// Start with the spouts paused
+    #[arg(long)]
+    inactive: bool,
+    /// Upgrade the existing topology of the same name
+    #[arg(long)]
+    update: bool,
+    /// With --update: stop the old version before starting the new one, which discards keyed state
+    #[arg(long, requires = "update")]
+    in_place: bool,
+    /// With --update: keep the old version on standby this long, in case the new one fails [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "update", conflicts_with = "in_place")]
+    keep_old: Option<Duration>,
+    /// Maximum number of slots [default: one per executor]
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    max_slots: u32,
+    /// Never share a worker with this topology
+    #[arg(long, value_name = "TOPOLOGY")]
+    anti_affinity: Vec<String>,
+    /// Treat requested memory as a hard placement constraint
+    #[arg(long)]
+    hard_memory: bool,
+    /// Treat requested CPU as a hard placement constraint
+    #[arg(long)]
+    hard_cpu: bool,
+    /// Arguments to pass to the binary with --describe, such as --parallelism split=4
+    #[arg(last = true, value_name = "ARGS")]
+    args: Vec<String>,
+}
+
+/// A topology to be submitted.
+#[derive(clap::Args)]
+pub struct SubmitArgs {
+    #[command(flatten)]
+    what: TopologyArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// What would be done.
+#[derive(clap::Args)]
+pub struct PlanArgs {
+    #[command(subcommand)]
+    what: PlanCommand,
+}
+
+#[derive(clap::Subcommand)]
+enum PlanCommand {
+    /// Preview submitting a topology
+    Submit(Box<TopologyArgs>),
+    /// Preview killing a topology
+    Kill {
+        /// Topology name
+        name: String,
+    },
+    /// Preview rebalancing a topology
+    Rebalance(RebalanceArgs),
+    /// Preview rolling back a topology
+    Rollback(RollbackArgs),
+    /// Preview draining a worker
+    Drain {
+        /// Worker name
+        worker: String,
+    },
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
+}
+
+/// A submit request and its package.
+struct Submission {
+    header: v1::SubmitHeader,
+    package: Option<Package>,
+}
+
+impl TopologyArgs {
+    fn submission(&self) -> Result<Submission, CliError> {
+        let (description, package) = match (&self.program, &self.description) {
+            (Some(program), Some(file)) => (read(file)?, Some(Package::of(program)?)),
+            (Some(program), None) => {
+                let (description, package) = std::thread::scope(|scope| {
+                    let described = scope.spawn(|| describe(program, &self.args));
+                    let package = Package::of(program);
+                    (described.join().expect("describing doesn't panic"), package)
+                });
+                (description?, Some(package?))
+            }
+            (None, Some(file)) => (read(file)?, None),
+            (None, None) => unreachable!("clap wants one of them"),
+        };
+        let options = v1::SubmitOptions {
+            inactive: self.inactive,
+            update: self.update,
+            max_slots: self.max_slots,
+            anti_affinity: self.anti_affinity.clone(),
+            hard_memory: self.hard_memory,
+            hard_cpu: self.hard_cpu,
+            in_place: self.in_place,
+            keep_old_ms: self.keep_old.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)),
+        };
+        let header = v1::SubmitHeader {
+            mutation: None,
+            description,
+            package: package.as_ref().map(|package| package.id.to_string()).unwrap_or_default(),
+            package_size: package.as_ref().map_or(0, |package| package.size),
+            config: self.set.iter().cloned().collect(),
+            options: Some(options),
+        };
+        Ok(Submission { header, package })
+    }
+}
+
+/// A file with a topology's description. One that is none is found out before a package is sent.
+fn read(path: &PathBuf) -> Result<String, CliError> {
+    let text =
+        std::fs::read_to_string(path).map_err(|source| CliError::File { what: "read", path: path.clone(), source })?;
+    match serde_json::from_str::<Map<String, Value>>(&text) {
+        Ok(_) => Ok(text),
+        Err(error) => {
+            let why = format!(
+                "invalid input at line {}, column {}: expected the JSON object printed by --describe",
+                error.line(),
+                error.column()
+            );
+            Err(CliError::NotDescribed { program: path.clone(), why, source: Some(error.into()) })
+        }
+    }
+}
+
+/// Submits a topology: its package first, then what it is.
+pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let Submission { mut header, package } = args.what.submission()?;
+    if let Some(package) = &package {
+        upload::upload(session, package).await?;
+    }
+    // Not before: a request is known for two minutes, and an upload may take longer.
+    header.mutation = Client::mutation()?;
+    let call = |link| {
+        let first = v1::SubmitRequest { part: Some(v1::submit_request::Part::Header(header.clone())) };
+        async move { TopologiesClient::new(link).submit(tokio_stream::once(first)).await }
+    };
+    let answer = session.client.change(call).await?;
+    let state = match (args.what.inactive, args.what.update) {
+        (true, _) => Some(v1::TopologyState::Inactive),
+        (false, false) => Some(v1::TopologyState::Active),
+        // A new version is as active as the one before it.
+        (false, true) => None,
+    };
+    if answer.beside {
+        wait::upgraded(session, &args.wait, &answer.name, answer.version).await?;
+    } else {
+        wait::placed(session, &args.wait, &answer.name, state).await?;
+    }
+    session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: package.is_some(), answer })
+}
+
+struct Planned(v1::PlanResponse);
+
+impl View for Planned {
+    fn text(&self, _: bool) -> String {
+        let mut table = Table::new(["TOPOLOGY", "EXECUTOR", "FROM", "TO", "REASON"]);
+        for it in &self.0.moves {
+            table.row([
+                it.topology.clone(),
+                named(&it.component, it.first_task, it.last_task),
+                slot(it.from.as_ref()),
+                slot(it.to.as_ref()),
+                it.reason.clone(),
+            ]);
+        }
+        table.text("nothing would move")
+            + &states(&self.0.states)
+            + &self.0.costs.iter().map(|cost| format!("cost   {cost}\n")).collect::<String>()
+            + &unplaced(&self.0.unplaced)
+            + &views::concerns(&self.0.concerns)
+    }
+
+    fn json(&self) -> Value {
+        let moved = |it: &v1::Move| {
+            json!({
+                "topology": it.topology, "component": it.component, "first_task": it.first_task, "last_task": it.last_task,
+                "from": it.from.as_ref().map(place), "to": it.to.as_ref().map(place), "reason": it.reason,
+            })
+        };
+        json!({
+            "revision": self.0.revision,
+            "moves": self.0.moves.iter().map(moved).collect::<Vec<_>>(),
+            "states": self.0.states.iter().map(state).collect::<Vec<_>>(), "costs": self.0.costs,
+            "unplaced": self.0.unplaced.iter().map(executor).collect::<Vec<_>>(),
+            "concerns": self.0.concerns.iter().map(views::concern).collect::<Vec<_>>(),
+        })
+    }
+}
+
+fn state(it: &v1::StateMove) -> Value {
+    json!({ "topology": it.topology, "component": it.component, "groups": it.groups, "of": it.of, "text": it.text })
+}
+
+/// What is kept by key and changes its place, a line for each component.
+fn states(states: &[v1::StateMove]) -> String {
+    let line = |it: &v1::StateMove| {
+        let becomes = if it.text.is_empty() { "would migrate".to_owned() } else { it.text.clone() };
+        format!("state  {}/{}: {} of {} key groups: {becomes}\n", it.topology, it.component, it.groups, it.of)
+    };
+    states.iter().map(line).collect()
+}
+
+/// Shows what would be done.
+pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    use v1::plan_request::What;
+    let what = match &args.what {
+        PlanCommand::Submit(what) => What::Submit(what.submission()?.header),
+        PlanCommand::Kill { name } => What::Kill(name.clone()),
+        PlanCommand::Rebalance(args) => What::Rebalance(args.request(None)),
+        PlanCommand::Rollback(args) => What::Rollback(args.request(None)),
+        PlanCommand::Drain { worker } => What::Drain(worker.clone()),
+    };
+    let call = |link| {
+        let request = v1::PlanRequest { what: Some(what.clone()) };
+        async move { TopologiesClient::new(link).plan(request).await }
+    };
+    let answer = session.client.ask(call).await?;
+    session.show(&Planned(answer))
+}

@@ -1,0 +1,150 @@
+//! Renders the metrics of `squall top` as tables or JSON.
+
+use serde_json::{Value, json};
+use squall_proto::v1;
+use squall_types::Spread;
+
+use crate::output::{Grouped, Micros, Table, View, slot};
+use crate::rates::{Component, Edge, Queue, Topology};
+
+/// The metrics shown in one refresh.
+pub struct Metrics {
+    /// Topologies that are reporting.
+    pub topologies: Vec<Topology>,
+    /// Processes whose reports are missing.
+    pub silent: Vec<v1::SilentSlot>,
+}
+
+fn rounded(rate: f64) -> String {
+    if rate > 0.0 && rate < 10.0 { format!("{rate:.1}") } else { Grouped(rate.round() as u64).to_string() }
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.0}%", (share * 100.0).min(999.0))
+}
+
+fn latency(spread: &Spread, share: f64) -> String {
+    spread
+        .quantile(share)
+        .map_or_else(String::new, |ns| if ns < 1_000 { format!("{ns} ns") } else { Micros(ns / 1_000).to_string() })
+}
+
+fn fill(queue: &Queue) -> String {
+    if queue.bound == 0 { String::new() } else { percent(queue.rows as f64 / queue.bound as f64) }
+}
+
+impl View for Metrics {
+    fn text(&self, wide: bool) -> String {
+        let silent: String = self.silent.iter().map(unheard).collect();
+        if self.topologies.is_empty() {
+            return format!("no processes are reporting metrics\n{silent}");
+        }
+        let heard = self.topologies.iter().map(|topology| one(topology, wide)).collect::<Vec<_>>().join("\n");
+        if silent.is_empty() { heard } else { format!("{heard}\n{silent}") }
+    }
+
+    fn json(&self) -> Value {
+        let silent =
+            |it: &v1::SilentSlot| json!({ "topology": it.topology, "slot": slot(it.slot.as_ref()), "why": it.why });
+        json!({
+            "topologies": self.topologies.iter().map(topology).collect::<Vec<_>>(),
+            "silent": self.silent.iter().map(silent).collect::<Vec<_>>(),
+        })
+    }
+}
+
+fn unheard(it: &v1::SilentSlot) -> String {
+    let why: String = it.why.chars().filter(|letter| !letter.is_control()).take(200).collect();
+    format!("no metrics from {} of {}: {why}\n", slot(it.slot.as_ref()), it.topology)
+}
+
+fn one(topology: &Topology, wide: bool) -> String {
+    let spouts = || topology.components.iter().filter(|it| it.is_spout);
+    let mut complete = Spread::default();
+    spouts().for_each(|spout| complete.merge(&spout.complete));
+    let pending = Grouped(spouts().map(|it| it.pending).sum());
+    let mut text = format!("{}: {} process(es), {pending} pending", topology.name, topology.slots);
+    if complete.count() > 0 {
+        text += &format!(", complete p50 {}, p99 {}", latency(&complete, 0.5), latency(&complete, 0.99));
+    }
+    text += &format!(
+        "\nroots/s: {} emitted, {} acked, {} failed\n",
+        rounded(spouts().map(|it| it.emitted).sum()),
+        rounded(spouts().map(|it| it.acked).sum()),
+        rounded(spouts().map(|it| it.failed).sum()),
+    );
+    text += &components(&topology.components, wide).text("no components");
+    text += &edges(&topology.edges).text("no edges");
+    for it in topology.components.iter().filter(|it| it.errors > 0) {
+        let last: String = it.last_error.chars().filter(|letter| !letter.is_control()).take(200).collect();
+        text += &format!("{}: {} errors and panics, most recent: {last}\n", it.id, Grouped(it.errors));
+    }
+    text
+}
+
+fn components(components: &[Component], wide: bool) -> Table {
+    let mut heads = vec!["COMPONENT", "TASKS", "IN/S", "OUT/S", "ACKED/S", "FAILED/S", "BUSY", "BLOCKED", "QUEUE"];
+    heads.extend(["EXECUTE P50", "P99", "PROCESS P50", "P99"]);
+    if wide {
+        heads.extend(["PENDING", "OLDEST", "ERRORS", "CUSTOM"]);
+    }
+    let mut table = Table::new(heads);
+    for it in components {
+        let taken = if it.is_spout { String::new() } else { rounded(it.executed) };
+        let process = if it.is_spout { &it.complete } else { &it.process };
+        let mut cells = vec![it.id.clone(), it.tasks.to_string(), taken, rounded(it.emitted), rounded(it.acked)];
+        cells.extend([rounded(it.failed), percent(it.busy), percent(it.blocked), fill(&it.queue)]);
+        cells.extend([latency(&it.execute, 0.5), latency(&it.execute, 0.99)]);
+        cells.extend([latency(process, 0.5), latency(process, 0.99)]);
+        if wide {
+            let counters = it.counters.iter().map(|(name, count)| format!("{name}={count}"));
+            let own: Vec<_> = counters.chain(it.gauges.iter().map(|(name, value)| format!("{name}={value}"))).collect();
+            let (pending, oldest) = if it.is_spout {
+                (Grouped(it.pending).to_string(), format!("{} ms", Grouped(it.oldest_ms)))
+            } else {
+                (String::new(), String::new())
+            };
+            cells.extend([pending, oldest, Grouped(it.errors).to_string(), own.join(" ")]);
+        }
+        table.row(cells);
+    }
+    table
+}
+
+fn edges(edges: &[Edge]) -> Table {
+    let mut table = Table::new(["EDGE", "ROWS/S", "QUEUE", "SENDERS WAITING"]);
+    for it in edges {
+        let stream = if it.stream == "default" { String::new() } else { format!(".{}", it.stream) };
+        let name = format!("{}{stream} -> {}", it.from, it.to);
+        table.row([name, rounded(it.rows), fill(&it.queue), format!("{:.1}", it.queue.waiting)]);
+    }
+    table
+}
+
+fn spread(spread: &Spread) -> Value {
+    let at = |share| spread.quantile(share);
+    json!({ "count": spread.count(), "p50": at(0.5), "p99": at(0.99), "p999": at(0.999), "max": at(1.0) })
+}
+
+fn queue(queue: &Queue) -> Value {
+    json!({ "rows": queue.rows, "bound": queue.bound, "senders_waiting": queue.waiting })
+}
+
+fn topology(it: &Topology) -> Value {
+    let component = |it: &Component| {
+        json!({
+            "component": it.id, "is_spout": it.is_spout, "tasks": it.tasks,
+            "executed_per_s": it.executed, "emitted_per_s": it.emitted, "acked_per_s": it.acked, "failed_per_s": it.failed,
+            "busy": it.busy, "blocked": it.blocked, "queue": queue(&it.queue),
+            "execute_ns": spread(&it.execute), "process_ns": spread(&it.process), "complete_ns": spread(&it.complete),
+            "pending": it.pending, "oldest_pending_ms": it.oldest_ms, "errors": it.errors, "last_error": it.last_error,
+            "counters": it.counters, "gauges": it.gauges, "texts": it.texts,
+        })
+    };
+    let edge = |it: &Edge| json!({ "from": it.from, "stream": it.stream, "to": it.to, "rows_per_s": it.rows, "queue": queue(&it.queue) });
+    json!({
+        "topology": it.name, "processes": it.slots, "slots_lost": it.slots_lost, "refused": it.refused,
+        "components": it.components.iter().map(component).collect::<Vec<_>>(),
+        "edges": it.edges.iter().map(edge).collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,147 @@
+//! Commands that list, drain, undrain and remove workers.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use squall_proto::v1;
+use squall_proto::v1::cluster_client::ClusterClient;
+
+use super::views::{self, Done};
+use crate::client::wait::{Unmet, WaitArgs, until};
+use crate::client::{Client, Session};
+use crate::error::CliError;
+use crate::output::{Table, View, silence, utc, worker_state};
+
+/// Which worker.
+#[derive(clap::Args)]
+pub struct WorkerArgs {
+    /// Worker name
+    worker: String,
+}
+
+/// Which worker, and whether to wait until it is empty.
+#[derive(clap::Args)]
+pub struct DrainArgs {
+    /// Worker name
+    worker: String,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+struct Workers(v1::WorkersResponse);
+
+impl View for Workers {
+    fn text(&self, wide: bool) -> String {
+        let mut heads = vec!["NAME", "STATE", "SLOTS", "EXECUTORS", "CPU", "MEMORY", "SILENT"];
+        if wide {
+            heads.extend(["ZONE", "TAGS", "ADDRESS", "INCARNATION", "QUARANTINED UNTIL"]);
+        }
+        let mut table = Table::new(heads);
+        for it in &self.0.workers {
+            let (used, all) = (it.used.unwrap_or_default(), it.capacity.unwrap_or_default());
+            let mut cells = vec![
+                it.name.clone(),
+                worker_state(it),
+                format!("{}/{}", it.slots_used, it.slots),
+                it.executors.to_string(),
+                format!("{}/{}%", used.cpu_percent, all.cpu_percent),
+                format!("{}/{} MiB", used.memory_mib, all.memory_mib),
+                // Not heard, or nobody who would know was asked.
+                if it.state() == v1::WorkerState::Unspecified { "-".to_owned() } else { silence(it.silent_ms) },
+            ];
+            if wide {
+                cells.extend([it.zone.clone(), it.tags.join(","), it.address.clone(), it.incarnation.to_string()]);
+                cells.push(utc(it.quarantined_until_ms));
+            }
+            table.row(cells);
+        }
+        table.text("no workers")
+    }
+
+    fn json(&self) -> Value {
+        json!({ "workers": self.0.workers.iter().map(worker).collect::<Vec<_>>(), "revision": self.0.revision, "stale": self.0.stale })
+    }
+
+    fn notice(&self) -> &'static str {
+        views::stale(self.0.stale)
+    }
+}
+
+fn worker(it: &v1::Worker) -> Value {
+    let resources = |it: v1::Resources| json!({ "cpu_percent": it.cpu_percent, "memory_mib": it.memory_mib });
+    json!({
+        "name": it.name, "state": worker_state(&v1::Worker { admin: 0, quarantined_until_ms: 0, ..it.clone() }),
+        "draining": it.admin() == v1::WorkerAdmin::Draining,
+        "zone": it.zone, "tags": it.tags, "address": it.address, "slots": it.slots, "slots_used": it.slots_used,
+        "capacity": resources(it.capacity.unwrap_or_default()), "used": resources(it.used.unwrap_or_default()),
+        "executors": it.executors, "incarnation": it.incarnation, "silent_ms": it.silent_ms,
+        "quarantined_until": if it.quarantined_until_ms > 0 { json!(utc(it.quarantined_until_ms)) } else { Value::Null },
+        "revision": it.revision,
+    })
+}
+
+async fn ask(session: &mut Session) -> Result<v1::WorkersResponse, CliError> {
+    let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
+    session.client.look(call).await
+}
+
+/// All workers.
+pub async fn list(session: &mut Session) -> Result<ExitCode, CliError> {
+    let answer = ask(session).await?;
+    session.show(&Workers(answer))
+}
+
+/// Moves a worker's work to others.
+pub async fn drain(args: &DrainArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request = v1::DrainRequest { mutation: Client::mutation()?, worker: args.worker.clone() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).drain(request).await }
+    };
+    let applied = session.client.change(call).await?;
+    if args.wait.wait {
+        empty(session, args).await?;
+    }
+    let what = if args.wait.wait { "empty" } else { "draining" };
+    session.show(&Done::new(format!("{} is {what}", args.worker), Some(applied)))
+}
+
+async fn empty(session: &mut Session, args: &DrainArgs) -> Result<(), CliError> {
+    let cell = tokio::sync::Mutex::new(session);
+    until(args.wait.patience(Duration::ZERO), || async {
+        let workers = ask(&mut **cell.lock().await).await?.workers;
+        // A slot is used until what it had has been handed over.
+        let worker = workers.iter().find(|worker| worker.name == args.worker);
+        let (left, slots) = worker.map_or((0, 0), |worker| (worker.executors, worker.slots_used));
+        let what = match left {
+            0 => format!("{} still has {slots} slots that are migrating or on standby for an upgrade", args.worker),
+            _ => format!("{} still has {left} executors", args.worker),
+        };
+        let next = "run `squall status` to see which executors cannot be moved".to_owned();
+        Ok((left + slots > 0).then_some(Unmet { what, next, achievable: true }))
+    })
+    .await
+}
+
+/// Gives it work again.
+pub async fn undrain(args: &WorkerArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request = v1::UndrainRequest { mutation: Client::mutation()?, worker: args.worker.clone() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).undrain(request).await }
+    };
+    let applied = session.client.change(call).await?;
+    session.show(&Done::new(format!("{} is schedulable again", args.worker), Some(applied)))
+}
+
+/// Forgets it.
+pub async fn forget(args: &WorkerArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let request = v1::ForgetWorkerRequest { mutation: Client::mutation()?, worker: args.worker.clone() };
+    let call = |link| {
+        let request = request.clone();
+        async move { ClusterClient::new(link).forget_worker(request).await }
+    };
+    let applied = session.client.change(call).await?;
+    session.show(&Done::new(format!("{} was removed from the cluster", args.worker), Some(applied)))
+}

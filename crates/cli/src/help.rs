@@ -1,0 +1,43 @@
+//! Lays out the top-level help, with commands grouped by task.
+
+use clap::Command;
+
+/// Headings and their commands, in display order.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Get started", &["demo", "new", "up"]),
+    ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
+    ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "events"]),
+    ("Run daemons", &["master", "worker", "node", "config"]),
+    ("Manage the cluster", &["workers", "drain", "undrain", "forget", "masters", "blobs"]),
+    ("Control access", &["certs", "tokens"]),
+    ("Troubleshoot", &["why", "doctor", "explain", "debug"]),
+    ("Other", &["completions", "help"]),
+];
+
+/// The last section of the help.
+pub const EXIT_CODES: &str = "\
+Exit codes:
+  0  success
+  1  the command failed or was rejected
+  2  invalid arguments, settings or configuration
+  3  no master responded in time; a change may have been applied
+  4  the --wait condition was not met
+  5  authentication failed or permission denied
+  6  status --check: health is amber
+  7  status --check: health is red";
+
+/// Replaces clap's flat command list, which has no support for headings, with [`GROUPS`].
+pub fn grouped(root: Command) -> Command {
+    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        template += &format!("\n{heading}:\n");
+        for name in *names {
+            // clap adds its `help` command only when it parses the arguments.
+            let about = root.find_subcommand(name).and_then(Command::get_about);
+            let about = about.map_or_else(|| "Print help for a command".to_owned(), ToString::to_string);
+            template += &format!("  {name:width$}  {about}\n");
+        }
+    }
+    root.help_template(template + "\nOptions:\n{options}{after-help}").after_help(EXIT_CODES)
+}

@@ -1,0 +1,110 @@
+//! Checks that every command and flag mentioned in the docs or in a message exists.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::{Command, CommandFactory as _};
+
+use crate::commands::Cli;
+
+/// The files under some of the repository's folders whose names end so.
+fn files(folders: &[&str], ending: &str) -> Vec<PathBuf> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut folders: Vec<PathBuf> = folders.iter().map(|folder| root.join(folder)).collect();
+    let mut files = Vec::new();
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            match path.extension() {
+                _ if path.is_dir() => folders.push(path),
+                Some(end) if end == ending => files.push(path),
+                _ => {}
+            }
+        }
+    }
+    files
+}
+
+/// The command lines that a source's texts advise: a command that there is, and what follows up to the end of the command.
+fn advised<'s>(root: &Command, source: &'s str) -> Vec<&'s str> {
+    let starts = source.match_indices("squall ").map(|(at, _)| &source[at..]);
+    let lines = starts.map(|rest| rest.split(['"', '`', ';', ':', '\n', '\\']).next().unwrap_or(rest));
+    lines.filter(|line| line.split(' ').nth(1).is_some_and(|command| root.find_subcommand(command).is_some())).collect()
+}
+
+/// The command lines of `squall` in a page: those that begin a line of a block, and those in the midst of text.
+fn shown(page: &str) -> Vec<&str> {
+    let mut lines = Vec::new();
+    for (at, part) in page.split("```").enumerate() {
+        if at % 2 == 1 {
+            let part = part.strip_prefix("sh\n").unwrap_or_default();
+            lines.extend(part.lines().map(str::trim_start).filter(|line| line.starts_with("squall ")));
+        } else {
+            lines.extend(part.split('`').skip(1).step_by(2).filter(|code| code.starts_with("squall ")));
+        }
+    }
+    lines
+}
+
+/// The command or flag of a command line that there isn't.
+fn unknown<'l>(root: &Command, line: &'l str) -> Option<&'l str> {
+    let mut command = root;
+    let mut words = line.split_whitespace().skip(1).map(|word| word.trim_matches(['[', ']', '(', ')', ',', ';']));
+    while let Some(word) = words.next().filter(|word| !word.starts_with(['#', '|', '>', '&', '…'])) {
+        if word.starts_with('-') {
+            let (flag, has_value) = word.split_once('=').map_or((word, false), |(flag, _)| (flag, true));
+            let arg = command.get_arguments().find(|arg| {
+                arg.get_long().is_some_and(|long| flag == format!("--{long}"))
+                    || arg.get_short().is_some_and(|short| flag == format!("-{short}"))
+            });
+            let Some(arg) = arg else { return Some(word) };
+            if arg.get_action().takes_values() && !has_value {
+                words.next();
+            }
+        } else if let Some(inner) = command.find_subcommand(word) {
+            command = inner;
+        } else if std::ptr::eq(command, root) && word.chars().all(|c| c.is_ascii_lowercase()) {
+            return Some(word);
+        }
+    }
+    None
+}
+
+/// The commands and flags in files' command lines that there aren't.
+fn wrong(files: &[PathBuf], lines: impl for<'t> Fn(&Command, &'t str) -> Vec<&'t str>) -> String {
+    let mut root = Cli::command();
+    root.build();
+    let mut wrong = String::new();
+    for path in files {
+        let text = fs::read_to_string(path).unwrap();
+        for (what, line) in lines(&root, &text).into_iter().filter_map(|line| Some((unknown(&root, line)?, line))) {
+            wrong += &format!("{}: {what} in `{line}`\n", path.display());
+        }
+    }
+    wrong
+}
+
+#[test]
+fn the_pages_show_no_command_and_no_flag_that_there_isnt() {
+    let mut pages = files(&["docs", "deploy"], "md");
+    pages.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md"));
+    assert_eq!(wrong(&pages, |_, page| shown(page)), "");
+}
+
+#[test]
+fn no_next_step_names_a_flag_that_there_isnt() {
+    let mut sources = files(&["crates"], "rs");
+    // Tests name some that there aren't, as those of this file do.
+    sources.retain(|path| !path.iter().any(|part| part == "tests"));
+    assert_eq!(wrong(&sources, advised), "");
+}
+
+#[test]
+fn what_there_isnt_is_found() {
+    let mut root = Cli::command();
+    root.build();
+    let found = |line| unknown(&root, line);
+    assert_eq!([found("squall status -o json"), found("squall masters list | wc"), found("squall why x")], [None; 3]);
+    assert_eq!(found("squall certs issue --valid-for 3d"), Some("--valid-for"));
+    assert_eq!(found("squall stats"), Some("stats"));
+}

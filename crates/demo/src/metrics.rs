@@ -1,0 +1,73 @@
+//! Extracts the demo's throughput, delivery and latency metrics from a snapshot.
+
+use squall::metrics::{LatencySnapshot, Snapshot};
+
+use super::count::LATE;
+use super::merge::Merge;
+use super::source::BAD_LINES;
+
+/// The topology's cumulative metrics.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Metrics {
+    /// When, in nanoseconds.
+    pub at_ns: u64,
+    /// Posts that were emitted, those that were emitted again included.
+    pub posts: u64,
+    /// Hashtags that were counted.
+    pub hashtags: u64,
+    /// Posts of which every hashtag is counted.
+    pub acked: u64,
+    /// Posts that failed, for whatever reason.
+    pub failed: u64,
+    /// Those of them that were emitted again.
+    pub again: u64,
+    /// Posts that are neither acked nor failed yet.
+    pub pending: u64,
+    /// Hashtags that came when no window could count them any more.
+    pub late: u64,
+    /// Lines that are no posts.
+    pub bad_lines: u64,
+    /// From the emission of a post to the merging of the first partial top that counts it, in microseconds.
+    pub latency: LatencySnapshot,
+}
+
+impl Metrics {
+    /// Reads the metrics from a snapshot.
+    pub fn of(snapshot: &Snapshot) -> Self {
+        let spouts = snapshot.spouts();
+        let counter = |component: &str, name: &str| {
+            snapshot.component(component).and_then(|it| it.user.counters.get(name)).copied().unwrap_or_default()
+        };
+        let merge = snapshot.component("merge").and_then(|merge| merge.user.histograms.get(Merge::LATENCY));
+        let failed = spouts.failed + spouts.timed_out + spouts.lost;
+        Self {
+            at_ns: snapshot.at_ns,
+            posts: spouts.emitted,
+            hashtags: snapshot.component("count").map_or(0, |count| count.total.executed),
+            acked: spouts.acked,
+            failed,
+            again: failed.saturating_sub(spouts.given_up),
+            pending: spouts.pending,
+            late: counter("count", LATE),
+            bad_lines: counter("posts", BAD_LINES),
+            latency: merge.copied().unwrap_or_default(),
+        }
+    }
+
+    /// Posts a second since `earlier`.
+    pub fn rate_since(&self, earlier: &Self) -> u64 {
+        let seconds = self.at_ns.saturating_sub(earlier.at_ns).max(1) as f64 / 1e9;
+        (self.posts.saturating_sub(earlier.posts) as f64 / seconds).round() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_over_the_time_between_two_snapshots() {
+        let metrics = |at_ns, posts| Metrics { at_ns, posts, ..Metrics::default() };
+        assert_eq!(metrics(2_500_000_000, 1_600).rate_since(&metrics(500_000_000, 600)), 500);
+    }
+}

@@ -1,0 +1,32 @@
+//! Extracts the trending hashtags and input warnings from a metrics snapshot.
+
+use squall::metrics::Snapshot;
+
+use super::show::{Show, Trend};
+use super::source::{NEXT_POST, NOTES, READ_FAILED};
+
+/// The demo's results so far.
+#[derive(Clone, Debug, Default)]
+pub struct Results {
+    /// The newest window's.
+    pub window: Option<Trend>,
+    /// The whole input's, once it has ended.
+    pub overall: Option<Trend>,
+    /// What the user should know, the oldest first. Only few notes are made.
+    pub notes: Vec<String>,
+    /// How long the next post is away, where one has to wait for it.
+    pub next_post: Option<String>,
+    /// Why the input couldn't be read to its end, if so.
+    pub read_failed: Option<String>,
+}
+
+impl Results {
+    /// Reads the results from a snapshot.
+    pub fn of(snapshot: &Snapshot) -> Self {
+        let texts = |component| snapshot.component(component).map(|it| &it.user.texts);
+        let (window, overall) = texts(Show::NAME).map(Show::shown).unwrap_or_default();
+        let said = |name| texts("posts").and_then(|texts| texts.get(name));
+        let notes = said(NOTES).and_then(|notes| serde_json::from_str(notes).ok()).unwrap_or_default();
+        Self { window, overall, notes, next_post: said(NEXT_POST).cloned(), read_failed: said(READ_FAILED).cloned() }
+    }
+}
