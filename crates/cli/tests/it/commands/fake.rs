@@ -1,4 +1,4 @@
-//! A master that gives fixed answers, so that what is shown is always the same.
+//! A fake master with fixed responses, which keeps the transcripts deterministic.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
