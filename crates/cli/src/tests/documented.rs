@@ -25,7 +25,7 @@ fn files(folders: &[&str], ending: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The command lines that a source's texts advise: a command that there is, and what follows up to the end of the command.
+/// Returns the command lines suggested in a source file.
 fn advised<'s>(root: &Command, source: &'s str) -> Vec<&'s str> {
     let starts = source.match_indices("squall ").map(|(at, _)| &source[at..]);
     let lines = starts.map(|rest| rest.split(['"', '`', ';', ':', '\n', '\\']).next().unwrap_or(rest));
