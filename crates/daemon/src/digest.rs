@@ -1,9 +1,9 @@
-//! SHA-256: what packages are called by, and how secrets and certificates are known.
+//! Computes the SHA-256 digests that identify packages, secrets and certificates.
 
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
-/// A SHA-256 in the making. `ring` computes it, which TLS needs anyway: where a processor has no instructions for it, in two thirds of the time
-/// that plain code takes, and a package is hashed on each machine that it comes to.
+/// An incremental SHA-256 hasher. It uses `ring`, which TLS already needs and which takes a third less time than
+/// portable code on CPUs without SHA instructions. Every machine hashes each package it receives.
 #[derive(Clone)]
 pub struct Sha256(Context);
 

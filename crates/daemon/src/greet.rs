@@ -1,4 +1,4 @@
-//! Connections come in, and are found out about.
+//! Accepts connections, runs their handshakes concurrently and limits the connections per client address.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -76,7 +76,7 @@ impl<F: Fn()> Door<F> {
             tokio::select! {
                 Some(connection) = self.incoming.next() => match connection {
                     Ok((connection, from)) => self.enter(connection, from),
-                    Err(error) => tracing::warn!("no connection could be taken: {error}"),
+                    Err(error) => tracing::warn!("cannot accept a connection: {error}"),
                 },
                 Some((place, from, greeted)) = self.greetings.next() => {
                     self.lobby.leave(place);
@@ -118,26 +118,26 @@ impl<F: Fn()> Door<F> {
             Ok(Ok(stream)) => {
                 let seat = self.seats.take(from.ip().into());
                 if seat.is_none() {
-                    tracing::debug!("{from} was turned away: {OF_ONE_ORIGIN} connections from there are open");
+                    tracing::debug!("rejected connection from {from}: limit of {OF_ONE_ORIGIN} per address reached");
                     (self.refused)();
                 }
                 return Some(Guest { stream, _seat: seat? });
             }
             // Who looks whether the port is open, as balancers do: nobody was there to be turned away.
             Ok(Err(TlsFault::Broken(error))) if error.kind() == ErrorKind::UnexpectedEof => {
-                tracing::debug!("{from} said nothing");
+                tracing::debug!("connection from {from} sent no data");
             }
             Ok(Err(fault)) => {
                 let (code, why) = (fault.code(), chain(&fault));
                 if self.is_news(from.ip().into(), code) {
-                    tracing::warn!(%code, "{from} was turned away: {why}");
+                    tracing::warn!(%code, "rejected connection from {from}: {why}");
                 } else {
-                    tracing::debug!(%code, "{from} was turned away: {why}");
+                    tracing::debug!(%code, "rejected connection from {from}: {why}");
                 }
                 (self.refused)();
             }
             Err(Aborted) => {
-                tracing::debug!("{from} was turned away: it said nothing, and many wait");
+                tracing::debug!("dropped idle connection from {from}: too many pending handshakes");
                 (self.refused)();
             }
         }
@@ -155,11 +155,11 @@ async fn greet(server: &Server, connection: Connection, from: SocketAddr) -> Gre
     opened.unwrap_or_else(|_| Err(TlsFault::Broken(ErrorKind::TimedOut.into())))
 }
 
-/// How many connections are open, by where they come from.
+/// The number of open connections per origin.
 #[derive(Clone, Default)]
 struct Seats(Arc<Mutex<BTreeMap<Origin, usize>>>);
 
-/// One of them. It is free again when this is dropped.
+/// A permit for one connection, released on drop.
 struct Seat(Seats, Origin);
 
 impl Seats {
@@ -189,7 +189,7 @@ impl Drop for Seat {
     }
 }
 
-/// A connection that has said who it is, and what it speaks.
+/// A connection that has completed its handshake.
 pub struct Guest {
     stream: Prefixed<Accepted<Connection>>,
     _seat: Seat,

@@ -1,10 +1,11 @@
-//! What all daemons share: masters and workers are configured, certified and monitored in one way.
+//! Infrastructure shared by the master and worker daemons.
 //!
-//! Here are the layers of a [configuration](config), the [certificates](certs) and the connections that they protect, how monitoring is
-//! [served](http), how secrets are [taken out](redact) of what is shown, the [channels](Peers) to other daemons, and what a daemon takes from its machine ([`Clock`], [`Random`], [`Network`]), and how all that has a fingerprint gets it ([`Sha256`]).
+//! This crate provides layered [configuration](config), [certificates and TLS](certs), [monitoring endpoints](http),
+//! [secret redaction](redact), [gRPC channels](Peers), hashing ([`Sha256`]) and abstractions of the host ([`Clock`],
+//! [`Random`], [`Network`]).
 //!
-//! Invariants: no module reads the clock, the environment or randomness by itself where a decision depends on it; nothing listens off
-//! loopback in plain text unless a configuration says so.
+//! Invariants: decisions never read the clock, the environment or randomness directly. No daemon listens in plain text
+//! on a non-loopback address unless its configuration allows it.
 
 pub mod certs;
 pub mod config;

@@ -1,12 +1,12 @@
-//! Who may wait at a port to be heard, when many do.
+//! Bounds the number of pending handshakes on a port and chooses which connection to evict.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Connections that have not said yet what they want, in the order in which they came.
+/// Connections that have not sent a request yet, in arrival order.
 ///
-/// Invariants: there are never more than `most`. A newcomer always gets in. Once all places are taken, whoever came from where most came from has
-/// to go, the one that has waited longest: so a client that opens connections and says nothing displaces its own.
+/// Holds at most `most` connections and always admits a new one. When full, it evicts the oldest connection of the
+/// origin that has the most, so a client that opens idle connections evicts only its own.
 #[derive(Debug)]
 pub struct Lobby {
     most: usize,
@@ -14,11 +14,11 @@ pub struct Lobby {
     waiting: VecDeque<(Place, Origin)>,
 }
 
-/// One that waits.
+/// Identifies a pending connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place(u64);
 
-/// Where a connection comes from: an address, or the 64 bits of an address of IPv6 that its owner doesn't choose.
+/// A connection's source: an IPv4 address or an IPv6 /64 prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin(IpAddr);
 

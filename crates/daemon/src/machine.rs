@@ -1,4 +1,4 @@
-//! What a daemon takes from the outside besides its configuration, so that the same code runs on a machine and in a simulation of many.
+//! Abstracts the clock, randomness and network, so that the same daemon code runs on a host and in a simulation.
 
 use std::future::Future;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Channels to other daemons, one for each address, made when first needed and kept.
+//! Caches one lazily created gRPC channel per daemon address.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Whether a daemon or a slot is there.
+//! Probes whether a daemon or slot is reachable.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Takes secrets out of texts, whatever their form: TOML, JSON (also JSON within JSON), logs, PEM. Pure.
+//! Redacts secrets from TOML, JSON (including JSON nested in strings), logs and PEM.
 //!
-//! Invariant: better too much than too little. What is left out is marked, so that nobody takes the rest for the whole.
+//! Ambiguous values are redacted. Every removal is marked, so readers can tell that the text is incomplete.
 
 /// What stands in a secret's place.
 const GONE: &str = "REDACTED";

@@ -1,4 +1,4 @@
-//! Batches: what travels between tasks. Flat, so that a tuple costs no allocation of its own.
+//! Batches of rows sent between tasks. A flat layout avoids one allocation per tuple.
 
 use crate::{EdgeId, KeyGroup, RootId, TaskId, Timestamp, Value};
 

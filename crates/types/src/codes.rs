@@ -1,4 +1,4 @@
-//! The error codes of the topology model, by name. Each has a page in `docs/errors/`.
+//! Named constants for all error codes. Each code has a page in `docs/errors/`.
 
 use crate::Code;
 

@@ -1,4 +1,4 @@
-//! Durations as text: a whole number and a unit, as `30s` or `1500ms`. For `#[serde(with = "…")]` too.
+//! Parses and formats durations such as `30s` or `1500ms`. Also works with `#[serde(with = "…")]`.
 
 use std::time::Duration;
 
@@ -15,28 +15,28 @@ const UNITS: [(&str, u128); 6] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// The text is not a duration.
+/// An error parsing a duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotADuration {
-    /// It is not a whole number with a unit.
-    #[error("{0:?} is no duration; write a whole number and one of ns, us, ms, s, m, h, as in 30s or 1500ms")]
+    /// The text is not an integer with a unit.
+    #[error("invalid duration {0:?}; expected an integer and a unit (ns, us, ms, s, m, h), such as 30s or 1500ms")]
     Malformed(String),
-    /// It is longer than a duration can be.
-    #[error("{0:?} is too long for a duration")]
+    /// The value overflows a `Duration`.
+    #[error("duration {0:?} is too long")]
     TooLong(String),
 }
 
-/// The duration in its coarsest unit, seconds at most, that loses nothing.
+/// Formats a duration in the largest unit, up to seconds, that represents it exactly.
 pub fn format(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let (unit, size) = UNITS.into_iter().find(|(_, size)| nanos.is_multiple_of(*size)).unwrap_or(UNITS[3]);
     format!("{}{unit}", nanos / size)
 }
 
-/// Reads a duration.
+/// Parses a duration such as `30s`.
 ///
 /// # Errors
-/// If the text is not a whole number with a unit, or more than a duration can hold.
+/// Fails if the text is not an integer with a unit, or overflows a `Duration`.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
     let malformed = || NotADuration::Malformed(text.to_owned());
     let too_long = || NotADuration::TooLong(text.to_owned());
@@ -63,16 +63,16 @@ pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S:
 /// Reads a duration from text.
 ///
 /// # Errors
-/// If there is no text, or it is not a duration.
+/// Fails if the input is not a valid duration string.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
-/// The same for a duration that may be missing.
+/// Serde support for `Option<Duration>`.
 pub mod option {
     use super::{Deserialize, Deserializer, Duration, Serializer, parse};
 
-    /// Writes a duration as text, or nothing.
+    /// Serializes an optional duration as a string.
     ///
     /// # Errors
     /// If the serializer fails.
@@ -83,10 +83,10 @@ pub mod option {
         }
     }
 
-    /// Reads a duration from text, or nothing.
+    /// Deserializes an optional duration from a string.
     ///
     /// # Errors
-    /// If there is text that is not a duration.
+    /// Fails if the input is present but is not a valid duration string.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;
         text.map(|text| parse(&text)).transpose().map_err(serde::de::Error::custom)

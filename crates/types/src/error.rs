@@ -8,22 +8,22 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::codes;
 
-/// A stable error code, as `SQ1001`. What each means is in `docs/errors/`.
+/// A stable error code, such as `SQ1001`. Each code is documented in `docs/errors/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Code(u16);
 
 impl Code {
-    /// The code with this number.
+    /// Creates a code from its number.
     pub const fn new(number: u16) -> Self {
         Self(number)
     }
 
-    /// The number.
+    /// Returns the code's number.
     pub const fn number(self) -> u16 {
         self.0
     }
 
-    /// Every code that [`codes`] names, in rising order.
+    /// Returns every code in [`codes`], in ascending order.
     pub const fn all() -> &'static [Self] {
         codes::ALL
     }
@@ -37,7 +37,7 @@ impl fmt::Display for Code {
 
 /// The text is not an error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no error code; a code is written SQ1001")]
+#[error("invalid error code {0:?}; expected a code such as SQ1001")]
 pub struct NotACode(String);
 
 impl FromStr for Code {

@@ -1,4 +1,4 @@
-//! Ids. Each is a type of its own, so that a task never passes for a component, nor an edge for a root.
+//! Distinct id types for components, streams, tasks, key groups and tuple trees.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,12 +13,13 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Takes the name as it is; whether it is a legal one is for [`Topology::validate`](crate::topology::Topology::validate).
+            /// Creates an id without checking the name. [`Topology::validate`](crate::topology::Topology::validate)
+            /// checks it.
             pub fn new(name: impl Into<Arc<str>>) -> Self {
                 Self(name.into())
             }
 
-            /// The name.
+            /// Returns the name.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -30,7 +31,7 @@ macro_rules! name {
             }
         }
 
-        /// The name in quotes, escaped: fit for a message whatever the name is.
+        /// Formats the name quoted and escaped.
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 fmt::Debug::fmt(&*self.0, f)
@@ -55,13 +56,14 @@ name! {
 }
 
 impl StreamId {
-    /// The stream that `emit` writes to: `default`.
+    /// Returns `default`, the stream that `emit` writes to.
     pub fn default_stream() -> Self {
         Self::new("default")
     }
 }
 
-/// One instance of a component. Numbered from 1 over the whole topology, components in declared order; 0 is no task.
+/// Identifies one instance of a component. Tasks are numbered from 1 across the topology, in declaration order; 0 means
+/// no task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TaskId(u16);
@@ -70,17 +72,17 @@ impl TaskId {
     /// The highest number a task can have.
     pub const MAX: u16 = u16::MAX;
 
-    /// The task with this number.
+    /// Creates a task id from its number.
     pub const fn new(number: u16) -> Self {
         Self(number)
     }
 
-    /// The number.
+    /// Returns the task number.
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// The number as an index.
+    /// Returns the task number as a `usize`.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
@@ -253,34 +255,35 @@ impl fmt::Debug for EdgeId {
     }
 }
 
-/// The bucket that a key hashes to. Groups belong to tasks in contiguous ranges and move whole, with their keyed state.
+/// The bucket that a key hashes to. Each task owns a contiguous range of groups. A group migrates as a unit, with its
+/// keyed state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct KeyGroup(u16);
 
 impl KeyGroup {
-    /// What a row carries that came over no keyed edge.
+    /// The group of a row that did not arrive through a keyed grouping.
     pub const NONE: Self = Self(u16::MAX);
 
-    /// The group with this number.
+    /// Creates a key group from its number.
     #[inline]
     pub const fn new(number: u16) -> Self {
         Self(number)
     }
 
-    /// The number.
+    /// Returns the group number.
     #[inline]
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// The number as an index.
+    /// Returns the group number as a `usize`.
     #[inline]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// Whether the row came over a keyed edge.
+    /// Returns `true` if the row arrived through a keyed grouping.
     #[inline]
     pub const fn is_some(self) -> bool {
         self.0 != u16::MAX

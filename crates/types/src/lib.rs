@@ -1,11 +1,11 @@
-//! Squall's vocabulary: what every other crate speaks of, and nothing that does anything.
+//! Data types shared by all Squall crates: ids, values, rows, batches, the topology model and error codes.
 //!
-//! Ids, values, rows and batches, the topology model and its validation, error codes. No I/O, no clock, no randomness.
+//! This crate uses no I/O, clock or randomness.
 //!
 //! Invariants:
-//! - ids are newtypes that never mix; a name is checked where it is made;
-//! - a [`Value`] is 24 bytes, and cloning one copies no payload, but [`Bytes`] that lie in what came from another slot;
-//! - a [`Topology`](topology::Topology) that came out of [`validate`](topology::Topology::validate) can be run as it is.
+//! - Each kind of id is a distinct type. Cluster names are validated on construction.
+//! - A [`Value`] is 24 bytes. Cloning it copies no payload, except for [`Bytes`] received from another slot.
+//! - A [`Topology`](topology::Topology) that passed [`validate`](topology::Topology::validate) is ready to run.
 
 mod batch;
 pub mod cluster;

@@ -1,4 +1,4 @@
-//! The name that was meant, for one that was mistyped.
+//! Suggests the closest match for a mistyped name.
 
 /// Longer names than this aren't compared: the time grows with the product of the lengths.
 const LONGEST: usize = 256;

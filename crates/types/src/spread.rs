@@ -1,11 +1,11 @@
-//! How values are spread: how many there are of each size, coarse enough to be sent and added up.
+//! A compact, mergeable histogram.
 
 use std::collections::BTreeMap;
 
-/// How many values there are of each size. A size is known to an eighth at worst, so a quantile is within 7 % of the true one.
+/// A histogram. Each bucket spans at most an eighth of its value, so quantiles are accurate to 7 %.
 ///
-/// Invariant: what is the sum of two spreads says the same as one that got the values of both, so spreads of several processes can be added,
-/// and an earlier one taken off a later one.
+/// The sum of two histograms equals one that recorded the values of both. Histograms from several processes can
+/// therefore be merged, and an earlier one subtracted from a later one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spread {
     counts: BTreeMap<u16, u64>,

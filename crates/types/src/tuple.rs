@@ -1,4 +1,4 @@
-//! A row as a component sees it.
+//! Borrowed and owned tuples, through which components read rows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -7,7 +7,7 @@ use crate::row::{FromTuple, FromValue, RowError};
 use crate::topology::Fields;
 use crate::{ComponentId, KeyGroup, StreamId, TaskId, Value};
 
-/// What is known of a stream's rows: where they come from and what their fields are called.
+/// A stream's source component, id and field names.
 #[derive(Debug)]
 pub struct Schema {
     component: ComponentId,
@@ -18,27 +18,27 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// The schema of a stream.
+    /// Creates the schema of a stream.
     pub fn new(component: ComponentId, stream: StreamId, fields: Fields) -> Self {
         Self { component, stream, fields, verified: AtomicUsize::new(0) }
     }
 
-    /// The component that emits the stream.
+    /// Returns the component that emits the stream.
     pub fn component(&self) -> &ComponentId {
         &self.component
     }
 
-    /// The stream.
+    /// Returns the stream id.
     pub fn stream(&self) -> &StreamId {
         &self.stream
     }
 
-    /// Its fields.
+    /// Returns the field names.
     pub fn fields(&self) -> &Fields {
         &self.fields
     }
 
-    /// Whether `fields` are this stream's fields, in the same order. Free after the first time for one and the same list.
+    /// Returns `true` if `fields` are this stream's fields in the same order. The last match is cached by address.
     #[inline]
     pub fn matches(&self, fields: &'static [&'static str]) -> bool {
         // The address alone doesn't tell a list from the list's beginning.
@@ -46,7 +46,7 @@ impl Schema {
         verified || self.verify(fields)
     }
 
-    /// What [`matches`](Self::matches) has last found.
+    /// Returns the match cached by [`matches`](Self::matches).
     #[doc(hidden)]
     #[inline]
     pub fn verified(&self) -> Verified {
@@ -63,7 +63,7 @@ impl Schema {
     }
 }
 
-/// A row, borrowed from its batch. Clone what you keep.
+/// A row borrowed from its batch. Use [`to_owned`](Self::to_owned) to keep it longer.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuple<'a> {
     values: &'a [Value],
@@ -79,13 +79,13 @@ pub struct Tuple<'a> {
 pub struct Verified(usize);
 
 impl<'a> Tuple<'a> {
-    /// A view of a row. `values` are as many as the schema has fields.
+    /// Creates a view of a row. `values` must have one value per schema field.
     #[inline]
     pub fn new(values: &'a [Value], schema: &'a Arc<Schema>, source: TaskId, group: KeyGroup) -> Self {
         Self::known(values, schema, schema.verified(), source, group)
     }
 
-    /// A view of a row, by a loop that asks the schema once for many.
+    /// Creates a view of a row with a cached schema match, so that a loop queries the schema only once.
     #[doc(hidden)]
     #[inline(always)]
     pub fn known(
@@ -98,22 +98,22 @@ impl<'a> Tuple<'a> {
         Self { values, schema, source, group, verified }
     }
 
-    /// The values, in the order of the declared fields.
+    /// Returns the values in field order.
     #[inline]
     pub fn values(&self) -> &'a [Value] {
         self.values
     }
 
-    /// The value at a position.
+    /// Returns the value at `index`, or `None` if it is out of bounds.
     #[inline]
     pub fn value(&self, index: usize) -> Option<&'a Value> {
         self.values.get(index)
     }
 
-    /// The value at a position, as a Rust type.
+    /// Reads the value at `index` as a `T`.
     ///
     /// # Errors
-    /// The position is past the last field, or the value has another type.
+    /// Fails if `index` is out of bounds or the value has a different type.
     #[inline]
     pub fn get<T: FromValue<'a>>(&self, index: usize) -> Result<T, RowError> {
         match self.values.get(index) {
@@ -122,10 +122,10 @@ impl<'a> Tuple<'a> {
         }
     }
 
-    /// The value of a named field, as a Rust type. Looks the name up; a typed row or a position doesn't.
+    /// Reads the field `name` as a `T`. Unlike typed or positional access, this looks up the name on every call.
     ///
     /// # Errors
-    /// The stream has no such field, or the value has another type.
+    /// Fails if the stream has no such field or the value has a different type.
     pub fn field<T: FromValue<'a>>(&self, name: &str) -> Result<T, RowError> {
         match self.schema.fields.position(name) {
             Some(index) => self.get(index),
@@ -133,7 +133,7 @@ impl<'a> Tuple<'a> {
         }
     }
 
-    /// The values, where the stream is known to have just these fields, for [`Schema::matches`] has found so. For what `#[derive(Tuple)]` makes.
+    /// Returns the values if [`Schema::matches`] has already matched `fields`. Used by `#[derive(Tuple)]`.
     #[doc(hidden)]
     #[inline(always)]
     pub fn verified<const N: usize>(&self, fields: &'static [&'static str; N]) -> Option<&'a [Value; N]> {
@@ -141,10 +141,10 @@ impl<'a> Tuple<'a> {
         if self.verified.0 == fields.as_ptr() as usize { self.values.try_into().ok() } else { None }
     }
 
-    /// The whole row as a struct that derives `Tuple`; fields are matched by name, whatever their order.
+    /// Reads the row as a struct that derives `Tuple`. Fields are matched by name, in any order.
     ///
     /// # Errors
-    /// The stream lacks one of the struct's fields, or a value has another type.
+    /// Fails if the stream lacks one of the struct's fields or a value has a different type.
     #[inline]
     pub fn read<T: FromTuple<'a>>(&self) -> Result<T, RowError> {
         T::from_tuple(self)
@@ -159,35 +159,35 @@ impl<'a> Tuple<'a> {
         }
     }
 
-    /// The stream's schema.
+    /// Returns the stream's schema.
     #[inline]
     pub fn schema(&self) -> &'a Arc<Schema> {
         self.schema
     }
 
-    /// The component that emitted the row.
+    /// Returns the component that emitted the row.
     pub fn component(&self) -> &'a ComponentId {
         &self.schema.component
     }
 
-    /// The stream that the row came on.
+    /// Returns the stream that the row arrived on.
     pub fn stream(&self) -> &'a StreamId {
         &self.schema.stream
     }
 
-    /// The task that emitted the row.
+    /// Returns the task that emitted the row.
     #[inline]
     pub fn source_task(&self) -> TaskId {
         self.source
     }
 
-    /// The key group, where the row came over a keyed edge.
+    /// Returns the row's key group, or [`KeyGroup::NONE`] if its grouping is not keyed.
     #[inline]
     pub fn group(&self) -> KeyGroup {
         self.group
     }
 
-    /// A copy that outlives the batch. Payloads are shared, not copied.
+    /// Returns a copy that outlives the batch. Payloads are shared as when cloning a [`Value`].
     pub fn to_owned(&self) -> OwnedTuple {
         OwnedTuple {
             values: self.values.into(),
@@ -198,7 +198,7 @@ impl<'a> Tuple<'a> {
     }
 }
 
-/// A row of its own.
+/// A row that owns its values.
 #[derive(Clone, Debug)]
 pub struct OwnedTuple {
     values: Box<[Value]>,
@@ -208,17 +208,17 @@ pub struct OwnedTuple {
 }
 
 impl OwnedTuple {
-    /// A row from its parts.
+    /// Creates a row from its parts.
     pub fn new(values: Box<[Value]>, schema: Arc<Schema>, source: TaskId, group: KeyGroup) -> Self {
         Self { values, schema, source, group }
     }
 
-    /// The row as a view, with everything a view can do.
+    /// Borrows the row as a [`Tuple`].
     pub fn view(&self) -> Tuple<'_> {
         Tuple::new(&self.values, &self.schema, self.source, self.group)
     }
 
-    /// The values, in the order of the declared fields.
+    /// Consumes the row and returns its values in field order.
     pub fn into_values(self) -> Box<[Value]> {
         self.values
     }

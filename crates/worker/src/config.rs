@@ -1,4 +1,4 @@
-//! A worker's configuration: its settings, their defaults and its rules, over what all daemons share.
+//! Defines the worker's settings, defaults and validation rules.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use squall_types::cluster::WorkerName;
 /// The port that workers listen on unless told otherwise.
 pub const PORT: u16 = 7500;
 
-/// All that a worker is told.
+/// A worker's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerConfig {
     /// What it is called; unset, it is called after where it is reached.
@@ -64,7 +64,7 @@ pub struct Slots {
     pub log_files: u32,
 }
 
-/// What a worker has; unset, what the machine has.
+/// The resources that a worker offers. Unset values default to the machine's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
     /// Hundredths of a core.
@@ -163,54 +163,61 @@ const MOST_SLOTS: u32 = 1_024;
 squall_daemon::settings! {
     WorkerConfig;
     "name", name, Some("\"worker-1\""),
-        "What this worker is called. Unset: the host where others reach it, with the port if that isn't 7500.";
+        "Name of this worker. Defaults to the advertised host, plus the port if it is not 7500.";
     "masters", masters, None,
-        "Masters, to find the cluster by. Any will do: it tells the worker of the others.";
+        "Master addresses used to join the cluster. One is enough: the worker discovers the others.";
     "listen", listen, None,
-        "Where it listens, to be seen to live: an address of this machine. Port 0 lets the system choose. Its slots listen on the same \
-         address, each on a port of the system's choice that it keeps.";
+        "Local address to listen on for liveness probes. Port 0 picks a free port. Slots listen on the same IP \
+         address, each on a system-assigned port that it keeps across restarts.";
     "advertise", advertise, Some("\"worker-1.example.org:7500\""),
-        "Where masters and other workers reach it; with port 0, at the port that it listens on. Unset: where it listens.";
+        "Address that masters and other workers connect to. Port 0 means the listening port. Defaults to `listen`.";
     "data_dir", data_dir, Some("\"/var/lib/squall/worker\""),
-        "Where it keeps what must survive it: what it was told to run, packages, its slots' folders. Unset: under the service's state \
-         directory, `/var/lib/squall` for root, the user's data directory for others.";
+        "Directory for the worker's persisted state, packages and slot directories. Defaults to a directory under the \
+         service's state directory, under `/var/lib/squall` for root, or under the user's data directory.";
     "zone", zone, None,
-        "What fails together with it, as a rack or a data centre. Executors of a topology are spread over zones.";
+        "Failure domain of this worker, such as a rack or data centre. A topology's executors are spread across \
+         zones.";
     "tags", tags, None,
-        "What components can ask for, as `gpu`.";
+        "Tags that components can require for placement, such as `gpu`.";
     "insecure", insecure, None,
-        "Lets it and its slots be reached from other machines in plain text: whoever reaches their ports can read their tuples and give \
-         them others. It is said at each start.";
+        "Allow plain-text connections from other machines to the worker and its slots. Anyone who can reach their \
+         ports can read and inject tuples. Logs a warning at every startup.";
     "token_file", token_file, Some("\"/etc/squall/worker.token\""),
-        "A file with a token of role `read`, for masters that ask for tokens and speak plain text. Over TLS the worker's certificate does.";
+        "File containing a token with the `read` role, for masters that require tokens without TLS. With TLS, the \
+         worker authenticates with its certificate.";
     "slots.count", slots.count, None,
-        "How many processes of topologies it runs at most, each of one topology.";
+        "Maximum number of slots. Each slot is a process that belongs to one topology.";
     "slots.environment", slots.environment, None,
-        "Variables of its own environment that slots get too, as `[\"PATH\", \"TZ\"]`. All others are kept from them.";
+        "Environment variables that slots inherit from the worker, such as `[\"PATH\", \"TZ\"]`. No others are \
+         inherited.";
     "slots.run_as", slots.run_as, Some("\"squall-slots\""),
-        "The user that they run as, by name or as `UID:GID`; the worker has to be root for that. Unset: the worker's own user.";
+        "User to run slots as: a name or `UID:GID`. Requires the worker to run as root. Defaults to the worker's \
+         user.";
     "slots.cpu_percent", slots.cpu_percent, Some("200"),
-        "The most CPU that one may use, in hundredths of a core, kept by a cgroup (version 2). Where the host doesn't let the worker, it says \
-         so. Unset: what there is.";
+        "CPU limit per slot, in percent of one core, enforced with cgroup v2. The worker warns if it cannot enforce \
+         the limit. Unlimited by default.";
     "slots.memory", slots.memory, Some("\"2GiB\""),
-        "The most memory that one may use, likewise. One that wants more is killed by the system, and started again.";
+        "Memory limit per slot, enforced with cgroup v2. A slot that exceeds it is killed and restarted. Unlimited by \
+         default.";
     "slots.log_size", slots.log_size, None,
-        "How large a slot's file of stdout, and that of stderr, may become before a new one is begun.";
+        "Size at which a slot's stdout or stderr log file is rotated.";
     "slots.log_files", slots.log_files, None,
-        "How many earlier files are kept of each.";
+        "Number of rotated files to keep for each log.";
     "capacity.cpu_percent", capacity.cpu_percent, Some("400"),
-        "How much CPU its slots may be given, in hundredths of a core. Unset: all cores of the machine.";
+        "Total CPU available for scheduling, in percent of one core. Defaults to all cores.";
     "capacity.memory", capacity.memory, Some("\"8GiB\""),
-        "How much memory its slots may be given. Unset: all of the machine's, or of the worker's cgroup where that may use less.";
+        "Total memory available for scheduling. Defaults to the machine's memory or the worker's cgroup limit, \
+         whichever is lower.";
     "http.listen", http.listen, None,
-        "Where `/metrics`, `/healthz` and `/readyz` are served. With `tls.cert` they speak HTTPS alone. An empty text: nowhere.";
+        "Address that serves `/metrics`, `/healthz` and `/readyz`. HTTPS only if `tls.cert` is set. An empty string \
+         disables the endpoints.";
     "tls.cert", tls.cert, Some("\"/etc/squall/worker.crt\""),
-        "This worker's certificate (`squall certs issue worker`), in PEM. Masters let it be the worker of that name, and no other. With it, \
-         slots speak TLS among each other too.";
+        "PEM certificate of this worker, from `squall certs issue worker`. The worker can register only under the \
+         name in the certificate. Also enables TLS between slots.";
     "tls.key", tls.key, Some("\"/etc/squall/worker.key\""),
-        "Its private key, in PEM.";
+        "PEM private key for `tls.cert`.";
     "tls.ca", tls.ca, Some("\"/etc/squall/ca.crt\""),
-        "The authority that signs for this cluster, in PEM.";
+        "PEM certificate of the cluster's certificate authority.";
 }
 
 #[cfg(test)]

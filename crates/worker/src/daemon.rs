@@ -1,4 +1,4 @@
-//! The loop that owns the worker's decisions: takes what happens, and sees to what is to be done.
+//! The worker's event loop, which feeds events to the state machine and performs its effects.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -37,7 +37,7 @@ const ROOM: Duration = Duration::from_secs(1);
 /// How long processes may take to end when the worker leaves.
 const LEAVING: Duration = Duration::from_secs(8);
 
-/// What a worker is made of.
+/// The dependencies of the event loop.
 pub(crate) struct Parts {
     pub config: WorkerConfig,
     pub name: WorkerName,
@@ -77,7 +77,7 @@ impl Parts {
                 return Err(WorkerError::disk(&self.config.data_dir)(error));
             }
             let reason = format!(
-                "{}: this worker waits for room on the disk of {}: {}",
+                "{}: waiting for free disk space in {}: {}",
                 codes::WORKER_DISK,
                 self.config.data_dir.display(),
                 chain(&error)
@@ -155,7 +155,7 @@ impl Daemon {
                 Some(heard) = self.parts.heard.recv() => self.hear(heard),
                 Some(ended) = self.tasks.join_next() => {
                     if ended.is_err() {
-                        return Err(WorkerError::Part { part: "what sees to a slot", panicked: true });
+                        return Err(WorkerError::Part { part: "a slot supervisor", panicked: true });
                     }
                     None
                 }
@@ -192,7 +192,7 @@ impl Daemon {
             Heard::Lost(why) => {
                 self.linked = false;
                 self.parts.metrics.linked.set(0);
-                let reason = format!("{}: no master is heard; the last: {why}", codes::NO_MASTER_HEARD);
+                let reason = format!("{}: no master is reachable; last error: {why}", codes::NO_MASTER_HEARD);
                 self.parts.readiness.send_replace(Readiness::NotReady { reason });
                 None
             }
@@ -211,7 +211,7 @@ impl Daemon {
         }
         if let Event::Exited { number, incarnation, exit } = &event {
             self.parts.metrics.failures.inc();
-            tracing::info!("slot {number}, life {incarnation}: {}", exit.how);
+            tracing::info!("slot {number}, incarnation {incarnation}: {}", exit.how);
             self.slots.remove(number);
         }
         let obeyed = matches!(event, Event::Desired(_) | Event::Leave);
@@ -242,7 +242,7 @@ impl Daemon {
             Ok(()) => self.unwritten = None,
             Err(error) => {
                 self.core.not_written();
-                let why = format!("what this worker obeys can't be written: {}", chain(&error));
+                let why = format!("cannot persist the worker's state: {}", chain(&error));
                 if self.unwritten.replace(why.clone()).is_none() {
                     tracing::error!(code = %codes::WORKER_DISK, "{why}");
                 }
@@ -261,7 +261,7 @@ impl Daemon {
                 }
             }
             Effect::Kill { number } => {
-                tracing::warn!("slot {number} is killed");
+                tracing::warn!("killing slot {number}");
                 if let Some(handle) = self.slots.get(&number) {
                     handle.kill();
                 }
@@ -293,7 +293,7 @@ impl Daemon {
                 // It is wanted, or it wouldn't be started.
                 let wanted = self.core.memory().wanted.get(&number).map(|it| it.program.topology.clone());
                 program.and_then(|it| {
-                    Ok((it, wanted.ok_or_else(|| NotStarted::System("nothing is wanted there".to_owned()))?))
+                    Ok((it, wanted.ok_or_else(|| NotStarted::System("the slot has no assignment".to_owned()))?))
                 })
             }
             Err(error) => Err(error),
@@ -375,12 +375,14 @@ impl Daemon {
         let unwritten = self.unwritten.iter().map(|cause| Concern {
             code: codes::WORKER_DISK,
             cause: cause.clone(),
-            next_step: "make room on the disk of the worker's data directory".to_owned(),
+            next_step: "free disk space in the worker's data directory".to_owned(),
         });
         let unlimited = self.parts.unlimited.iter().map(|why| Concern {
             code: codes::LIMITS_NOT_KEPT,
-            cause: format!("its slots run without the limits of CPU and memory that are set: {why}"),
-            next_step: "let the worker have a cgroup of its own (docs/operations.md), or leave out slots.cpu_percent and slots.memory".to_owned(),
+            cause: format!("cannot enforce slot CPU and memory limits: {why}"),
+            next_step:
+                "delegate a cgroup to the worker (docs/operations.md), or unset slots.cpu_percent and slots.memory"
+                    .to_owned(),
         });
         let concerns = self.core.concerns().into_iter().chain(unwritten).chain(unlimited);
         let new = Said { hello, concerns: concerns.map(|it| wire::concern(name, &it)).collect() };
@@ -399,7 +401,7 @@ impl Daemon {
                 self.parts.metrics.packages.set(i64::try_from(packages).unwrap_or(i64::MAX));
                 self.parts.metrics.package_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
             }
-            Err(error) => tracing::warn!(error = chain(&error), "packages can't be looked through"),
+            Err(error) => tracing::warn!(error = chain(&error), "cannot scan the package cache"),
         }
     }
 }

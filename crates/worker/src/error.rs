@@ -1,4 +1,4 @@
-//! What ends a worker, or keeps it from starting.
+//! Fatal worker errors, with their codes and suggested fixes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,11 +8,11 @@ use squall_daemon::certs::MaterialError;
 use squall_daemon::http::NotServed;
 use squall_types::{Code, codes};
 
-/// Why a worker doesn't start, or doesn't go on.
+/// An error that stops a worker or prevents it from starting.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WorkerError {
     /// It can't listen.
-    #[error("can't listen on {address}")]
+    #[error("cannot listen on {address}")]
     Listen {
         /// Where.
         address: SocketAddr,
@@ -21,10 +21,10 @@ pub enum WorkerError {
         source: Arc<std::io::Error>,
     },
     /// Another process uses its data.
-    #[error("another process uses {}", .0.display())]
+    #[error("another process is using {}", .0.display())]
     InUse(PathBuf),
     /// What it remembers can't be read.
-    #[error("{} is damaged: {what}", path.display())]
+    #[error("{} is corrupt: {what}", path.display())]
     Damaged {
         /// Which file.
         path: PathBuf,
@@ -32,7 +32,7 @@ pub enum WorkerError {
         what: &'static str,
     },
     /// Its disk refuses.
-    #[error("can't use {}", path.display())]
+    #[error("cannot access {}", path.display())]
     Disk {
         /// Which file or folder.
         path: PathBuf,
@@ -41,19 +41,19 @@ pub enum WorkerError {
         source: Arc<std::io::Error>,
     },
     /// Paths of its slots' sockets are longer than the system takes.
-    #[error("the path {} is too long for the sockets of slots", .0.display())]
+    #[error("the path {} is too long for slot sockets", .0.display())]
     PathTooLong(PathBuf),
     /// Its certificate is no use.
-    #[error("this worker's certificate is no use")]
+    #[error("cannot use this worker's certificate")]
     Certificate(#[source] Arc<MaterialError>),
     /// Monitoring can't be served.
-    #[error("monitoring can't be served")]
+    #[error("cannot serve the monitoring endpoints")]
     Monitoring(#[source] Arc<NotServed>),
     /// Slots can't run as the user that is wanted.
     #[error("{0}")]
     NoUser(String),
     /// A part of it ended that never should.
-    #[error("{part} ended by itself{}", if *.panicked { ": it panicked" } else { "" })]
+    #[error("{part} stopped unexpectedly{}", if *.panicked { ": it panicked" } else { "" })]
     Part {
         /// Which.
         part: &'static str,
@@ -80,17 +80,17 @@ impl WorkerError {
     /// What to do about it.
     pub fn next_step(&self) -> &'static str {
         match self {
-            Self::Listen { .. } => "see what else listens there, or set another address: listen",
-            Self::InUse(_) => "end the other worker, or give this one a data_dir of its own",
+            Self::Listen { .. } => "stop the process that uses this address, or change the listen setting",
+            Self::InUse(_) => "stop the other worker, or give this one its own data_dir",
             Self::Damaged { .. } => {
-                "move the file away: the worker comes back as a new one, and keeps the slots that it finds running"
+                "move the file away and restart the worker; it will adopt the slots that are still running"
             }
-            Self::Disk { .. } => "see who may use the data directory, and whether its disk is full",
+            Self::Disk { .. } => "check the data directory's permissions and free space",
             Self::PathTooLong(_) => "set a shorter data_dir",
             Self::Certificate(error) => error.next_step(),
             Self::Monitoring(error) => error.next_step(),
-            Self::NoUser(_) => "start the worker as root and name a user of this machine, or leave out slots.run_as",
-            Self::Part { .. } => "start the worker again, and report this with its log",
+            Self::NoUser(_) => "run the worker as root and set slots.run_as to a local user, or unset slots.run_as",
+            Self::Part { .. } => "restart the worker, and report this bug with the worker's log",
         }
     }
 

@@ -1,5 +1,6 @@
-//! Certificates of this worker's slots: one for a slot and the version of the topology that it runs. A slot that is started again has the same,
-//! so that others let it in also when no master is there to tell them of another.
+//! Stores one certificate per slot and topology version.
+//!
+//! A restarted slot reuses its certificate, so its peers accept it even if no master can distribute a new fingerprint.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,7 +16,7 @@ use squall_types::codes;
 
 use crate::core::Program;
 
-/// The certificates. Its clones are one.
+/// The slot certificates. Clones share the same store.
 #[derive(Clone)]
 pub(crate) struct Keys {
     folder: PathBuf,
@@ -86,7 +87,7 @@ impl Keys {
         // It is good for as long as this daemon lives; the next one would have to start the slot again.
         if let Err(error) = write(&path, &held) {
             let why = chain(&error);
-            tracing::warn!(code = %codes::WORKER_DISK, "the certificate of slot {number} can't be kept: {why}");
+            tracing::warn!(code = %codes::WORKER_DISK, "cannot save the certificate of slot {number}: {why}");
         }
         all.insert(number, held);
         Some(made)

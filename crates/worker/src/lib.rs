@@ -1,11 +1,11 @@
-//! The worker daemon: runs slots as the masters decide, and keeps them running, with masters or without.
+//! The worker daemon, which runs the slots that the masters assign and keeps them running during master outages.
 //!
-//! What it does is decided in [`core`], which is pure. Around it: a link to the leader through any master, packages
-//! from any master, and a task for each slot's process, which speaks with it over a socket in its folder. Processes outlive the daemon; the
-//! next one finds them by their sockets.
+//! The pure state machine in [`core`] makes all decisions. The other modules connect to the leader through any master,
+//! download packages, and supervise each slot process over a socket in its directory. Slot processes outlive the
+//! daemon; a restarted daemon adopts them through their sockets.
 //!
-//! Invariants: what is obeyed is on disk before it is acted on; no process is ended but by [`core`]'s word, or because it can't say who it
-//! is; this daemon's environment, and its certificate's key, are kept from slots.
+//! Invariants: the desired state is persisted before it is applied. A process is stopped only if [`core`] decides so or
+//! it fails to identify itself. Slots receive neither the daemon's environment nor its private key.
 
 pub mod config;
 pub mod core;

@@ -1,4 +1,4 @@
-//! How much CPU and memory a slot may use, where the host lets the worker see to that: by a cgroup (version 2) for each slot.
+//! Enforces slot CPU and memory limits with one cgroup (v2) per slot, if the host allows it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ const DAEMON: &str = "daemon";
 /// The period over which CPU time is counted out, in microseconds.
 const PERIOD: u64 = 100_000;
 
-/// What one slot may use; none: as much as there is.
+/// The resource limits of one slot. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
     /// Hundredths of a core.
@@ -21,16 +21,16 @@ pub(crate) struct Limits {
     pub memory: Option<Size>,
 }
 
-/// Why limits can't be kept.
+/// An error enforcing resource limits.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotKept {
-    #[error("{ROOT} has no cgroups of version 2")]
+    #[error("cgroup v2 is not mounted at {ROOT}")]
     NoCgroups,
-    #[error("the cgroup {} has no controller {missing}", group.display())]
+    #[error("cgroup {} lacks the {missing} controller", group.display())]
     NoController { group: PathBuf, missing: &'static str },
-    #[error("{} is a unit of systemd that doesn't delegate: it wants Delegate=yes and DelegateSubgroup={DAEMON}, which systemd knows from its version 254 on", .0.display())]
+    #[error("systemd unit {} does not delegate its cgroup; set Delegate=yes and DelegateSubgroup={DAEMON} (systemd 254 or later)", .0.display())]
     NotDelegated(PathBuf),
-    #[error("{} can't be written", path.display())]
+    #[error("cannot write {}", path.display())]
     Refused {
         path: PathBuf,
         #[source]

@@ -1,4 +1,4 @@
-//! The stream to the leader, through whichever master carries it.
+//! Maintains the worker's gRPC stream to the leader, through any master.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,14 +31,14 @@ const TOLD: usize = 32;
 /// Probes under way at once. More are left to others.
 const PROBES: usize = 256;
 
-/// What a worker says of itself and its slots now.
+/// The current status of the worker and its slots.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Said {
     pub hello: v1::Hello,
     pub concerns: Vec<v1::Concern>,
 }
 
-/// What a master says.
+/// An event from the connection to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
     /// It has let the worker in.
@@ -77,7 +77,7 @@ pub(crate) struct Link {
     pub welcome: bool,
 }
 
-/// Why a stream ended.
+/// The reason a stream ended.
 enum Over {
     /// The worker has said goodbye.
     Left,
@@ -105,7 +105,7 @@ impl Link {
                             told.clear();
                         }
                         if told.len() < TOLD && told.insert(line.clone()) {
-                            tracing::warn!("no word from {line}");
+                            tracing::warn!("no connection to master {line}");
                         }
                         if self.heard.send(Heard::Lost(line)).await.is_err() {
                             return;
@@ -131,19 +131,19 @@ impl Link {
             let mut down = client.link(upward).await.map_err(|status| reason(&status))?.into_inner();
             match down.message().await.map_err(|status| reason(&status))?.and_then(|message| message.kind) {
                 Some(Down::Welcome(welcome)) => Ok((down, welcome)),
-                Some(_) | None => Err("it said no welcome".to_owned()),
+                Some(_) | None => Err("the master sent no welcome message".to_owned()),
             }
         };
         let (down, welcome) = match timeout(WELCOME, opened).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(why)) => return Over::Lost(why),
-            Err(_) => return Over::Lost("it doesn't answer".to_owned()),
+            Err(_) => return Over::Lost("the master did not respond".to_owned()),
         };
         let cluster = match welcome.cluster_id.parse::<ClusterId>() {
             Ok(cluster) => cluster,
             Err(error) => return Over::Lost(error.to_string()),
         };
-        tracing::info!("linked to {cluster} through {master}");
+        tracing::info!("connected to cluster {cluster} through {master}");
         self.welcome = true;
         self.masters.told(&welcome.masters);
         self.ticket.is(welcome.ticket.clone());
@@ -156,7 +156,7 @@ impl Link {
     }
 }
 
-/// A stream on which the worker is welcome.
+/// A stream on which the worker has registered.
 struct Stream<'a> {
     link: &'a mut Link,
     cluster: ClusterId,
@@ -186,7 +186,7 @@ impl Stream<'_> {
                     heard_at = Instant::now();
                     match message {
                         Ok(Some(message)) => self.take(message).await,
-                        Ok(None) => Some(Over::Lost("it ended the stream".to_owned())),
+                        Ok(None) => Some(Over::Lost("the master closed the stream".to_owned())),
                         Err(status) => Some(Over::Lost(reason(&status))),
                     }
                 }
@@ -197,7 +197,7 @@ impl Stream<'_> {
                 Ok(()) = self.link.said.changed() => self.beat(),
                 Some(stats) = self.link.stats.recv() => self.say(Up::Stats(stats)),
                 () = sleep_until(heard_at + silence) => {
-                    Some(Over::Lost(format!("it was silent for {:.1} s", silence.as_secs_f64())))
+                    Some(Over::Lost(format!("the master was silent for {:.1} s", silence.as_secs_f64())))
                 }
             };
             if let Some(over) = over {
@@ -213,7 +213,7 @@ impl Stream<'_> {
                     let sent = self.link.heard.send(Heard::Desired(desired)).await;
                     sent.is_err().then_some(Over::Unheard)
                 }
-                Err(error) => Some(Over::Lost(format!("its state can't be read: {error}"))),
+                Err(error) => Some(Over::Lost(format!("cannot decode the desired state: {error}"))),
             },
             Down::Probe(probe) => {
                 if self.probing.len() < PROBES {
@@ -250,7 +250,7 @@ impl Stream<'_> {
     fn say(&self, kind: Up) -> Option<Over> {
         match self.up.try_send(WorkerMessage { kind: Some(kind) }) {
             Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => None,
-            Err(mpsc::error::TrySendError::Closed(_)) => Some(Over::Lost("it ended the stream".to_owned())),
+            Err(mpsc::error::TrySendError::Closed(_)) => Some(Over::Lost("the master closed the stream".to_owned())),
         }
     }
 

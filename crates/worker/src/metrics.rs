@@ -1,4 +1,4 @@
-//! What a worker counts, for Prometheus.
+//! Defines the worker's Prometheus metrics.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(crate) struct Kind {
     pub kind: &'static str,
 }
 
-/// What a worker counts. Each is a handle: cloning shares it.
+/// The worker's metrics. Clones share the same values.
 #[derive(Clone)]
 pub(crate) struct Metrics {
     registry: Arc<Registry>,
@@ -58,17 +58,13 @@ impl Metrics {
 
     fn register(&self, version: &'static str) -> Registry {
         let mut all = Registry::with_prefix("squall");
-        all.register("build", "The build that runs", Info::new([("version", version)]));
+        all.register("build", "Build information", Info::new([("version", version)]));
         let worker = all.sub_registry_with_prefix("worker");
         worker.register("slots", "Slots in use, by state", self.slots.clone());
-        worker.register("slot_starts", "Processes of slots that were started", self.starts.clone());
-        worker.register(
-            "slot_failures",
-            "Processes of slots that ended though nobody asked them to",
-            self.failures.clone(),
-        );
-        worker.register("linked", "1 while a master is heard", self.linked.clone());
-        worker.register("revision", "Place in the log of the state that is obeyed", self.revision.clone());
+        worker.register("slot_starts", "Slot processes started", self.starts.clone());
+        worker.register("slot_failures", "Slot processes that exited unexpectedly", self.failures.clone());
+        worker.register("linked", "1 if the worker is connected to a master, otherwise 0", self.linked.clone());
+        worker.register("revision", "Log revision of the applied desired state", self.revision.clone());
         worker.register("packages", "Packages on this worker's disk", self.packages.clone());
         let help = "Size of the packages on this worker's disk";
         worker.register_with_unit("package_size", help, Unit::Bytes, self.package_bytes.clone());

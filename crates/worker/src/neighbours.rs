@@ -1,4 +1,4 @@
-//! Looks after other workers, as [`Witness`] says.
+//! Probes the neighbouring workers that [`Witness`] selects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::core::{Neighbours, Witness};
 /// From so much on silence is told with each beat.
 const LONG: Duration = Duration::from_secs(1);
 
-/// When each of the others was there last.
+/// The time at which each neighbour was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Signs(BTreeMap<WorkerName, Instant>);
 

@@ -1,4 +1,4 @@
-//! A worker as a whole: what it listens on, what it runs, how it ends.
+//! Starts a worker's listeners and background tasks, and shuts them down.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const STATS: usize = 256;
 /// How long what is served may take once the worker stops.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// How a worker's connections are protected.
+/// A worker's TLS configuration.
 #[derive(Clone)]
 pub struct Secured {
     server: Server,
@@ -121,7 +121,7 @@ impl Node {
             listening.map_err(|source| WorkerError::Listen { address: config.listen, source: Arc::new(source) })?;
         let name = secured.name.clone().filter(|_| config.name.is_none()).unwrap_or_else(|| config.called(address));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
-        let starting = Readiness::NotReady { reason: "it has only just started".to_owned() };
+        let starting = Readiness::NotReady { reason: "the worker is starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
         let [leave, retire, settled] = std::array::from_fn(|_| CancellationToken::new());
         let stop = CancellationToken::new();
@@ -232,7 +232,7 @@ impl Node {
             }
         };
         if tokio::time::timeout(LONGEST, moved).await.is_err() {
-            tracing::warn!("not all that runs here has moved elsewhere in time, and ends");
+            tracing::warn!("timed out migrating work to other workers; stopping the remaining slots");
         }
     }
 
@@ -291,8 +291,8 @@ async fn supervise(
         let failed = match ended {
             Ok(Ok(())) if stop.is_cancelled() => None,
             Ok(Err(error)) => Some(error),
-            Ok(Ok(())) => Some(WorkerError::Part { part: "a part of the worker", panicked: false }),
-            Err(error) => Some(WorkerError::Part { part: "a part of the worker", panicked: error.is_panic() }),
+            Ok(Ok(())) => Some(WorkerError::Part { part: "a worker task", panicked: false }),
+            Err(error) => Some(WorkerError::Part { part: "a worker task", panicked: error.is_panic() }),
         };
         if let (Some(error), Ok(())) = (failed, &outcome) {
             tracing::error!(code = %error.code(), "{}; next: {}", chain(&error), error.next_step());
@@ -309,7 +309,7 @@ fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
     let user = config.slots.run_as.as_deref().map(SlotUser::find).transpose();
     let user = user.map_err(|error| WorkerError::NoUser(error.to_string()))?;
     if user.is_none() && config.tls_files().is_some() {
-        tracing::warn!("slots run as this worker's own user, and can read its key: `slots.run_as` keeps it from them");
+        tracing::warn!("slots run as the worker's user and can read its key; set `slots.run_as` to prevent this");
     }
     Ok(user)
 }
@@ -343,7 +343,7 @@ async fn answer(
         tokio::time::sleep(GRACE).await;
     };
     tokio::select! {
-        served = serving => served.map_err(|_| WorkerError::Part { part: "what answers probes", panicked: false }),
+        served = serving => served.map_err(|_| WorkerError::Part { part: "the probe server", panicked: false }),
         () = late => Ok(()),
     }
 }
@@ -375,8 +375,7 @@ fn allow(tls: bool, peer: &Peer) -> Result<(), Denied> {
         return Ok(());
     }
     let code = codes::NO_CREDENTIALS;
-    let text =
-        format!("{code}: this worker wants to know who calls, and there is no certificate\ngive --cert and --key\n");
+    let text = format!("{code}: this worker requires a client certificate\npass --cert and --key\n");
     Err(Denied { unknown: true, text })
 }
 
@@ -386,13 +385,13 @@ fn limits(config: &WorkerConfig) -> (Option<Cgroups>, Option<String>) {
     match Cgroups::open(wanted) {
         Ok(groups) => {
             if groups.is_some() {
-                tracing::info!("slots' limits of CPU and memory are kept by cgroups");
+                tracing::info!("enforcing slot CPU and memory limits with cgroups");
             }
             (groups, None)
         }
         Err(error) => {
             let why = chain(&error);
-            tracing::warn!(code = %codes::LIMITS_NOT_KEPT, "slots run without limits of CPU and memory: {why}");
+            tracing::warn!(code = %codes::LIMITS_NOT_KEPT, "cannot enforce slot CPU and memory limits: {why}");
             (None, Some(why))
         }
     }

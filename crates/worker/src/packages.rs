@@ -1,4 +1,4 @@
-//! Packages on the worker's disk: fetched from any master, checked, shared by its slots, and removed once nobody needs them.
+//! The package cache shared by a worker's slots. Downloads and verifies packages, and removes unused ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
@@ -34,7 +34,7 @@ pub(crate) struct Packages {
     unused: Arc<Mutex<BTreeMap<BlobId, Instant>>>,
 }
 
-/// How a file looks that nobody has touched.
+/// File metadata used to detect modification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
@@ -48,28 +48,28 @@ impl Stamp {
     }
 }
 
-/// Why a package can't be had.
+/// An error downloading or storing a package.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotHad {
     /// The disk is full.
-    #[error("there is no room on the worker's disk for package {}", .0.short())]
+    #[error("not enough disk space on the worker for package {}", .0.short())]
     NoRoom(BlobId),
     /// The disk refuses.
-    #[error("package {} can't be kept on the worker's disk: {source}", id.short())]
+    #[error("cannot store package {} on the worker's disk: {source}", id.short())]
     Disk {
         id: BlobId,
         #[source]
         source: io::Error,
     },
     /// No master gave it.
-    #[error("package {} can't be had from any master; the last, {master}, said: {what}", id.short())]
+    #[error("cannot download package {} from any master; last tried {master}: {what}", id.short())]
     Masters { id: BlobId, master: String, what: String },
 }
 
 /// What is shown for a token that stands in a file. It is read each time: it may have been replaced.
 fn bearer(file: &Path) -> Result<AsciiMetadataValue, String> {
-    let token = std::fs::read_to_string(file).map_err(|error| format!("{} can't be read: {error}", file.display()))?;
-    format!("Bearer {}", token.trim()).parse().map_err(|_| format!("{} has no token", file.display()))
+    let token = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    format!("Bearer {}", token.trim()).parse().map_err(|_| format!("invalid token in {}", file.display()))
 }
 
 impl Packages {
@@ -102,9 +102,9 @@ impl Packages {
         let mut hash = Sha256::default();
         read_into(&path, &mut hash)?;
         if BlobId::from_bytes(hash.finish()) != id {
-            tracing::warn!("package {} on this disk is damaged, and is fetched again", id.short());
+            tracing::warn!("cached package {} is corrupt; downloading it again", id.short());
             std::fs::remove_file(&path)?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the package is corrupt"));
         }
         lock(&self.checked).insert(id, stamp);
         Ok(path)
@@ -119,7 +119,7 @@ impl Packages {
         for master in masters {
             match self.fetch_from(id, &master).await {
                 Ok(()) => {
-                    tracing::info!("package {} was fetched from {master}", id.short());
+                    tracing::info!("downloaded package {} from {master}", id.short());
                     return Ok(());
                 }
                 Err(error @ (NotHad::NoRoom(_) | NotHad::Disk { .. })) => return Err(error),
@@ -148,11 +148,11 @@ impl Packages {
         }
         let mut client = BlobsClient::new(self.peers.channel(master));
         let answer = tokio::time::timeout(PATIENCE, client.get(request)).await;
-        let answer = answer.map_err(|_| refused("it doesn't answer".to_owned()))?;
+        let answer = answer.map_err(|_| refused("the master did not respond".to_owned()))?;
         let mut chunks = answer.map_err(|status| refused(status.message().to_owned()))?.into_inner();
         loop {
             let chunk = tokio::time::timeout(PATIENCE, chunks.message()).await;
-            let chunk = chunk.map_err(|_| refused("it fell silent".to_owned()))?;
+            let chunk = chunk.map_err(|_| refused("the download stalled".to_owned()))?;
             let Some(chunk) = chunk.map_err(|status| refused(status.message().to_owned()))? else { break };
             let written = tokio::task::spawn_blocking(move || {
                 hash.update(&chunk.data);
@@ -170,7 +170,7 @@ impl Packages {
         let (this, whole) = (self.clone(), BlobId::from_bytes(hash.finish()) == id);
         if !whole {
             let _ = std::fs::remove_file(&part);
-            return Err(refused("what came isn't what the package's name says".to_owned()));
+            return Err(refused("the downloaded data does not match the package's checksum".to_owned()));
         }
         let published = tokio::task::spawn_blocking(move || this.publish(id, &file, &part)).await;
         published.map_err(io::Error::other).flatten().map_err(disk)
@@ -200,7 +200,7 @@ impl Packages {
                 std::fs::remove_file(entry.path())?;
                 lock(&self.checked).remove(&id);
                 (there, bytes) = (there - 1, bytes - length);
-                tracing::info!("package {} is no longer needed, and was removed", id.short());
+                tracing::info!("removed unused package {}", id.short());
             }
         }
         // Those whose time is up are gone: one that comes back has all of it again.

@@ -1,4 +1,4 @@
-//! The worker's data directory: who uses it, and what the worker remembers there.
+//! Locks the worker's data directory, and reads and writes the persisted state in it.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -96,7 +96,7 @@ impl Store {
             Ok(text) => decode(&text).map_err(|what| WorkerError::Damaged { path, what }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Memory::default()),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                Err(WorkerError::Damaged { path, what: "it is no text" })
+                Err(WorkerError::Damaged { path, what: "invalid UTF-8" })
             }
             Err(error) => Err(WorkerError::disk(path)(error)),
         }
@@ -128,13 +128,13 @@ fn encode(memory: &Memory) -> String {
 }
 
 fn decode(text: &str) -> Result<Memory, &'static str> {
-    let (head, body) = text.split_once('\n').ok_or("it is cut off")?;
-    let sum = head.strip_prefix(MAGIC).ok_or("it was not written by this release or an earlier one")?;
-    let body = body.strip_suffix('\n').ok_or("it is cut off")?;
+    let (head, body) = text.split_once('\n').ok_or("the file is truncated")?;
+    let sum = head.strip_prefix(MAGIC).ok_or("unknown format, possibly from a newer release")?;
+    let body = body.strip_suffix('\n').ok_or("the file is truncated")?;
     if sum.trim() != checksum(body) {
-        return Err("its checksum is wrong");
+        return Err("checksum mismatch");
     }
-    serde_json::from_str(body).map_err(|_| "it was not written by this release or an earlier one")
+    serde_json::from_str(body).map_err(|_| "unknown format, possibly from a newer release")
 }
 
 fn checksum(body: &str) -> String {

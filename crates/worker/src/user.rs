@@ -1,4 +1,4 @@
-//! The user that slots run as, if it is another than the worker's.
+//! Resolves the `slots.run_as` user.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -15,14 +15,14 @@ pub(crate) struct SlotUser {
     pub gid: u32,
 }
 
-/// Why slots can't run as that user.
+/// An error resolving or using the `slots.run_as` user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoUser {
-    #[error("slots.run_as is {0:?}, and only a worker that runs as root can start processes of others")]
+    #[error("slots.run_as is {0:?}, but the worker must run as root to switch users")]
     NotRoot(String),
-    #[error("slots.run_as is {0:?}, and this machine has no such user")]
+    #[error("slots.run_as is {0:?}, but this machine has no such user")]
     Unknown(String),
-    #[error("slots.run_as is {0:?}, which is root: leave it out, or name a user with fewer rights")]
+    #[error("slots.run_as is {0:?}, which is root; unset it or choose an unprivileged user")]
     Root(String),
 }
 

@@ -1,4 +1,4 @@
-//! What goes over the network and over slots' sockets, turned into the vocabulary and back.
+//! Converts between the worker's types and the protobuf messages exchanged with masters and slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ use crate::core::{
 };
 use crate::keys::Keys;
 
-/// Something can't be what it should be.
+/// An invalid field in a received message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} can't be {value:?}")]
+#[error("invalid {what}: {value:?}")]
 pub struct Unreadable {
     what: &'static str,
     value: String,
@@ -46,7 +46,7 @@ pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) ->
     let peers = state.slots.iter().flat_map(|slot| &slot.peers).filter(|peer| peer.over);
     let over = peers.map(|peer| place(peer.slot.as_ref())).collect::<Result<_, _>>()?;
     let slots = state.slots.into_iter().map(|slot| {
-        let number = small("a slot's number", slot.number)?;
+        let number = small("slot number", slot.number)?;
         Ok((number, wanted(&SlotId { worker: own.clone(), number }, slot)?))
     });
     Ok(Desired { cluster, age, slots: slots.collect::<Result<_, _>>()?, over })
@@ -71,10 +71,10 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<Wanted, Unreadable> {
     }
     let change = slot.change.as_ref().map(|change| self::change(change, &mut slots)).transpose()?.flatten();
     let upgrade = slot.upgrade.as_ref().map(|part| self::part(part, &mut certificates)).transpose()?.flatten();
-    let package = Some(slot.package).filter(|it| !it.is_empty()).map(|it| parsed("a package", &it)).transpose()?;
+    let package = Some(slot.package).filter(|it| !it.is_empty()).map(|it| parsed("package id", &it)).transpose()?;
     Ok(Wanted {
         program: Program {
-            topology: parsed("a topology's name", &slot.topology)?,
+            topology: parsed("topology name", &slot.topology)?,
             version: TopologyVersion::new(slot.topology_version),
             package,
             shape: shape(&slot.description)?,
@@ -142,7 +142,7 @@ fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Opt
 fn shape(description: &str) -> Result<u64, Unreadable> {
     let mut topology: serde_json::Value = match description {
         "" => serde_json::Value::Null,
-        text => serde_json::from_str(text).map_err(|_| unreadable("a topology", "what is no JSON"))?,
+        text => serde_json::from_str(text).map_err(|_| unreadable("topology", "malformed JSON"))?,
     };
     let components = topology.get_mut("components").and_then(serde_json::Value::as_array_mut);
     for component in components.into_iter().flatten().filter_map(serde_json::Value::as_object_mut) {
@@ -153,13 +153,13 @@ fn shape(description: &str) -> Result<u64, Unreadable> {
 }
 
 fn executor(first: u32, last: u32) -> Result<ExecutorId, Unreadable> {
-    let task = |number| Ok(TaskId::new(small("a task", number)?));
+    let task = |number| Ok(TaskId::new(small("task id", number)?));
     Ok(ExecutorId { first: task(first)?, last: task(last)? })
 }
 
 fn place(slot: Option<&v1::Slot>) -> Result<SlotId, Unreadable> {
-    let slot = slot.ok_or_else(|| unreadable("a slot", "nothing"))?;
-    Ok(SlotId { worker: parsed("a worker's name", &slot.worker)?, number: small("a slot's number", slot.number)? })
+    let slot = slot.ok_or_else(|| unreadable("slot", "nothing"))?;
+    Ok(SlotId { worker: parsed("worker name", &slot.worker)?, number: small("slot number", slot.number)? })
 }
 
 /// A slot's report, as masters take it.
@@ -284,13 +284,13 @@ pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, Un
     let package = Some(&identity.package).filter(|it| !it.is_empty());
     let executors = identity.executors.iter().map(|it| executor(it.first_task, it.last_task));
     Ok(Identity {
-        cluster: parsed("a cluster's id", &identity.cluster_id)?,
+        cluster: parsed("cluster id", &identity.cluster_id)?,
         epoch: Epoch::new(identity.epoch),
         incarnation: SlotIncarnation::new(identity.incarnation),
         program: Program {
-            topology: parsed("a topology's name", &identity.topology)?,
+            topology: parsed("topology name", &identity.topology)?,
             version: TopologyVersion::new(identity.topology_version),
-            package: package.map(|it| parsed("a package", it)).transpose()?,
+            package: package.map(|it| parsed("package id", it)).transpose()?,
             shape: identity.shape,
             executors: executors.collect::<Result<_, _>>()?,
         },

@@ -1,4 +1,4 @@
-//! The end that is called.
+//! Accepts plain-text and TLS connections and identifies the client.
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ const SPEAK_TLS: &str = "SQ6107: this port speaks TLS, and the client plain text
 const SPEAK_PLAIN: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 55\r\n\r\n\
 SQ6108: this port speaks plain text, and the client TLS";
 
-/// Who is at the other end of a connection. Each request carries it in its extensions.
+/// The remote end of a connection, stored in each request's extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// Where it calls from; unknown in a simulation without addresses.
@@ -44,7 +44,7 @@ pub struct Peer {
     pub identity: Shown,
 }
 
-/// How calls are taken: in plain text, or with TLS.
+/// An acceptor for either plain-text or TLS connections.
 #[derive(Clone)]
 pub struct Server(Option<TlsAcceptor>);
 

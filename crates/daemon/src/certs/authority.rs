@@ -1,4 +1,4 @@
-//! A cluster's authority: it signs certificates for masters, workers and people.
+//! The cluster's certificate authority (CA), which signs certificates for masters, workers and users.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct Issued {
     pub key: String,
 }
 
-/// What a certificate is wanted for.
+/// The parameters of a certificate to issue.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// Who will hold it.
@@ -41,20 +41,20 @@ pub struct Request {
     pub valid_for: Duration,
 }
 
-/// Why there is no certificate.
+/// An error issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertError {
     /// The authority's files aren't one.
-    #[error("this is no authority's certificate and key")]
+    #[error("invalid CA certificate or key")]
     NoAuthority(#[source] rcgen::Error),
     /// It can't be signed.
-    #[error("the certificate can't be signed")]
+    #[error("cannot sign the certificate")]
     NotSigned(#[source] rcgen::Error),
     /// Somebody is to be reached where nobody can be.
-    #[error("{0:?} is neither a host's name nor an IP address")]
+    #[error("{0:?} is not a host name or an IP address")]
     NotAHost(String),
     /// It ends after the year 9999, or begins before time.
-    #[error("a certificate can't be good for so long")]
+    #[error("the certificate's validity period is too long")]
     TooLong,
 }
 
@@ -67,15 +67,17 @@ impl CertError {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::NoAuthority(_) => "name the folder that `squall certs init` filled: it has ca.crt and ca.key",
-            Self::NotSigned(_) => "make another authority with `squall certs init`; this one's key can't sign",
+            Self::NoAuthority(_) => {
+                "use the directory created by `squall certs init`, which contains ca.crt and ca.key"
+            }
+            Self::NotSigned(_) => "this CA's key cannot sign; create a new CA with `squall certs init`",
             Self::NotAHost(_) => "write --host as master-1.example.org or 10.0.0.1, without a port",
-            Self::TooLong => "give a shorter --valid-for",
+            Self::TooLong => "pass a smaller --days",
         }
     }
 }
 
-/// Signs for one cluster. Whoever has its key can let anyone in: it belongs on no daemon's machine.
+/// A cluster's CA. Its key grants full access to the cluster, so keep the key off the daemons' machines.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }

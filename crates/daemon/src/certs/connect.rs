@@ -1,4 +1,4 @@
-//! The end that calls.
+//! Opens plain-text and TLS connections to daemons and slots.
 
 use std::io;
 use std::path::Path;
@@ -20,7 +20,7 @@ use super::verify::{Expected, KindVerifier};
 use crate::config::HostPort;
 use squall_types::cluster::Fingerprint;
 
-/// How daemons are called: in plain text, or with TLS.
+/// A connector for either plain-text or TLS connections.
 #[derive(Clone)]
 pub struct Client(Option<TlsConnector>);
 

@@ -1,4 +1,4 @@
-//! Why two ends don't come together, said at each end.
+//! Classifies TLS handshake failures, so that both client and server report an error code.
 
 use std::error::Error;
 use std::io;
@@ -6,7 +6,7 @@ use std::io;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use squall_types::{Code, codes};
 
-/// Which end says it.
+/// The side of a connection that reports a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// The one that was called.
@@ -15,50 +15,50 @@ pub enum End {
     Client,
 }
 
-/// Why a connection isn't handed on.
+/// A failed handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFault {
     /// Plain text came to a port that speaks TLS.
-    #[error("the client speaks plain text, and this port speaks TLS")]
+    #[error("the client sent plain text, but this port requires TLS")]
     PlainClient,
     /// The server speaks TLS, and plain text was tried.
-    #[error("the server speaks TLS on this port, and this client plain text")]
+    #[error("the server requires TLS, but this client sent plain text")]
     TlsServer,
     /// TLS came to a port that speaks plain text.
-    #[error("the client speaks TLS, and this port plain text")]
+    #[error("the client uses TLS, but this port serves plain text")]
     TlsClient,
     /// The server speaks plain text, and TLS was tried.
-    #[error("the server speaks plain text on this port, and this client TLS")]
+    #[error("the server serves plain text, but this client uses TLS")]
     PlainServer,
     /// The other's certificate is of another time.
-    #[error("the other end's certificate is expired, or not good yet")]
+    #[error("the peer's certificate is expired or not yet valid")]
     PeerExpired(#[source] rustls::Error),
     /// Ours is, says the other.
-    #[error("the other end says that our certificate is expired, or not good yet")]
+    #[error("the peer rejected our certificate as expired or not yet valid")]
     OwnExpired(#[source] rustls::Error),
     /// The other's certificate isn't our authority's.
-    #[error("the other end's certificate isn't signed by this cluster's authority")]
+    #[error("the peer's certificate is not signed by this cluster's CA")]
     PeerUnknown(#[source] rustls::Error),
     /// Ours isn't, says the other.
-    #[error("the other end doesn't know the authority that signed our certificate")]
+    #[error("the peer does not trust the CA that signed our certificate")]
     OwnUnknown(#[source] rustls::Error),
     /// The other's certificate is for another host.
-    #[error("the other end's certificate is for another host")]
+    #[error("the peer's certificate is for another host")]
     WrongHost(#[source] rustls::Error),
     /// The other is signed for, but isn't who is wanted.
-    #[error("the other end's certificate is that of {found}, and a master's is wanted")]
+    #[error("expected a master certificate, but the peer's certificate identifies {found}")]
     WrongKind {
         /// Whose it is.
         found: String,
     },
     /// A certificate is wanted, and none was shown.
-    #[error("the other end wants a certificate, and there is none")]
+    #[error("the peer requires a client certificate")]
     NoCertificate(#[source] rustls::Error),
     /// Another thing that TLS doesn't like.
-    #[error("TLS can't be agreed on")]
+    #[error("TLS handshake failed")]
     Other(#[source] rustls::Error),
     /// The connection broke, or was silent too long.
-    #[error("the connection broke before it was agreed on")]
+    #[error("the connection was lost during the handshake")]
     Broken(#[source] io::Error),
 }
 
@@ -87,21 +87,21 @@ impl TlsFault {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::PlainClient => "give that client the authority's certificate (--ca, or tls.ca)",
-            Self::TlsServer => "give --ca with the authority's certificate, and --token, or --cert and --key",
-            Self::TlsClient => "set tls.cert, tls.key and tls.ca here, or take the certificates from that client",
-            Self::PlainServer => "leave out --ca, --cert and --key; or set tls.cert, tls.key and tls.ca at the server",
-            Self::PeerExpired(_) => {
-                "issue a new certificate for the other end with `squall certs issue`, and look at both clocks"
+            Self::PlainClient => "configure the client with the CA certificate (--ca or tls.ca)",
+            Self::TlsServer => {
+                "pass the CA certificate with --ca, and authenticate with --token or with --cert and --key"
             }
-            Self::OwnExpired(_) => "issue a new certificate with `squall certs issue`, and look at both clocks",
+            Self::TlsClient => "set tls.cert, tls.key and tls.ca on this server, or disable TLS on the client",
+            Self::PlainServer => "omit --ca, --cert and --key, or set tls.cert, tls.key and tls.ca on the server",
+            Self::PeerExpired(_) => "check both clocks, or renew the peer's certificate with `squall certs issue`",
+            Self::OwnExpired(_) => "check both clocks, or renew the certificate with `squall certs issue`",
             Self::PeerUnknown(_) | Self::OwnUnknown(_) => {
-                "give both ends certificates of the same authority: compare the ca.crt that each has"
+                "compare ca.crt on both sides; their certificates must come from the same CA"
             }
-            Self::WrongHost(_) => "issue it with a --host for each name and address by which it is called",
-            Self::WrongKind { .. } => "look where this address leads: only a master may answer there",
-            Self::NoCertificate(_) => "give --cert and --key, or a token",
-            Self::Other(_) | Self::Broken(_) => "look into the log of the other end, which says what it saw",
+            Self::WrongHost(_) => "reissue the certificate with a --host for each name and address that clients use",
+            Self::WrongKind { .. } => "check that this address belongs to a master",
+            Self::NoCertificate(_) => "pass --cert and --key, or a token",
+            Self::Other(_) | Self::Broken(_) => "check the peer's log for the cause",
         }
     }
 

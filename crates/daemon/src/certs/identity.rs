@@ -1,4 +1,4 @@
-//! What a certificate is for.
+//! Encodes and parses the identity in a certificate: a master, a worker or a user.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use squall_types::cluster::{MasterName, Role, UserName, WorkerName};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Who holds a certificate. It stands there as a URI: `squall:master:NAME`, `squall:worker:NAME`, `squall:user:ROLE:NAME`.
+/// A certificate's holder, encoded as a URI: `squall:master:NAME`, `squall:worker:NAME` or `squall:user:ROLE:NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
     /// A master.
@@ -23,8 +23,8 @@ pub enum Identity {
     },
 }
 
-/// Who is at the other end of a connection by its certificate: none, if it showed none; an error, if it showed one that the authority has
-/// signed, and that doesn't say whose it is.
+/// The identity that a peer presented: `None` without a certificate, or an error if the CA signed the certificate but
+/// it contains no valid identity.
 pub type Shown = Result<Option<Identity>, NotAnIdentity>;
 
 impl Identity {
@@ -76,20 +76,20 @@ impl fmt::Display for Identity {
     }
 }
 
-/// A certificate doesn't say whose it is.
+/// An error reading the identity from a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAnIdentity {
     /// It is no certificate.
-    #[error("it can't be read as an X.509 certificate")]
+    #[error("invalid X.509 certificate")]
     Unreadable,
     /// It has no name of Squall's.
-    #[error("it has no squall: name among its subject alternative names")]
+    #[error("the certificate has no squall: URI among its subject alternative names")]
     Unsaid,
     /// It has several.
-    #[error("it has more than one squall: name among its subject alternative names")]
+    #[error("the certificate has more than one squall: URI among its subject alternative names")]
     Ambiguous,
     /// Its name says nothing that is known.
-    #[error("its name {0:?} is no squall:master:NAME, squall:worker:NAME or squall:user:ROLE:NAME")]
+    #[error("invalid identity {0:?}; expected squall:master:NAME, squall:worker:NAME or squall:user:ROLE:NAME")]
     Malformed(String),
 }
 

@@ -1,4 +1,4 @@
-//! Certificates and keys as they lie in files.
+//! Loads and validates certificate, key and CA files.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -25,11 +25,11 @@ pub struct Material {
     identity: Identity,
 }
 
-/// Why certificates can't be used.
+/// An error loading or validating TLS files.
 #[derive(Debug, thiserror::Error)]
 pub enum MaterialError {
     /// A file can't be read.
-    #[error("can't read {}", path.display())]
+    #[error("cannot read {}", path.display())]
     Unreadable {
         /// Which file.
         path: PathBuf,
@@ -37,7 +37,7 @@ pub enum MaterialError {
         source: std::io::Error,
     },
     /// A file doesn't have what it should.
-    #[error("{} has no {what} in PEM", path.display())]
+    #[error("{} contains no PEM {what}", path.display())]
     Malformed {
         /// Which file.
         path: PathBuf,
@@ -45,7 +45,7 @@ pub enum MaterialError {
         what: &'static str,
     },
     /// The certificate doesn't say whose it is.
-    #[error("{} is no certificate that `squall certs` made", path.display())]
+    #[error("certificate {} has no valid Squall identity", path.display())]
     Nobody {
         /// Which file.
         path: PathBuf,
@@ -53,7 +53,7 @@ pub enum MaterialError {
         source: NotAnIdentity,
     },
     /// The key is another's.
-    #[error("{} is not the key of {}", key.display(), cert.display())]
+    #[error("key {} does not match certificate {}", key.display(), cert.display())]
     KeyMismatch {
         /// The key's file.
         key: PathBuf,
@@ -61,7 +61,7 @@ pub enum MaterialError {
         cert: PathBuf,
     },
     /// It is too late, or too early.
-    #[error("{} is good from {from} to {to}, and not now", path.display())]
+    #[error("certificate {} is only valid from {from} to {to}", path.display())]
     Expired {
         /// Which file.
         path: PathBuf,
@@ -71,7 +71,7 @@ pub enum MaterialError {
         to: String,
     },
     /// Others can't tell that it is one of theirs.
-    #[error("{} was not signed by an authority in {}", cert.display(), ca.display())]
+    #[error("{} is not signed by a CA in {}", cert.display(), ca.display())]
     Stranger {
         /// The certificate's file.
         cert: PathBuf,
@@ -79,7 +79,7 @@ pub enum MaterialError {
         ca: PathBuf,
     },
     /// Whoever calls finds another's certificate.
-    #[error("{} isn't for {host}, where it is to be reached", path.display())]
+    #[error("certificate {} is not valid for the advertised host {host}", path.display())]
     WrongHost {
         /// Which file.
         path: PathBuf,
@@ -87,7 +87,7 @@ pub enum MaterialError {
         host: String,
     },
     /// It is for somebody else.
-    #[error("{} is the certificate of a {found}, and a {wanted}'s is wanted", path.display())]
+    #[error("{} is a {found} certificate, but a {wanted} certificate is required", path.display())]
     WrongKind {
         /// Which file.
         path: PathBuf,
@@ -115,18 +115,19 @@ impl MaterialError {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::Unreadable { .. } => "check the file's name and who may read it",
-            Self::Malformed { .. } => {
-                "look whether certificate, key and authority were taken for each other: cert, key and ca are three files"
-            }
-            Self::Nobody { .. } => "make one with `squall certs issue`",
-            Self::KeyMismatch { .. } => "take the key that was written beside the certificate",
-            Self::Expired { .. } => "issue a new one with `squall certs issue`, or set this machine's clock",
-            Self::Stranger { .. } => "take the ca.crt of those who signed it, or have those of this cluster issue one",
+            Self::Unreadable { .. } => "check the file's path and permissions",
+            Self::Malformed { .. } => "check that the cert, key and ca files are not swapped",
+            Self::Nobody { .. } => "create a certificate with `squall certs issue`",
+            Self::KeyMismatch { .. } => "use the key that was issued with the certificate",
+            Self::Expired { .. } => "renew the certificate with `squall certs issue`, or correct this machine's clock",
+            Self::Stranger { .. } => "use the ca.crt that signed the certificate, or reissue it with this cluster's CA",
             Self::WrongHost { .. } => {
-                "issue one for that name with `squall certs issue … --host`, or set `advertise` to a name that it is for"
+                "reissue the certificate with `squall certs issue … --host`, or set `advertise` to a host that it \
+                 covers"
             }
-            Self::WrongKind { .. } => "issue one of the right kind: `squall certs issue master`, `worker` or `user`",
+            Self::WrongKind { .. } => {
+                "issue the right kind of certificate: `squall certs issue master`, `worker` or `user`"
+            }
         }
     }
 }
@@ -192,7 +193,7 @@ pub fn roots(path: &Path) -> Result<RootCertStore, MaterialError> {
     for certificate in certificates(path)? {
         roots
             .add(certificate)
-            .map_err(|_| MaterialError::Malformed { path: path.to_owned(), what: "authority's certificate" })?;
+            .map_err(|_| MaterialError::Malformed { path: path.to_owned(), what: "CA certificate" })?;
     }
     Ok(roots)
 }

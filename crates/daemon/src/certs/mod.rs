@@ -1,10 +1,11 @@
-//! Who is at the other end: certificates, and the connections that they protect.
+//! Issues certificates and authenticates connections with TLS.
 //!
-//! One authority signs for one cluster. Each certificate says in its subject alternative names what it is for ([`Identity`]): a master, a
-//! worker, or a person with a role; slots have certificates that nobody signs ([`SlotCredential`]). A connection is only handed on once it is known which it is.
+//! Each cluster has one certificate authority (CA). A certificate's subject alternative names hold its [`Identity`]: a
+//! master, a worker, or a user with a role. Slots use self-signed certificates ([`SlotCredential`]). A connection
+//! reaches the application only after its peer is identified.
 //!
-//! Invariants: a certificate of one kind is never taken for another; time comes in as an argument or a [`TimeProvider`]; what fails is a
-//! [`TlsFault`] with a code at both ends, plain text on a TLS port and TLS on a plain port too.
+//! Invariants: one kind of certificate is never accepted as another. Time comes from an argument or a [`TimeProvider`].
+//! Both sides report a failed handshake as a [`TlsFault`] with a code, even if only one uses TLS.
 
 mod accept;
 mod authority;

@@ -1,4 +1,4 @@
-//! A stream of which the first bytes have been read already.
+//! Replays the bytes that were read from a stream to detect its protocol.
 
 use std::io;
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// Gives what was read ahead first, then what comes.
+/// A stream that yields a buffered prefix before reading from the underlying stream.
 #[derive(Debug)]
 pub struct Prefixed<S> {
     ahead: Vec<u8>,

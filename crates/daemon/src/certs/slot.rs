@@ -1,6 +1,8 @@
-//! Certificates of slots. Nobody signs for a slot: its worker makes it one and says by what it is known, the leader tells that to the
-//! topology's other slots, and those let in and call none but it. So a slot's certificate is good for nothing else, no machine has a key
-//! that could sign another, and a slot is let in again when no master is there to ask.
+//! Creates and verifies the self-signed certificates of slots.
+//!
+//! A worker creates each slot's certificate and reports its fingerprint. The leader sends the fingerprint to the
+//! topology's other slots, which pin it. The certificate therefore grants no other access, no machine needs a signing
+//! key, and a slot can reconnect while the masters are unavailable.
 
 use std::sync::Arc;
 
@@ -52,12 +54,12 @@ impl SlotCredential {
     }
 }
 
-/// The certificate is another's than the slot's that was called.
+/// The peer presented a certificate other than the pinned one.
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate isn't the one that is known of this slot")]
+#[error("the certificate does not match the slot's fingerprint")]
 struct NotThatSlot;
 
-/// Takes one certificate.
+/// A verifier that accepts only the pinned certificate.
 #[derive(Debug)]
 pub(super) struct SlotVerifier {
     pub known: Fingerprint,

@@ -1,4 +1,4 @@
-//! A server's certificate must be of the kind that is called: a worker's, though signed by the same authority, must not pass for a master's.
+//! Verifies the kind of a server's certificate, so that a worker signed by the same CA cannot impersonate a master.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use super::identity::Identity;
 
 /// The certificate is signed by the authority, but no master holds it.
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate is that of {0}, and no master's")]
+#[error("expected a master certificate, found {0}")]
 pub struct NotAMaster(pub String);
 
-/// Who may be at the other end.
+/// The kinds of server that a client accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
     /// A master.
@@ -29,7 +29,7 @@ impl Expected {
     }
 }
 
-/// What WebPKI checks, and that it is of the kind that is expected.
+/// A WebPKI verifier that also checks the kind of identity.
 #[derive(Debug)]
 pub struct KindVerifier(pub Arc<WebPkiServerVerifier>, pub Expected);
 
@@ -46,7 +46,7 @@ impl ServerCertVerifier for KindVerifier {
         let found = match Identity::of(end_entity) {
             Ok(found) if self.1.takes(&found) => return Ok(verified),
             Ok(other) => other.to_string(),
-            Err(_) => "nobody".to_owned(),
+            Err(_) => "an unknown holder".to_owned(),
         };
         Err(CertificateError::Other(OtherError(Arc::new(NotAMaster(found)))).into())
     }

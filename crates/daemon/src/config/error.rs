@@ -1,4 +1,4 @@
-//! What is wrong with a configuration.
+//! Configuration errors, with their codes and suggested fixes.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,11 +10,11 @@ use super::raw::Raw;
 use super::rules::Broken;
 use super::take::NotTaken;
 
-/// One thing that is wrong.
+/// A single configuration error.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file can't be read.
-    #[error("can't read the configuration {}", path.display())]
+    #[error("cannot read configuration file {}", path.display())]
     Unreadable {
         /// Which file.
         path: PathBuf,
@@ -22,7 +22,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The file is no TOML.
-    #[error("{origin}: this is no TOML: {message}")]
+    #[error("{origin}: invalid TOML: {message}")]
     Syntax {
         /// Where.
         origin: Origin,
@@ -30,7 +30,7 @@ pub enum ConfigError {
         message: String,
     },
     /// There is no such setting.
-    #[error("{origin}: there is no setting {key}")]
+    #[error("{origin}: unknown setting {key}")]
     Unknown {
         /// Where it was set.
         origin: Origin,
@@ -40,7 +40,7 @@ pub enum ConfigError {
         nearest: Option<String>,
     },
     /// The value is not what the setting takes.
-    #[error("{origin}: {key} can't be {value}")]
+    #[error("{origin}: invalid value for {key}: {value}")]
     Malformed {
         /// Where it was set.
         origin: Origin,
@@ -55,7 +55,7 @@ pub enum ConfigError {
     #[error(transparent)]
     Broken(#[from] Broken),
     /// There is no place for data.
-    #[error("nothing says where the data goes: data_dir isn't set, and there is no HOME")]
+    #[error("no data directory: neither data_dir nor HOME is set")]
     Homeless,
 }
 
@@ -75,12 +75,12 @@ impl ConfigError {
     /// What to do next.
     pub fn next_step(&self) -> String {
         match self {
-            Self::Unreadable { .. } => "check the file's name and who may read it".to_owned(),
-            Self::Syntax { .. } => "mend that line, then `squall config check FILE`".to_owned(),
+            Self::Unreadable { .. } => "check the file's path and permissions".to_owned(),
+            Self::Syntax { .. } => "fix that line, then run `squall config check FILE`".to_owned(),
             Self::Unknown { nearest: Some(nearest), .. } => format!("did you mean {nearest}?"),
             Self::Unknown { nearest: None, .. } => "`squall config show` lists all settings".to_owned(),
             Self::Malformed { key, .. } => {
-                format!("`squall config show` has the default of {key}; docs/configuration.md says what it takes")
+                format!("see docs/configuration.md for valid values of {key}; `squall config show` prints the default")
             }
             Self::Broken(broken) => broken.next_step().to_owned(),
             Self::Homeless => "set data_dir, or --data-dir".to_owned(),
@@ -88,7 +88,7 @@ impl ConfigError {
     }
 }
 
-/// All that is wrong; never empty.
+/// A non-empty list of configuration errors.
 #[derive(Debug)]
 pub struct ConfigErrors(Vec<ConfigError>);
 
@@ -114,7 +114,7 @@ impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.as_slice() {
             [one] => one.fmt(f),
-            more => write!(f, "{} things are wrong with the configuration, the first: {}", more.len(), more[0]),
+            more => write!(f, "the configuration has {} errors; the first is: {}", more.len(), more[0]),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Where something listens: a host and a port.
+//! Parses and formats `HOST:PORT` addresses.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -52,7 +52,7 @@ impl fmt::Display for HostPort {
 
 /// The text names no host and port.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no HOST:PORT; write as in master-1:7400, 10.0.0.1:7400 or [::1]:7400")]
+#[error("invalid address {0:?}; expected HOST:PORT, such as master-1:7400, 10.0.0.1:7400 or [::1]:7400")]
 pub struct NotAHostPort(String);
 
 impl FromStr for HostPort {

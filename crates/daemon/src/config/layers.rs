@@ -1,4 +1,4 @@
-//! One configuration of several layers: the later wins, and each value remembers where it came from.
+//! Merges defaults, file, environment and flags, and records each value's origin. Later layers take precedence.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ const PREFIX: &str = "SQUALL_";
 /// Variables that clients and slots read, and no daemon.
 const ELSEWHERE: [&str; 8] = ["CONNECT", "TOKEN", "CA", "CERT", "KEY", "TIMEOUT", "OUTPUT", "SLOT"];
 
-/// What configures a daemon, the weakest first. Nothing is read here but these.
+/// All sources of a daemon's configuration, lowest precedence first.
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
     /// The file's name and its text.
@@ -28,7 +28,7 @@ pub struct Layers {
     pub flags: Vec<(String, String)>,
 }
 
-/// Where a value comes from.
+/// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Nobody said otherwise.
@@ -52,7 +52,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A configuration that keeps all rules, and where its values come from.
+/// A validated configuration with the origin of each value.
 #[derive(Clone, Debug)]
 pub struct Effective<C> {
     /// The configuration.
@@ -60,7 +60,7 @@ pub struct Effective<C> {
     origins: BTreeMap<&'static str, Origin>,
 }
 
-/// A setting as it is in force.
+/// A setting's effective value, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
     /// Which setting.

@@ -1,11 +1,10 @@
-//! A daemon's configuration: a file in TOML, over it the environment, over both the command line.
+//! Loads a daemon's configuration from a TOML file, the environment and flags, in increasing order of precedence.
 //!
-//! Every setting is one row of a [`Configured`] daemon's settings: its key, what it takes, what it is for. The file, the `SQUALL_…`
-//! variables, the flags, the commented file in `config/` and the page in `docs/` are all made from these rows, so none can differ from
-//! another.
+//! Each [`Configured`] daemon has a table of settings with their keys, types and descriptions. The file parser, the
+//! `SQUALL_…` variables, the flags, the samples in `config/` and the reference in `docs/` all derive from that table.
 //!
-//! Invariants: what is unknown is refused with the nearest that is known; every value knows where it comes from; a configuration that
-//! [`load`] returned keeps all rules of [`Broken`].
+//! Invariants: unknown settings are rejected with a suggestion. Every value records its origin. A configuration
+//! returned by [`load`] violates none of the rules in [`Broken`].
 
 mod error;
 mod host;

@@ -1,11 +1,11 @@
-//! What every daemon's configuration has.
+//! The HTTP, TLS and log settings that all daemons share.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::host::HostPort;
 
-/// What monitoring is served.
+/// Settings of the monitoring endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
     /// Where `/metrics`, `/healthz` and `/readyz` are served; unset, nowhere.
@@ -42,7 +42,7 @@ impl Tls {
     }
 }
 
-/// What is said on stderr.
+/// Logging settings. Logs go to stderr.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
     /// For people or for machines.
@@ -51,7 +51,7 @@ pub struct Log {
     pub level: LogLevel,
 }
 
-/// How a line of the log looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// For people.
@@ -60,7 +60,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// How severe something is.
+/// The severity of a log message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
     /// Nothing is said.

@@ -1,4 +1,4 @@
-//! Values as they were written, before it is known what they should be.
+//! Untyped configuration values, as read from a file, variable or flag.
 
 use std::fmt;
 
@@ -32,9 +32,9 @@ impl Raw {
             DeValue::String(text) => Self::Text(text.to_string()),
             DeValue::Boolean(truth) => Self::Bool(*truth),
             DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
-                .map_or(Self::Other("a number too large"), Self::Number),
+                .map_or(Self::Other("an out-of-range number"), Self::Number),
             DeValue::Array(items) => Self::List(items.iter().map(|item| Self::of(item.get_ref())).collect()),
-            DeValue::Float(_) => Self::Other("a number with a fraction"),
+            DeValue::Float(_) => Self::Other("a floating-point number"),
             DeValue::Datetime(_) => Self::Other("a date"),
             DeValue::Table(_) => Self::Other("a table"),
         }

@@ -1,4 +1,4 @@
-//! The settings as files for people: the commented `config/ROLE.toml`, and a section of `docs/configuration.md`.
+//! Generates `config/ROLE.toml` and the reference in `docs/configuration.md` from the settings table.
 
 use std::fmt::Write as _;
 
@@ -7,19 +7,20 @@ use super::settings::{Configured, Setting};
 const WIDTH: usize = 110;
 
 const SAMPLE: &str = "\
-Each value here is the default; a setting with a `#` before it is unset unless given.
-# Over this file goes the environment (SQUALL_…), over that the command line. `squall config check FILE` says what is wrong with a file,
-# `squall config show --effective` what is in force and why. Durations are written as \"500ms\", \"3s\", \"2m\"; sizes as \"64KiB\", \"8MiB\".
+All values are defaults; commented-out settings are unset by default.
+# Environment variables (SQUALL_…) override this file, and flags override both.
+# Validate a file with `squall config check FILE`. Print each value and its source with
+# `squall config show --effective`. Write durations as \"500ms\", \"3s\" or \"2m\", and sizes as \"64KiB\" or \"8MiB\".
 ";
 
 const TABLE: &str = "\
-| Setting | Default | Takes | Environment, flag |
+| Setting | Default | Type | Environment, flag |
 |---|---|---|---|
 ";
 
 /// `config/ROLE.toml`: every setting with its default, and what it is for.
 pub fn sample<C: Configured>() -> String {
-    let mut text = format!("# A {}'s configuration. {SAMPLE}", C::ROLE);
+    let mut text = format!("# Squall {} configuration. {SAMPLE}", C::ROLE);
     let mut table = "";
     for setting in C::settings() {
         let (inside, name) = setting.key.split_once('.').unwrap_or(("", setting.key));

@@ -1,4 +1,4 @@
-//! What settings must keep together, and what is said at each start.
+//! Validation rules that span several settings, and startup warnings.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -8,11 +8,11 @@ use squall_types::{Code, codes, duration};
 use super::parts::Tls;
 use super::size::Size;
 
-/// A rule that is broken.
+/// A violation of a configuration rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Broken {
     /// Reachable from other machines, and anyone could do anything.
-    #[error("{key} = \"{address}\" can be reached from other machines, but there is no TLS")]
+    #[error("{key} = \"{address}\" can be reached from other machines, but TLS is not configured")]
     OffLoopbackPlain {
         /// The setting that leads off loopback.
         key: &'static str,
@@ -28,13 +28,13 @@ pub enum Broken {
         address: SocketAddr,
     },
     /// A certificate in parts.
-    #[error("TLS takes tls.cert, tls.key and tls.ca together; {missing} is missing")]
+    #[error("TLS requires tls.cert, tls.key and tls.ca; {missing} is missing")]
     PartialTls {
         /// What isn't set.
         missing: &'static str,
     },
     /// It listens everywhere, which is nowhere in particular.
-    #[error("listen = \"{listen}\" is every address of this machine, and none that others could be told")]
+    #[error("listen = \"{listen}\" is a wildcard address and cannot be advertised")]
     NotAdvertised {
         /// Where it listens.
         listen: SocketAddr,
@@ -54,13 +54,13 @@ pub enum Broken {
         heartbeat: Duration,
     },
     /// Chunks of 1 MiB wouldn't fit into a message.
-    #[error("limits.message ({message}) is less than 2MiB, and packages come in messages of 1 MiB and a little")]
+    #[error("limits.message ({message}) is less than 2MiB; package chunks need slightly more than 1MiB")]
     MessageTooShort {
         /// The longest message that would be taken.
         message: Size,
     },
     /// A master twice.
-    #[error("masters has {address} twice")]
+    #[error("masters lists {address} twice")]
     RepeatedMaster {
         /// Where that master is.
         address: String,
@@ -69,7 +69,7 @@ pub enum Broken {
     #[error("masters is empty")]
     NoMasters,
     /// More slots than masters take.
-    #[error("slots.count is {count}, and a worker has at most {most} slots")]
+    #[error("slots.count is {count}, but the maximum is {most}")]
     TooManySlots {
         /// How many were asked for.
         count: u32,
@@ -77,7 +77,7 @@ pub enum Broken {
         most: u32,
     },
     /// It forms a cluster that it isn't in.
-    #[error("masters doesn't have this master's own address, {own}")]
+    #[error("masters does not include this master's own address, {own}")]
     NotListed {
         /// Where it is reached.
         own: String,
@@ -105,39 +105,37 @@ impl Broken {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::OffLoopbackPlain { .. } => {
-                "make certificates with `squall certs init` and `squall certs issue`, and set tls.cert, tls.key and tls.ca; or, where \
-                 nobody else can reach the port, set insecure = true"
+                "create certificates with `squall certs init` and `squall certs issue`, then set tls.cert, tls.key \
+                 and tls.ca; or, on a trusted network, set insecure = true"
             }
-            Self::OffLoopbackTokenless { .. } => {
-                "remove tokens.required; or, where nobody else can reach the port, set insecure = true"
-            }
+            Self::OffLoopbackTokenless { .. } => "remove tokens.required or, on a trusted network, set insecure = true",
             Self::PartialTls { .. } => "set all three, or none",
-            Self::NotAdvertised { .. } => "set advertise to the host and port by which others reach this machine",
+            Self::NotAdvertised { .. } => "set advertise to the host and port that other machines connect to",
             Self::TooImpatient { .. } => "raise workers.dead_after, or lower workers.heartbeat",
             Self::NoPause { .. } => "raise workers.heartbeat; 500ms is the default",
             Self::MessageTooShort { .. } => "raise limits.message; 8MiB is the default",
-            Self::RepeatedMaster { .. } => "name each master once",
-            Self::NoMasters => "name a master of the cluster, as in masters = [\"127.0.0.1:7400\"]",
-            Self::TooManySlots { .. } => "lower slots.count; a slot runs as many executors as fit",
+            Self::RepeatedMaster { .. } => "list each master once",
+            Self::NoMasters => "list at least one master, such as masters = [\"127.0.0.1:7400\"]",
+            Self::TooManySlots { .. } => "lower slots.count; one slot can run many executors",
             Self::NotListed { .. } => {
-                "add it to masters, the same list on each master; or set advertise as the list has it"
+                "add the address to masters on every master, or set advertise to an address in the list"
             }
         }
     }
 }
 
-/// Said at each start.
+/// A configuration warning, logged at every startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Warning {
     /// Whoever reaches the port may do anything.
-    #[error("insecure = true: whoever can reach {0} can read and change everything in this cluster")]
+    #[error("insecure = true: anyone who can reach {0} has full access to this cluster")]
     Insecure(SocketAddr),
     /// Whoever reaches a slot's port may give it tuples.
-    #[error("insecure = true: whoever can reach the ports of slots on {0} can read their tuples, and give them others")]
+    #[error("insecure = true: anyone who can reach the slot ports on {0} can read and inject tuples")]
     PlainSlots(IpAddr),
 }
 
-/// What decides whether a daemon may be reached from other machines.
+/// The settings that determine whether a daemon may listen on a non-loopback address.
 #[derive(Clone, Copy, Debug)]
 pub struct Exposure<'a> {
     /// Whether it may be in plain text and unasked.

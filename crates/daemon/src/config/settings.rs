@@ -1,4 +1,4 @@
-//! One row for everything that can be set.
+//! Defines the table that describes a daemon's settings.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use super::raw::Raw;
 use super::rules::{Broken, Warning};
 use super::take::{NotTaken, Take};
 
-/// One thing that can be set, of a configuration `C`.
+/// One setting of configuration `C`.
 pub struct Setting<C: 'static> {
     /// Its key, with its table before a dot, as in `log.format`.
     pub key: &'static str,
@@ -22,7 +22,7 @@ pub struct Setting<C: 'static> {
     pub show: fn(&C) -> Option<String>,
 }
 
-/// What a kind of daemon is told.
+/// The configuration of one kind of daemon.
 pub trait Configured: Clone + Sized + 'static {
     /// The kind of daemon, as its verb and its file are called.
     const ROLE: &'static str;
@@ -82,9 +82,9 @@ macro_rules! settings {
     ($config:ty; $($rows:tt)*) => {
         $crate::settings! { @with_log $config; $($rows)*
             "log.format", log.format, None,
-                "How lines of the log on stderr look: for people, or a JSON object each.";
+                "Format of the log on stderr: human-readable text, or one JSON object per line.";
             "log.level", log.level, None,
-                "The least severe messages that are logged.";
+                "Minimum severity of logged messages.";
         }
     };
 }

@@ -1,4 +1,4 @@
-//! Sizes as text: a whole number and a unit, as `64MiB`.
+//! Parses and formats byte sizes such as `64MiB`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -45,10 +45,10 @@ impl fmt::Display for Size {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotASize {
     /// It is not a whole number with a unit.
-    #[error("{0:?} is no size; write a whole number and one of B, KiB, MiB, GiB, TiB, as in 64MiB")]
+    #[error("invalid size {0:?}; expected an integer and a unit (B, KiB, MiB, GiB, TiB), such as 64MiB")]
     Malformed(String),
     /// It is more than 64 bits can count.
-    #[error("{0:?} is too large for a size")]
+    #[error("size {0:?} is too large")]
     TooLarge(String),
 }
 

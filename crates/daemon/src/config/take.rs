@@ -1,4 +1,4 @@
-//! How each type of the configuration is read from a value and shown again.
+//! Parses and formats each type of configuration value.
 
 use std::net::{AddrParseError, SocketAddr};
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use super::parts::{LogFormat, LogLevel};
 use super::raw::Raw;
 use super::size::{NotASize, Size};
 
-/// Why a value isn't what its setting takes.
+/// An error parsing a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
     /// It is of another type.
-    #[error("{0} is wanted here")]
+    #[error("expected {0}")]
     Type(&'static str),
     /// It is none of those there are.
-    #[error("it is one of {0}")]
+    #[error("expected one of {0}")]
     Choice(&'static str),
     /// It is no duration.
     #[error(transparent)]
@@ -34,11 +34,11 @@ pub enum NotTaken {
     #[error(transparent)]
     Host(#[from] NotAHostPort),
     /// It is no address with a port.
-    #[error("an IP address and a port is wanted here, as in 127.0.0.1:7400")]
+    #[error("expected an IP address and a port, such as 127.0.0.1:7400")]
     Address(#[from] AddrParseError),
 }
 
-/// A type of the configuration.
+/// A type that a setting can have.
 pub trait Take: Sized {
     /// What is written for it, in words.
     const KIND: &'static str;
@@ -79,7 +79,7 @@ impl Take for bool {
 
 /// Zero is none: no limit of 0 makes sense.
 impl Take for u32 {
-    const KIND: &'static str = "a whole number from 1 to 4294967295";
+    const KIND: &'static str = "an integer from 1 to 4294967295";
 
     fn take(raw: &Raw) -> Result<Self, NotTaken> {
         let number = match raw {
@@ -186,7 +186,7 @@ impl<T: Take> Take for Option<T> {
 
 /// Where all is text, commas stand between the items.
 impl Take for Vec<HostPort> {
-    const KIND: &'static str = "a list of hosts with ports";
+    const KIND: &'static str = "a list of HOST:PORT addresses";
 
     fn take(raw: &Raw) -> Result<Self, NotTaken> {
         match raw {
@@ -206,7 +206,7 @@ impl Take for Vec<HostPort> {
 
 /// Where all is text, commas stand between the items.
 impl Take for Vec<String> {
-    const KIND: &'static str = "a list of words";
+    const KIND: &'static str = "a list of strings";
 
     fn take(raw: &Raw) -> Result<Self, NotTaken> {
         match raw {
@@ -228,7 +228,7 @@ impl Take for Vec<String> {
 
 /// A text that may be empty.
 impl Take for String {
-    const KIND: &'static str = "a text";
+    const KIND: &'static str = "a string";
 
     fn take(raw: &Raw) -> Result<Self, NotTaken> {
         Ok(word::<Self>(raw)?.to_owned())

@@ -1,7 +1,8 @@
-//! What monitoring asks for: `/metrics`, `/healthz`, `/readyz`.
+//! Serves the monitoring endpoints `/metrics`, `/healthz` and `/readyz`.
 //!
-//! Invariants: it answers whatever state the node is in; where callers must say who they are, `/metrics` asks them too, and the other two
-//! tell nobody more than yes or no; a slow or hostile client holds a bounded number of connections, for a bounded time, and keeps nobody else out.
+//! Invariants: the server responds in every node state. If authentication is required, it covers `/metrics`, and the
+//! other endpoints reveal only success or failure. A slow or hostile client holds a bounded number of connections for a
+//! bounded time and cannot lock others out.
 
 #[cfg(test)]
 mod tests;
@@ -34,7 +35,7 @@ const CONNECTIONS: usize = 64;
 /// How long one connection may last: a scrape takes milliseconds.
 const LONGEST: Duration = Duration::from_secs(30);
 
-/// How a node does, in its own words.
+/// A node's self-reported readiness.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
     /// It answers calls.
@@ -51,7 +52,7 @@ pub enum Readiness {
     },
 }
 
-/// Who calls may not read the metrics.
+/// A denied request for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
     /// Whether it isn't known who calls, rather than known and not allowed.
@@ -60,16 +61,16 @@ pub struct Denied {
     pub text: String,
 }
 
-/// Who may read the metrics: by the `authorization` header and who is at the other end.
+/// Authorizes a metrics request from its `authorization` header and peer.
 pub type Guard = dyn Fn(Option<&str>, &Peer) -> Result<(), Denied> + Send + Sync;
 
 /// The metrics, as Prometheus reads them (OpenMetrics 1.0).
 pub type Exposition = dyn Fn() -> String + Send + Sync;
 
-/// Told of each connection that is refused before a request.
+/// A callback for each connection that is rejected before its first request.
 pub type Refused = dyn Fn() + Send + Sync;
 
-/// What monitoring is told.
+/// The data sources of the monitoring endpoints.
 #[derive(Clone)]
 pub struct Monitoring {
     /// The metrics.
@@ -82,9 +83,9 @@ pub struct Monitoring {
     pub guard: Arc<Guard>,
 }
 
-/// Where monitoring is to be served can't be listened on.
+/// An error binding the monitoring address.
 #[derive(Debug, thiserror::Error)]
-#[error("can't listen on http.listen = \"{address}\"")]
+#[error("cannot listen on http.listen = \"{address}\"")]
 pub struct NotServed {
     address: SocketAddr,
     source: io::Error,
@@ -98,7 +99,7 @@ impl NotServed {
 
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
-        "set http.listen to a free port of this machine, or to \"\" for none"
+        "set http.listen to a free local port, or to \"\" to disable monitoring"
     }
 }
 
@@ -170,13 +171,13 @@ where
 impl Monitoring {
     fn answer<B>(&self, request: &Request<B>, peer: &Peer) -> Response<Body> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return text(StatusCode::METHOD_NOT_ALLOWED, "only GET\n");
+            return text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET\n");
         }
         match request.uri().path() {
             "/healthz" => self.health(|readiness| !matches!(readiness, Readiness::Failed { .. })),
             "/readyz" => self.health(|readiness| *readiness == Readiness::Ready),
             "/metrics" => self.metrics(request.headers().get(AUTHORIZATION), peer),
-            _ => text(StatusCode::NOT_FOUND, "there are /metrics, /healthz and /readyz\n"),
+            _ => text(StatusCode::NOT_FOUND, "not found; try /metrics, /healthz or /readyz\n"),
         }
     }
 

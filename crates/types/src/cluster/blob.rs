@@ -1,4 +1,4 @@
-//! What a package is called: the hash of its content.
+//! Content hashes that identify packages.
 
 use std::fmt;
 use std::str::FromStr;
@@ -41,7 +41,7 @@ impl fmt::Debug for BlobId {
 
 /// The text is no blob's id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no blob id; it is a SHA-256, written as 64 hexadecimal digits")]
+#[error("invalid blob id {0:?}; expected a SHA-256 digest of 64 hexadecimal digits")]
 pub struct NotABlobId(String);
 
 impl FromStr for BlobId {

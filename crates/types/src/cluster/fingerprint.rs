@@ -1,4 +1,4 @@
-//! By what a slot's certificate is known.
+//! Fingerprints that identify slot certificates.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! The vocabulary of the control plane: who there is, which decision is newer, what a package is called.
+//! Control-plane types: names, ids, versions and placements.
 //!
-//! Three numbers order things, and none of them is ever taken for another: [`Revision`] (the log's index: orders desired states),
-//! [`AssignmentVersion`] (one chain a topology) and [`SlotIncarnation`] (a counter that a worker's daemon keeps).
+//! Three distinct types order changes: [`Revision`] (the log index, which orders desired states), [`AssignmentVersion`]
+//! (one sequence per topology) and [`SlotIncarnation`] (a counter kept by the worker).
 
 mod blob;
 mod fingerprint;

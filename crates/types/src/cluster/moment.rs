@@ -1,4 +1,4 @@
-//! Moments as people read them.
+//! Formats wall-clock times in UTC.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Names that people give: legal by construction, so that they fit into URLs, file names, labels and command lines as they are.
+//! Validated names that need no escaping in URLs, file names, labels or command lines.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ const LONGEST: usize = 128;
 /// The text is no name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} {text:?} is not legal: a name is 1 to 128 of the letters A-Z and a-z, digits, '_', '-' and '.', and starts with a letter, \
+    "invalid {what} {text:?}: a name has 1 to 128 ASCII letters, digits, '_', '-' or '.', and starts with a letter, \
      a digit or '_'"
 )]
 pub struct IllegalName {

@@ -1,4 +1,4 @@
-//! Ids and versions that are numbers.
+//! Numeric ids and version counters of the control plane.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -147,7 +147,7 @@ impl fmt::Display for ClusterId {
 
 /// The text is no cluster's id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no cluster's id; it is written as c- and 16 hexadecimal digits")]
+#[error("invalid cluster id {0:?}; expected c- followed by 16 hexadecimal digits")]
 pub struct NotAClusterId(String);
 
 impl FromStr for ClusterId {

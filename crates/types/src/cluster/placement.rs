@@ -1,4 +1,4 @@
-//! Where a topology's executors are, as a slot is told it.
+//! The placement of a topology's executors in slots, as sent to each slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Why a slot doesn't let another one in.
+//! The reasons for which a slot rejects a peer's connection or data.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,31 +20,31 @@ pub enum Refusal {
         here: SlotId,
     },
     /// A later life of the sender has been seen.
-    #[error("a later life of that slot has been seen: {seen}")]
+    #[error("the sending slot has a newer incarnation: {seen}")]
     Stale {
         /// The latest life.
         seen: SlotIncarnation,
     },
     /// The sender doesn't own what it sends for.
-    #[error("that slot doesn't run what it sends for, in assignment {version}")]
+    #[error("the sending slot does not own that executor in assignment {version}")]
     NotOwner {
         /// The newest assignment known here.
         version: AssignmentVersion,
     },
     /// The sender knows a newer assignment, and what it says may hold there.
-    #[error("only assignment {version} is known here so far")]
+    #[error("this slot is still at assignment {version}")]
     NotYet {
         /// The newest assignment known here.
         version: AssignmentVersion,
     },
     /// There is no such lane here, or not yet.
-    #[error("there is no such lane here")]
+    #[error("this slot has no such lane")]
     NoSuchLane,
     /// What came makes no sense here.
-    #[error("what came can't be understood")]
+    #[error("malformed message")]
     Malformed,
     /// The slot ends.
-    #[error("this slot ends")]
+    #[error("this slot is stopping")]
     Stopping,
 }
 

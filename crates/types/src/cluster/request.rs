@@ -1,4 +1,4 @@
-//! Request ids: what makes a retry the same request.
+//! Request ids, which let the cluster deduplicate retries.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::UnixMillis;
 
-/// A UUID of version 7 (RFC 9562): 48 bits of its maker's time in milliseconds, then random bits. The time lets the cluster forget old ids
-/// without ever running one twice.
+/// A version 7 UUID (RFC 9562): 48 bits of the client's time in milliseconds, then random bits. The time lets the
+/// cluster expire old ids without ever running a request twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RequestId(u128);
@@ -61,9 +61,9 @@ impl fmt::Debug for RequestId {
     }
 }
 
-/// The text is no request id.
+/// An error parsing a request id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no request id; it is a UUID of version 7, as 018f3c6e-0000-7000-8000-000000000000")]
+#[error("invalid request id {0:?}; expected a version 7 UUID, such as 018f3c6e-0000-7000-8000-000000000000")]
 pub struct NotARequestId(String);
 
 impl FromStr for RequestId {

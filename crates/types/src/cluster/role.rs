@@ -1,11 +1,11 @@
-//! What a token's holder may do.
+//! Roles for access control.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What the holder of a token may do. Each role may all that the ones before may.
+/// A caller's permissions. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
@@ -39,7 +39,7 @@ impl fmt::Display for Role {
 
 /// The text names no role.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no role; there are read, operate and admin")]
+#[error("invalid role {0:?}; expected read, operate or admin")]
 pub struct NotARole(String);
 
 impl FromStr for Role {

@@ -1,4 +1,4 @@
-//! Places, and what runs in them.
+//! Identifiers of slots and executors.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Appending a value where it will lie.
+//! Appends a value to a vector by constructing it in place.
 
 use crate::Value;
 

@@ -1,4 +1,4 @@
-//! What a value can be read as.
+//! Implements `FromValue` for standard types.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

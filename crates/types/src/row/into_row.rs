@@ -1,4 +1,4 @@
-//! What can be emitted as a row, beside structs that derive `Tuple`.
+//! Implements `IntoRow` for Rust tuples, collections of values and received rows.
 
 use super::{IntoRow, RowWriter, ToValue};
 use crate::{OwnedTuple, Tuple, Value};

@@ -1,4 +1,4 @@
-//! Rows: Rust types that become rows, and rows that become Rust types.
+//! Traits that convert between Rust types and rows.
 
 mod appending;
 mod from_value;
@@ -10,31 +10,31 @@ use appending::append_with;
 use crate::topology::Fields;
 use crate::{Code, Tuple, Value};
 
-/// A row or a value that isn't what was asked for.
+/// An error reading a field from a row.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RowError {
-    /// The row is shorter.
+    /// The position is out of bounds.
     #[error("no field at position {index}: the row has {width} values")]
     NoSuchPosition {
-        /// The position asked for.
+        /// The requested position.
         index: usize,
-        /// Values in the row.
+        /// The number of values in the row.
         width: usize,
     },
-    /// The stream has other fields.
+    /// The stream has no field with this name.
     #[error("no field {field:?}; the stream has {}", fields.iter().collect::<Vec<_>>().join(", "))]
     NoSuchField {
-        /// The field asked for.
+        /// The requested field.
         field: String,
-        /// What there is.
+        /// The stream's fields.
         fields: Fields,
     },
-    /// The value has another type.
+    /// The value does not have the requested type.
     #[error("field {field:?} is of type {found}, not {expected}")]
     WrongType {
         /// The field.
         field: String,
-        /// The type asked for.
+        /// The requested type.
         expected: &'static str,
         /// The type found.
         found: &'static str,
@@ -42,7 +42,7 @@ pub enum RowError {
 }
 
 impl RowError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::NoSuchPosition { .. } => Code::new(2001),
@@ -52,47 +52,44 @@ impl RowError {
     }
 }
 
-/// A Rust type that a value can be read as.
+/// A Rust type that can be read from a [`Value`].
 ///
-/// Numbers are read by types that can hold them, and an int also as a float; nothing else is converted. `Option` reads null as
-/// `None`. What borrows (`&str`, `&[u8]`, `&[Value]`, `&Value`) copies nothing.
-#[diagnostic::on_unimplemented(
-    message = "a value can't be read as `{Self}`",
-    label = "not a type that a field can have"
-)]
+/// A number can be read as any type that can hold it, and an int also as a float. There are no other conversions.
+/// `Option` reads null as `None`. Borrowed types (`&str`, `&[u8]`, `&[Value]`, `&Value`) do not copy.
+#[diagnostic::on_unimplemented(message = "a value can't be read as `{Self}`", label = "unsupported field type")]
 pub trait FromValue<'a>: Sized {
-    /// What the type is called in a message.
+    /// Returns the type name used in error messages.
     fn expected() -> &'static str;
-    /// The value as this type, or `None` if it has another.
+    /// Reads `value` as this type. Returns `None` on a type mismatch.
     fn from_value(value: &'a Value) -> Option<Self>;
 
-    /// What a list of this type is called. For `u8`, whose lists are bytes.
+    /// Returns the type name of a list of this type. Overridden by `u8`, whose lists are bytes.
     #[doc(hidden)]
     fn expected_list() -> &'static str {
         "list"
     }
 
-    /// The value as a list of this type. For `u8`, whose lists are bytes.
+    /// Reads `value` as a list of this type. Overridden by `u8`, whose lists are bytes.
     #[doc(hidden)]
     fn list_from_value(value: &'a Value) -> Option<Vec<Self>> {
         value.as_list()?.iter().map(Self::from_value).collect()
     }
 }
 
-/// A Rust type that becomes a value.
+/// A Rust type that can be converted to a [`Value`].
 ///
-/// `Option::None` becomes null, and lists of `u8` become bytes. There is none for `u64` and `usize`, which an int can't always hold:
-/// convert them first.
+/// `Option::None` becomes null, and lists of `u8` become bytes. `u64` and `usize` do not implement this trait because
+/// they can overflow an `i64`; convert them first.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` doesn't become a value",
-    label = "not a type that a field can have",
-    note = "an int has 64 bits with a sign: convert `u64` and `usize` with `i64::try_from`"
+    message = "`{Self}` cannot be converted to a value",
+    label = "unsupported field type",
+    note = "ints are signed 64-bit numbers: convert `u64` and `usize` with `i64::try_from`"
 )]
 pub trait ToValue {
-    /// The value.
+    /// Converts `self` to a value.
     fn to_value(self) -> Value;
 
-    /// Appends the value, and says how many bytes it holds outside itself.
+    /// Appends the value and returns its heap size in bytes.
     #[doc(hidden)]
     #[inline(always)]
     fn append_to(self, values: &mut Vec<Value>) -> usize
@@ -103,7 +100,7 @@ pub trait ToValue {
         values.last().map_or(0, Value::heap_bytes)
     }
 
-    /// The value of a list of this type. For `u8`, whose lists are bytes.
+    /// Converts a list of this type. Overridden by `u8`, whose lists are bytes.
     #[doc(hidden)]
     fn list_to_value(items: Vec<Self>) -> Value
     where
@@ -112,7 +109,7 @@ pub trait ToValue {
         Value::List(items.into_iter().map(Self::to_value).collect())
     }
 
-    /// The value of a slice of this type. For `u8`, whose lists are bytes.
+    /// Converts a slice of this type. Overridden by `u8`, whose lists are bytes.
     #[doc(hidden)]
     fn slice_to_value(items: &[Self]) -> Value
     where
@@ -128,42 +125,42 @@ pub trait FromTuple<'a>: Sized {
     /// Reads the row.
     ///
     /// # Errors
-    /// The stream lacks a field, or a value has another type.
+    /// Fails if the stream lacks a field or a value has a different type.
     fn from_tuple(tuple: &Tuple<'a>) -> Result<Self, RowError>;
 }
 
-/// Something that can be emitted as a row: a struct that derives `Tuple`, up to eight values as a Rust tuple (one as `(a,)`), an
-/// array or a `Vec` of [`Value`]s, or a row as it came.
+/// A type that can be emitted as a row: a struct that derives `Tuple`, a Rust tuple of up to eight values (write one as
+/// `(a,)`), an array or `Vec` of [`Value`]s, or a received row.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` can't be emitted as a row",
     label = "not a row",
     note = "derive `Tuple` for a struct, or emit a Rust tuple of values: a single one as `(value,)`"
 )]
 pub trait IntoRow {
-    /// How many values [`write`](Self::write) appends, if always as many: then they needn't be counted. For what Squall makes itself.
+    /// The number of values that [`write`](Self::write) appends, if constant, which saves counting them. Internal.
     #[doc(hidden)]
     const WIDTH: Option<usize> = None;
 
-    /// The field names, if the type knows them; checked against the stream's when it is first emitted.
+    /// Returns the field names, if the type has any. They are checked against the stream's on the first emit.
     fn fields() -> Option<&'static [&'static str]>;
     /// Writes the values, in the order of the fields.
     fn write(self, row: &mut RowWriter<'_>);
 }
 
-/// Where a row's values are written: the end of a batch.
+/// A writer that appends a row's values to a batch.
 pub struct RowWriter<'a> {
     values: &'a mut Vec<Value>,
     heap_bytes: &'a mut usize,
 }
 
 impl<'a> RowWriter<'a> {
-    /// A writer that appends to these values and adds up what they hold.
+    /// Creates a writer that appends to `values` and adds their heap usage to `heap_bytes`.
     #[inline]
     pub fn new(values: &'a mut Vec<Value>, heap_bytes: &'a mut usize) -> Self {
         Self { values, heap_bytes }
     }
 
-    /// Appends a value that there is already. What still has to become one is cheaper to [`put`](Self::put).
+    /// Appends an existing value. For other types, [`put`](Self::put) is faster than converting first.
     #[inline]
     pub fn push(&mut self, value: Value) {
         *self.heap_bytes += value.heap_bytes();
@@ -178,10 +175,10 @@ impl<'a> RowWriter<'a> {
         *self.heap_bytes += self.values[first..].iter().map(Value::heap_bytes).sum::<usize>();
     }
 
-    /// Appends what becomes of `item`.
+    /// Converts `item` to a value and appends it.
     ///
-    /// Makes room first, and the value in its place then: one that exists while the buffer grows may have to be dropped, so it lies in
-    /// memory and is written twice.
+    /// Reserves capacity first and constructs the value in place. A value created before the buffer grows might need
+    /// dropping, so the compiler would write it to memory twice.
     #[inline(always)]
     pub fn put(&mut self, item: impl ToValue) {
         *self.heap_bytes += item.append_to(self.values);

@@ -1,4 +1,4 @@
-//! What becomes a value.
+//! Implements `ToValue` for standard types.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
-//! What goes with each problem: its code, the component to change, the next step.
+//! Maps each validation problem to its error code, component and suggested fix.
 
 use super::Problem;
 use crate::{Code, ComponentId, codes};
 
 impl Problem {
-    /// The code of this kind of problem.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::IllegalName(_) => codes::ILLEGAL_NAME,
@@ -43,7 +43,7 @@ impl Problem {
         }
     }
 
-    /// The component that has to be changed, if it is one.
+    /// Returns the component to fix, or `None` for a topology-wide problem.
     pub fn component(&self) -> Option<&ComponentId> {
         match self {
             Self::NoComponents
@@ -81,27 +81,27 @@ impl Problem {
         }
     }
 
-    /// What to do about it.
+    /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         match self {
             Self::IllegalName(_) => "choose a name of that form",
             Self::ReservedName(_) => "choose a name that starts with a letter or a digit",
-            Self::DuplicateComponent(_) => "rename one of the two, and the inputs that mean it",
+            Self::DuplicateComponent(_) => "rename one of the components and update the inputs that refer to it",
             Self::DuplicateStream { .. } => "remove one of the two declarations, or rename one",
             Self::DuplicateField { .. } => "rename one of the two fields",
-            Self::NoComponents => "add a spout, and bolts that take its streams",
-            Self::NoSpout => "add a spout, and let a bolt take its stream",
+            Self::NoComponents => "add a spout, and bolts that subscribe to its streams",
+            Self::NoSpout => "add a spout and subscribe a bolt to its stream",
             Self::SpoutWithInputs(_) => "remove its inputs, or declare it a bolt",
-            Self::BoltWithoutInputs(_) => "let it take a stream, or remove it",
+            Self::BoltWithoutInputs(_) => "subscribe the bolt to a stream, or remove it",
             Self::UnknownComponent { .. } => "name a component of this topology",
             Self::UnknownStream { .. } => "name a stream that the component declares, or declare this one there",
             Self::UnknownField { .. } => "name a field of the stream, or add this one to it",
-            Self::Unreachable(_) => "let it, or a bolt before it, take a stream that comes from a spout",
+            Self::Unreachable(_) => "subscribe this bolt or an upstream bolt to a spout's stream",
             Self::ZeroParallelism(_) => "set its parallelism to 1 or more",
-            Self::ZeroTasks(_) => "set its tasks to its parallelism or more",
-            Self::IdleExecutors { .. } => "lower its parallelism, or raise its tasks",
-            Self::TooManyTasks { .. } => "lower the tasks of its largest components, or split the topology",
-            Self::NoKeyFields { .. } => "name the fields that make the key, or use shuffle grouping",
+            Self::ZeroTasks(_) => "set its task count to at least its parallelism",
+            Self::IdleExecutors { .. } => "lower its parallelism, or raise its task count",
+            Self::TooManyTasks { .. } => "lower the task count of the largest components, or split the topology",
+            Self::NoKeyFields { .. } => "list the key fields, or use shuffle grouping",
             Self::RepeatedKeyField { .. } => "name each field of the key once",
             Self::StreamNotDirect(_) => "declare the stream direct, or use another grouping",
             Self::StreamDirect { .. } => "use direct grouping, or declare a stream that is not direct",
@@ -109,15 +109,15 @@ impl Problem {
             Self::UnnamedGrouping(_) => "give the name that the grouping is registered under",
             Self::ZeroInFlight(_) => "allow 1 tuple in flight or more",
             Self::AsyncSpout(_) => "declare it sync, or blocking if its next call waits",
-            Self::TickOnSpout(_) => "remove the tick; a spout can look at the time in its next call",
-            Self::KeyGroupsOutOfRange { .. } => "leave key groups out for 1024, or choose a number in the range",
-            Self::TooFewKeyGroups { .. } => "raise the topology's key groups, or lower the bolt's tasks",
+            Self::TickOnSpout(_) => "remove the tick; a spout can check the time in `next`",
+            Self::KeyGroupsOutOfRange { .. } => "use the default of 1024 key groups, or choose a number in the range",
+            Self::TooFewKeyGroups { .. } => "raise the number of key groups, or lower the bolt's task count",
             Self::ZeroMessageTimeout => {
-                "leave the message timeout out for 30s, or choose a longer one than a tree takes"
+                "use the default of 30s, or choose a timeout longer than a tuple tree takes to complete"
             }
-            Self::ZeroMaxSpoutPending => "leave max spout pending out for 65536, or choose 1 or more",
+            Self::ZeroMaxSpoutPending => "use the default of 65536, or set max spout pending to 1 or more",
             Self::ZeroTick(_) => "choose an interval above 0, or remove the tick",
-            Self::ZeroResource { .. } => "leave resources out for the defaults, or say what an executor takes",
+            Self::ZeroResource { .. } => "use the default resources, or declare how much each executor needs",
             Self::EmptyTag(_) => "remove the tag, or name one that workers have",
         }
     }

@@ -1,4 +1,4 @@
-//! A topology that can be run as it is, and what follows from it.
+//! A validated topology, with its derived task ids and graph structure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

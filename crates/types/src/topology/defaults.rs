@@ -1,4 +1,4 @@
-//! How the model's parts are made, and what holds where the author says nothing.
+//! Constructors and default values for the topology model.
 
 use std::sync::Arc;
 use std::time::Duration;

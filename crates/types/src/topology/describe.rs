@@ -1,4 +1,4 @@
-//! A topology as JSON.
+//! Serializes a validated topology as JSON.
 
 use serde_json::Value;
 

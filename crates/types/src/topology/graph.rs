@@ -1,4 +1,4 @@
-//! How components hang together: which edges close a cycle, and an order that goes with the tuples.
+//! Finds the cycles and the topological order of the component graph.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Whether a component may keep state by key.
+//! Determines whether a component's inputs allow keyed state.
 
 use super::problem::Subscription;
 use super::{Checked, Component, Fields, Grouping, Input};
@@ -25,7 +25,7 @@ pub enum Keying {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotKeyed {
     /// It takes no rows.
-    #[error("spout {component:?} takes no rows, so it has no key to keep state by")]
+    #[error("spout {component:?} has no inputs, so it cannot have keyed state")]
     Spout {
         /// The spout.
         component: ComponentId,
@@ -66,9 +66,9 @@ impl NotKeyed {
     /// What to do about it.
     pub fn next_step(&self) -> &'static str {
         match self {
-            Self::Spout { .. } => "keep the state in a bolt after it, or without a key",
-            Self::NoKey { .. } => "group this input by fields as well, or keep the state without a key",
-            Self::Unlike { .. } => "group all inputs in the same way, with as many fields",
+            Self::Spout { .. } => "keep the state in a downstream bolt, or use unkeyed state",
+            Self::NoKey { .. } => "use fields grouping for this input too, or use unkeyed state",
+            Self::Unlike { .. } => "use the same grouping and number of key fields for all inputs",
         }
     }
 }

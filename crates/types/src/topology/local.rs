@@ -1,4 +1,4 @@
-//! Edges whose rows may stay in the slot that they are made in.
+//! Finds local edges, whose rows can stay in the slot that emitted them.
 
 use super::{Checked, Execution, Grouping, Kind, Source};
 

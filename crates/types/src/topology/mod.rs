@@ -1,4 +1,4 @@
-//! The topology model: what a user declares, and what is checked before anything runs.
+//! The topology model and its validation.
 
 mod advice;
 mod checked;

@@ -1,4 +1,4 @@
-//! The model as data.
+//! The serializable types that describe a topology.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,44 +18,44 @@ pub type Config = BTreeMap<String, serde_json::Value>;
 pub struct Fields(Arc<[Arc<str>]>);
 
 impl Fields {
-    /// The fields with these names.
+    /// Creates a field list from names.
     pub fn new<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> Self {
         Self(names.into_iter().map(|name| Arc::from(name.as_ref())).collect())
     }
 
-    /// How many there are.
+    /// Returns the number of fields.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if there are no fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The names.
+    /// Iterates over the names in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &str> {
         self.0.iter().map(|name| &**name)
     }
 
-    /// The name at a position.
+    /// Returns the name at `index`.
     pub fn get(&self, index: usize) -> Option<&str> {
         self.0.get(index).map(|name| &**name)
     }
 
-    /// Where a name stands.
+    /// Returns the position of `name`.
     pub fn position(&self, name: &str) -> Option<usize> {
         self.0.iter().position(|own| &**own == name)
     }
 }
 
-/// What a topology promises for each spout tuple.
+/// A topology's delivery guarantee for spout tuples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "kebab-case")]
 pub enum Delivery {
-    /// Nothing is tracked: a tuple whose task fails is gone. Costs nothing per tuple.
+    /// Tuples are not tracked, and are lost if their task fails. Adds no cost per tuple.
     AtMostOnce,
-    /// Every tracked spout tuple is acked once its whole tree is done, or failed.
+    /// Every tracked spout tuple is either acked, once its whole tree is processed, or failed.
     #[default]
     AtLeastOnce,
 }
@@ -256,7 +256,11 @@ mod isolated {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
         let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
         let after = text.strip_prefix(STOP).map(|after| after.replace(' ', ""));
-        let malformed = || D::Error::custom(format!("isolated = {text:?}; write it as in \"stop after 5s\""));
+        let malformed = || {
+            D::Error::custom(format!(
+                "invalid value for isolated: {text:?}; expected a value such as \"stop after 5s\""
+            ))
+        };
         duration::parse(&after.ok_or_else(malformed)?).map(Some).map_err(D::Error::custom)
     }
 }

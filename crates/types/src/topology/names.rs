@@ -1,10 +1,10 @@
-//! Which names are legal.
+//! Validates the names of topologies, components, streams and fields.
 
 use std::fmt;
 
 /// The form that names have, for messages.
 pub(super) const LEGAL: &str =
-    "a name is 1 to 128 of the letters A-Z and a-z, digits, '_', '-' and '.', and starts with a letter, a digit or '_'";
+    "a name has 1 to 128 ASCII letters, digits, '_', '-' or '.', and starts with a letter, a digit or '_'";
 
 const LONGEST: usize = 128;
 const RESERVED: &str = "__";

@@ -1,26 +1,26 @@
-//! Changes to a declared topology that a command line makes.
+//! Applies command-line overrides to a declared topology.
 
 use super::problem::Meant;
 use super::{Component, Topology};
 use crate::{Code, ComponentId, codes, nearest};
 
-/// A change was for a component that the topology doesn't have.
+/// An override refers to a component that is not in the topology.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the topology has no component {id:?}{}", Meant(.nearest))]
 pub struct NoSuchComponent {
     /// The id that was given.
     pub id: ComponentId,
-    /// The one that was probably meant.
+    /// The closest matching id, if any.
     pub nearest: Option<ComponentId>,
 }
 
 impl NoSuchComponent {
-    /// This error's code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         codes::NO_SUCH_COMPONENT
     }
 
-    /// What to do about it.
+    /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         "name a component of the topology; its description lists them"
     }

@@ -1,4 +1,4 @@
-//! What can be wrong with a topology.
+//! Topology validation errors.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use super::Topology;
 use super::names::{LEGAL, Named};
 use crate::{Code, ComponentId, StreamId};
 
-/// Something that is wrong with a topology. Displayed: what, where, and the name that was meant if one is near.
+/// A topology validation error. Its message gives the location and, for a likely typo, a suggestion.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// A name has a form that names can't have.
-    #[error("{0} is not legal: {LEGAL}")]
+    /// A name is empty, too long or contains an invalid character.
+    #[error("invalid {0}: {LEGAL}")]
     IllegalName(Name),
-    /// A name is kept for Squall itself.
-    #[error("{0} is reserved, as all that start with \"__\"")]
+    /// A name is reserved for Squall.
+    #[error("{0} starts with the reserved prefix \"__\"")]
     ReservedName(Name),
     /// Two components have the same id.
     #[error("component {0:?} is declared twice")]
@@ -40,16 +40,16 @@ pub enum Problem {
     /// The topology is empty.
     #[error("the topology has no components")]
     NoComponents,
-    /// Nothing makes tuples.
-    #[error("the topology has no spout, so nothing makes tuples")]
+    /// The topology has no spout.
+    #[error("the topology has no spout to emit tuples")]
     NoSpout,
-    /// A spout takes tuples.
-    #[error("spout {0:?} has inputs; only bolts take tuples")]
+    /// A spout has inputs.
+    #[error("spout {0:?} has inputs; only bolts can have inputs")]
     SpoutWithInputs(ComponentId),
-    /// A bolt takes no tuples.
+    /// A bolt has no inputs.
     #[error("bolt {0:?} has no inputs")]
     BoltWithoutInputs(ComponentId),
-    /// An input names a component that isn't there.
+    /// An input refers to an unknown component.
     #[error("{at}: there is no component {:?}{}", .at.from, Meant(.nearest))]
     UnknownComponent {
         /// The input.
@@ -75,8 +75,8 @@ pub enum Problem {
         /// The field that was probably meant.
         nearest: Option<Arc<str>>,
     },
-    /// No spout's tuples can get to a bolt.
-    #[error("bolt {0:?} is reached by no spout: its inputs come only from bolts that get no tuples either")]
+    /// A bolt is unreachable from every spout.
+    #[error("bolt {0:?} is not reachable from any spout")]
     Unreachable(ComponentId),
     /// A component has no executors.
     #[error("component {0:?} has a parallelism of 0")]
@@ -95,9 +95,9 @@ pub enum Problem {
         tasks: u32,
     },
     /// The topology has more tasks than there are task ids.
-    #[error("the topology has {tasks} tasks; it can have {}", Topology::MAX_TASKS)]
+    #[error("the topology has {tasks} tasks; the maximum is {}", Topology::MAX_TASKS)]
     TooManyTasks {
-        /// Tasks of all components.
+        /// The total number of tasks.
         tasks: u64,
     },
     /// A keyed grouping has no key.
@@ -116,10 +116,10 @@ pub enum Problem {
         /// The field.
         field: Arc<str>,
     },
-    /// Direct grouping on a stream whose rows name no receiver.
+    /// An input uses direct grouping on a stream that is not direct.
     #[error("{0} by direct grouping, but the stream is not direct")]
     StreamNotDirect(Subscription),
-    /// Another grouping than direct on a direct stream.
+    /// An input on a direct stream does not use direct grouping.
     #[error("{at} by {grouping} grouping, but the stream is direct")]
     StreamDirect {
         /// The input.
@@ -127,7 +127,7 @@ pub enum Problem {
         /// The grouping's name.
         grouping: &'static str,
     },
-    /// A bolt takes the same stream twice in the same way.
+    /// A bolt subscribes to a stream twice with the same grouping.
     #[error("{at} twice by the same {grouping} grouping")]
     DuplicateInput {
         /// The input.
@@ -138,14 +138,14 @@ pub enum Problem {
     /// A custom grouping has no name.
     #[error("{0} by a custom grouping without a name")]
     UnnamedGrouping(Subscription),
-    /// An async bolt may have no tuple in flight.
-    #[error("async bolt {0:?} may have 0 tuples in flight, so it could take none")]
+    /// An async bolt's in-flight limit is zero.
+    #[error("async bolt {0:?} has an in-flight limit of 0")]
     ZeroInFlight(ComponentId),
     /// A spout is declared async.
     #[error("spout {0:?} is declared async; only bolts can be")]
     AsyncSpout(ComponentId),
-    /// A spout asks for ticks.
-    #[error("spout {0:?} asks for ticks; only bolts are given them")]
+    /// A spout has a tick interval.
+    #[error("spout {0:?} has a tick interval; only bolts receive ticks")]
     TickOnSpout(ComponentId),
     /// The number of key groups is out of range.
     #[error("the topology has {key_groups} key groups; it can have 1 to {}", Topology::MAX_KEY_GROUPS)]
@@ -154,9 +154,7 @@ pub enum Problem {
         key_groups: u16,
     },
     /// A keyed component has more tasks than there are key groups.
-    #[error(
-        "bolt {component:?} takes keyed rows with {tasks} tasks, but of {key_groups} key group(s) some would own none"
-    )]
+    #[error("keyed bolt {component:?} has {tasks} tasks, but the topology has only {key_groups} key group(s)")]
     TooFewKeyGroups {
         /// The bolt.
         component: ComponentId,
@@ -168,14 +166,14 @@ pub enum Problem {
     /// The message timeout is zero.
     #[error("the message timeout is 0, so every tuple would fail at once")]
     ZeroMessageTimeout,
-    /// Spouts may have no root pending.
+    /// Max spout pending is zero.
     #[error("max spout pending is 0, so no spout could emit")]
     ZeroMaxSpoutPending,
     /// A tick interval is zero.
-    #[error("bolt {0:?} asks for a tick every 0s")]
+    #[error("bolt {0:?} has a tick interval of 0s")]
     ZeroTick(ComponentId),
-    /// Executors are said to need no memory, or no CPU.
-    #[error("component {component:?} has {resource} 0; placement needs to know what an executor takes")]
+    /// A component requests zero memory or CPU.
+    #[error("component {component:?} has {resource} 0; resource requests must be positive")]
     ZeroResource {
         /// The component.
         component: ComponentId,
@@ -183,7 +181,7 @@ pub enum Problem {
         resource: &'static str,
     },
     /// A tag is empty.
-    #[error("component {0:?} asks for workers with an empty tag")]
+    #[error("component {0:?} requires an empty worker tag")]
     EmptyTag(ComponentId),
 }
 
@@ -234,7 +232,7 @@ impl<T: fmt::Debug> fmt::Display for Meant<'_, T> {
     }
 }
 
-/// All that is wrong with a topology: at least one problem. Displayed one a line, each with its code.
+/// A non-empty list of validation problems, displayed one per line with their codes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Invalid {
     first: Problem,
@@ -249,12 +247,12 @@ impl Invalid {
         Some(Self { first, others: problems.collect() })
     }
 
-    /// The problems: the topology's own settings, then component by component as declared, then how they hang together.
+    /// Iterates over the problems: topology settings first, then components in declaration order, then graph structure.
     pub fn problems(&self) -> impl Iterator<Item = &Problem> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
-    /// The first problem's code.
+    /// Returns the first problem's code.
     pub fn code(&self) -> Code {
         self.first.code()
     }

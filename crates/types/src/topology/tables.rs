@@ -1,4 +1,4 @@
-//! What a component keeps by key, as declared: tables, and what their entries look like.
+//! Declarations of a component's keyed state tables and their key and value types.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Numbering tasks, and dealing them to executors.
+//! Numbers tasks and distributes them among executors.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Finding all that is wrong with a topology, at once.
+//! Validates a topology and collects all of its problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 

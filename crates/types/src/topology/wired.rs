@@ -1,4 +1,4 @@
-//! An input together with its bolt, and what can be wrong with the two.
+//! Validates one input of a bolt against the stream it subscribes to.
 
 use std::sync::Arc;
 

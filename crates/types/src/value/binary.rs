@@ -1,4 +1,4 @@
-//! Values in formats that aren't self-describing: an enum. The variants' numbers are part of the format and never change.
+//! Serializes values as an enum in binary formats. The variant numbers are part of the format and must not change.
 
 use std::collections::BTreeMap;
 use std::fmt;

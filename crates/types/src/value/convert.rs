@@ -1,4 +1,4 @@
-//! Conversions between values and Rust types, beside the traits for rows: `From` and `TryFrom`.
+//! `From` and `TryFrom` conversions between values and Rust types.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use super::{Bytes, Map, Str, Timestamp, Value};
 use crate::Code;
 use crate::row::{FromValue, ToValue};
 
-/// A value of another type than was asked for.
+/// A value does not have the requested type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the value is of type {found}, not {expected}")]
 pub struct TypeMismatch {
@@ -27,10 +27,10 @@ impl TypeMismatch {
 }
 
 impl Value {
-    /// The value as a Rust type.
+    /// Reads the value as a `T`.
     ///
     /// # Errors
-    /// It has another type, or is a number that the type can't hold.
+    /// Fails if the value has a different type or is a number outside the range of `T`.
     #[inline]
     pub fn get<'a, T: FromValue<'a>>(&'a self) -> Result<T, TypeMismatch> {
         T::from_value(self).ok_or_else(|| TypeMismatch { expected: T::expected(), found: self.type_name() })

@@ -1,4 +1,4 @@
-//! Values in self-describing text, as JSON. What JSON has no form for is an object with one key; see [`Value`].
+//! Serializes values in human-readable formats. Types that JSON lacks become single-key objects; see [`Value`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -108,7 +108,7 @@ impl<'de> Visitor<'de> for Levels {
     fn visit_u64<E: Error>(self, number: u64) -> Result<Value, E> {
         i64::try_from(number)
             .map(Value::Int)
-            .map_err(|_| E::custom(format_args!("{number} doesn't fit an int of 64 bits")))
+            .map_err(|_| E::custom(format_args!("{number} does not fit in a signed 64-bit integer")))
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
@@ -166,13 +166,13 @@ fn untag<E: Error>(tag: &str, content: &Value) -> Result<Value, E> {
         (TIMESTAMP, Value::Int(micros)) => Ok(Value::Timestamp(Timestamp::from_micros(*micros))),
         (BYTES, Value::Str(text)) => match base64::decode(text) {
             Some(bytes) => Ok(Value::Bytes(bytes.into())),
-            None => Err(E::custom("\"$bytes\" isn't base64 with padding")),
+            None => Err(E::custom("\"$bytes\" must be base64 with padding")),
         },
         (FLOAT, Value::Str(text)) => match text.as_str() {
             "NaN" => Ok(Value::Float(f64::NAN)),
             "inf" => Ok(Value::Float(f64::INFINITY)),
             "-inf" => Ok(Value::Float(f64::NEG_INFINITY)),
-            _ => Err(E::custom("\"$float\" is none of \"NaN\", \"inf\" and \"-inf\"")),
+            _ => Err(E::custom("\"$float\" must be \"NaN\", \"inf\" or \"-inf\"")),
         },
         (TIMESTAMP | BYTES | FLOAT, other) => {
             Err(E::custom(format_args!("{tag:?} can't hold a {}", other.type_name())))

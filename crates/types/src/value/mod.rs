@@ -1,4 +1,4 @@
-//! Values: what a tuple's fields hold.
+//! The dynamically typed values of tuple fields.
 
 mod base64;
 mod binary;
@@ -23,34 +23,41 @@ pub use timestamp::{Timestamp, TimestampError};
 /// A map, shared and ordered by key.
 pub type Map = Arc<BTreeMap<Str, Value>>;
 
-/// What a tuple's field holds: 24 bytes, cheap to clone.
+/// The value of a tuple field. It is 24 bytes and cheap to clone.
 ///
-/// Values of all types compare with each other. The order across types is that of the variants: null, bool, int, float, string,
-/// bytes, timestamp, list, map. An int never equals a float, because they are different keys. Floats are ordered by number,
-/// with one zero (`-0.0 == 0.0`) and one NaN, which equals itself and comes last. Lists and maps compare item by item.
+/// # Ordering
 ///
-/// As JSON, a value is what one expects (`null`, `true`, `1`, `1.0`, `"a"`, `[…]`, `{…}`), and what JSON has no form for is an
-/// object with one key: `{"$timestamp": "2026-01-31T12:00:00Z"}` (or an integer: microseconds since the epoch),
-/// `{"$bytes": "base64"}`, `{"$float": "NaN"}` (also `"inf"` and `"-inf"`). A map whose only key is one of these is written
-/// with another `$` in front of it, so that everything reads back as it was. Formats that aren't readable text get an enum
-/// whose variants are numbered from 0 in the order above; those numbers never change. What nests deeper than [`MAX_DEPTH`]
-/// is neither written nor read.
+/// Values are totally ordered. Different types sort in variant order: null, bool, int, float, string, bytes, timestamp,
+/// list, map. An int never equals a float, because they are different keys. Floats sort numerically; `-0.0 == 0.0`, and
+/// NaN equals itself and sorts last. Lists and maps compare item by item.
+///
+/// # Serialization
+///
+/// JSON uses its native types where possible. Other values become single-key objects:
+///
+/// - `{"$timestamp": "2026-01-31T12:00:00Z"}`, or an integer of microseconds since the epoch
+/// - `{"$bytes": "base64"}`
+/// - `{"$float": "NaN"}`, `"inf"` or `"-inf"`
+///
+/// If a map's only key is one of these tags, the key is escaped with another `$`, so every value round-trips. Binary
+/// formats use an enum with stable variant numbers, from 0 in the order above. Values nested deeper than [`MAX_DEPTH`]
+/// cannot be serialized or deserialized.
 #[derive(Clone, Default)]
 pub enum Value {
-    /// Nothing.
+    /// The absence of a value.
     #[default]
     Null,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// A signed 64-bit integer.
     Int(i64),
     /// A floating-point number.
     Float(f64),
-    /// Text.
+    /// A UTF-8 string.
     Str(Str),
-    /// Bytes.
+    /// A byte string.
     Bytes(Bytes),
-    /// An instant.
+    /// A point in time.
     Timestamp(Timestamp),
     /// A list.
     List(Arc<[Value]>),
@@ -61,7 +68,7 @@ pub enum Value {
 const _: () = assert!(size_of::<Value>() == 24);
 
 impl Value {
-    /// What the type is called in messages and in JSON schemas.
+    /// Returns the type name used in messages and JSON schemas.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -76,8 +83,10 @@ impl Value {
         }
     }
 
-    /// Bytes held outside the value itself. A payload that several values share counts for each of them, and an empty one for one byte: so
-    /// a value of 0 bytes owns nothing, and may be forgotten instead of dropped.
+    /// Returns the size of the value's heap payload in bytes.
+    ///
+    /// A shared payload counts in full for each owner, and an empty one counts as one byte. A result of 0 therefore
+    /// means that the value owns nothing and need not be dropped.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
         match self {
@@ -101,12 +110,12 @@ impl Value {
         sum.max(1)
     }
 
-    /// Whether there is nothing in it.
+    /// Returns `true` if the value is null.
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
 
-    /// The number, if it is a float or an int. An int beyond 2⁵³ is rounded.
+    /// Returns the number if the value is a float or an int. An int beyond 2⁵³ is rounded.
     #[inline]
     pub fn as_f64(&self) -> Option<f64> {
         match self {
@@ -133,18 +142,18 @@ macro_rules! accessors {
 }
 
 accessors! {
-    /// The truth value, if it is one.
+    /// Returns the boolean, or `None` for other types.
     as_bool: Bool(truth) => bool, *truth;
-    /// The number, if it is an int.
+    /// Returns the integer, or `None` for other types.
     as_i64: Int(number) => i64, *number;
-    /// The text, if it is a string.
+    /// Returns the string, or `None` for other types.
     as_str: Str(text) => &str, text;
-    /// The bytes, if it is bytes.
+    /// Returns the bytes, or `None` for other types.
     as_bytes: Bytes(bytes) => &[u8], bytes;
-    /// The instant, if it is one.
+    /// Returns the timestamp, or `None` for other types.
     as_timestamp: Timestamp(instant) => Timestamp, *instant;
-    /// The items, if it is a list.
+    /// Returns the list's items, or `None` for other types.
     as_list: List(items) => &[Value], items;
-    /// The entries, if it is a map.
+    /// Returns the map's entries, or `None` for other types.
     as_map: Map(entries) => &BTreeMap<Str, Value>, entries;
 }

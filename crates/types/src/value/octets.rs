@@ -1,4 +1,4 @@
-//! Strings of bytes.
+//! A reference-counted byte string for tuple values.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -7,10 +7,10 @@ use std::hash::{Hash, Hasher};
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// Bytes, shared: cloning them copies none.
+/// A reference-counted byte string. Cloning normally shares the data.
 ///
-/// Those that came from another slot are the exception: they lie in what came with them, and a clone has bytes of its own. So what a bolt
-/// keeps takes the memory that it shows, and what it only reads is never copied.
+/// Bytes received from another slot point into the receive buffer, and cloning them makes a copy. A bolt can therefore
+/// read them without copying, and keep a clone without retaining the whole buffer.
 pub struct Bytes {
     of: Arc<bytes::Bytes>,
     /// Where they begin, and how many they are, or [`ALL`](Self::ALL).
@@ -21,10 +21,10 @@ pub struct Bytes {
 impl Bytes {
     const ALL: u32 = u32::MAX;
 
-    /// These bytes of something larger, all of which stays in memory until the part is dropped.
+    /// Creates a view of `range` in a buffer. The whole buffer stays allocated until the view is dropped.
     ///
     /// # Panics
-    /// There are no such bytes.
+    /// Panics if `range` is out of bounds.
     #[inline]
     pub fn part(of: &Arc<bytes::Bytes>, range: Range<usize>) -> Self {
         assert!(range.start <= range.end && range.end <= of.len(), "a part lies within the whole");
@@ -34,7 +34,7 @@ impl Bytes {
         }
     }
 
-    /// The bytes.
+    /// Returns the bytes as a slice.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {
         if self.length == Self::ALL { &self.of } else { &self.of[self.start as usize..][..self.length as usize] }
@@ -59,7 +59,7 @@ impl From<bytes::Bytes> for Bytes {
     }
 }
 
-/// They are taken over with their allocation, not copied.
+/// Reuses the vector's allocation.
 impl From<Vec<u8>> for Bytes {
     #[inline]
     fn from(bytes: Vec<u8>) -> Self {

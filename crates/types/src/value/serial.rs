@@ -1,4 +1,4 @@
-//! Values through serde: what both forms share, and the choice between them.
+//! Selects the human-readable or binary serde representation of a value and limits its nesting depth.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use serde::ser::{Error, Serialize, SerializeMap, SerializeSeq, Serializer};
 
 use super::{Str, Value, binary, json};
 
-/// How deep values may nest to be written or read, counting the innermost as one. Untrusted input that nests deeper is an error,
-/// not an overflow of the stack.
+/// The maximum nesting depth of a serialized value, counting the innermost value as one. The limit prevents untrusted
+/// input from overflowing the stack.
 pub const MAX_DEPTH: usize = 64;
 
 impl Serialize for Value {

@@ -1,4 +1,4 @@
-//! How values look in logs and messages.
+//! Formats values for logs and messages.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ impl fmt::Debug for ByteString<'_> {
     }
 }
 
-/// Strings quoted, bytes as `b"…"`, instants as RFC 3339, lists and maps with their items.
+/// Quotes strings, and formats bytes as `b"…"` and timestamps as RFC 3339.
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -29,7 +29,7 @@ impl fmt::Debug for Value {
     }
 }
 
-/// As `Debug`, but a string by itself stands without quotes.
+/// Formats like `Debug`, but does not quote a top-level string.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! Strings.
+//! An immutable string for tuple values that is stored inline or shared.
 
 use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
@@ -11,7 +11,7 @@ use compact_str::CompactString;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-/// A string: up to 24 bytes inline, longer ones shared, so that cloning never copies a payload.
+/// An immutable string that is cheap to clone. Up to 24 bytes are stored inline; longer strings are shared.
 #[derive(Clone)]
 pub struct Str(Repr);
 
@@ -28,7 +28,7 @@ enum Repr {
 const INLINE: usize = size_of::<CompactString>();
 
 impl Str {
-    /// The string.
+    /// Creates a string by copying `text`.
     #[inline]
     pub fn new(text: &str) -> Self {
         if text.len() <= INLINE {
@@ -38,7 +38,7 @@ impl Str {
         }
     }
 
-    /// Its text.
+    /// Returns the string slice.
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {
@@ -54,7 +54,7 @@ impl Str {
         if text.len() <= INLINE { 0 } else { text.len() }
     }
 
-    /// Bytes held outside the string itself.
+    /// Returns the size of the string's heap payload in bytes.
     #[inline]
     pub fn heap_bytes(&self) -> usize {
         match &self.0 {
@@ -99,7 +99,7 @@ impl AsRef<[u8]> for Str {
     }
 }
 
-/// Equality, order and hash are those of the text, so that maps keyed by `Str` can be asked with a `&str`.
+/// Compares and hashes like `str`, so a map keyed by `Str` can be queried with a `&str`.
 impl Borrow<str> for Str {
     #[inline]
     fn borrow(&self) -> &str {
@@ -121,7 +121,7 @@ impl From<&String> for Str {
     }
 }
 
-/// Long text is taken over with its allocation, not copied.
+/// Reuses the allocation of a long string.
 impl From<String> for Str {
     #[inline]
     fn from(text: String) -> Self {

@@ -1,4 +1,4 @@
-//! Each code has its page, and each page its form.
+//! Checks that every error code has a well-formed page.
 
 use std::fs;
 use std::path::PathBuf;

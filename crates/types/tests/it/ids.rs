@@ -1,4 +1,4 @@
-//! Ids: what fits in them, what they look like, and that their arithmetic wraps where it says.
+//! Tests the ranges, formatting and wrapping arithmetic of ids.
 
 use std::collections::BTreeSet;
 

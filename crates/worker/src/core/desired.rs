@@ -1,4 +1,4 @@
-//! What a worker is to run, as a master says.
+//! The desired state that the leader sends to a worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use squall_types::cluster::{
     TopologyName, TopologyVersion,
 };
 
-/// Which of two states is the newer: the cluster's life, then the place in its log.
+/// Orders desired states by cluster epoch, then by log revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Age {
     /// The cluster's life.
@@ -18,7 +18,7 @@ pub struct Age {
     pub revision: Revision,
 }
 
-/// All that a worker is to run.
+/// The desired state of all of a worker's slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Desired {
     /// Whose word it is.
@@ -31,7 +31,7 @@ pub struct Desired {
     pub over: BTreeSet<SlotId>,
 }
 
-/// What one slot is to run.
+/// The desired state of one slot. Its field names are stored on disk as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
     /// What its process is.
@@ -68,7 +68,7 @@ pub struct UpgradePart {
     pub others: Vec<(SlotId, Option<String>)>,
 }
 
-/// What a slot has to do in an upgrade.
+/// A slot's role in an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PartKind {
     /// Its spouts stop, and are closed once their trees have finished.
@@ -128,7 +128,7 @@ mod listed {
     }
 }
 
-/// What a process is.
+/// The program that a slot process runs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Program {
     /// The topology.

@@ -1,4 +1,4 @@
-//! When a process that failed is started again.
+//! Counts a slot's consecutive failures and computes its restart backoff.
 
 use std::time::Duration;
 

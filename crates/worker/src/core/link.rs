@@ -1,4 +1,4 @@
-//! Which master a worker turns to next.
+//! Chooses the master that a worker connects to next.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Attempts begin at least this often, and no more often.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The masters that a worker knows, and whose turn it is.
+/// The known masters and the next one to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Masters {
     configured: Vec<String>,
@@ -16,7 +16,7 @@ pub struct Masters {
     tried_at: Option<Duration>,
 }
 
-/// What to do next to be heard.
+/// The next connection attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Turn to this master.

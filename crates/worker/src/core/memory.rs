@@ -1,4 +1,4 @@
-//! What a worker remembers when its daemon is started anew.
+//! The state that a worker persists across daemon restarts.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use squall_types::cluster::{ClusterId, SlotIncarnation, WorkerIncarnation};
 
 use super::desired::{Age, Wanted};
 
-/// What a worker remembers.
+/// A worker's persisted state. Its field names are stored on disk as JSON and must not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
     /// The cluster that it obeys; none: it has met none yet.

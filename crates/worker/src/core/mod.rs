@@ -1,9 +1,10 @@
-//! What a worker does about what masters want and what its processes do. Pure: time, randomness and all that happens come in as
-//! arguments; what is to be done comes out as effects.
+//! The worker's pure state machine. It takes events, time and randomness as arguments and returns effects.
 //!
-//! Invariants: a slot never has two processes; a state of another cluster, or one older than the last obeyed, changes nothing; a process is
-//! ended only if the state obeyed is of the same cluster and life whose orders the process had, and lacks it; whatever order things happen
-//! in, the slots come to what the newest state wants (level-triggered).
+//! Invariants:
+//! - A slot never has two processes.
+//! - A desired state from another cluster, or older than the last one applied, changes nothing.
+//! - A process is removed only by a desired state that omits it and comes from the process's own cluster and epoch.
+//! - Slots converge on the newest desired state in any order of events (level-triggered).
 
 mod desired;
 mod failures;
@@ -37,7 +38,7 @@ use failures::Failures;
 use packages::Packages;
 use process::{Life, Process};
 
-/// How patient a worker is.
+/// The timeouts for supervising slot processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
     /// How long a process may take to say hello.
@@ -66,7 +67,7 @@ impl Patience {
     };
 }
 
-/// Something happened.
+/// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A master has said what is to run.
@@ -127,7 +128,7 @@ pub enum Event {
     Tick,
 }
 
-/// Why a process couldn't be started.
+/// An error starting a slot process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotStarted {
     /// Its package isn't as it should be: it has to be fetched again.
@@ -138,7 +139,7 @@ pub enum NotStarted {
     NoRoom(String),
 }
 
-/// Something is to be done.
+/// An action for the daemon to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// A package is to be fetched.
@@ -173,7 +174,7 @@ pub enum Effect {
     },
 }
 
-/// What a process is told.
+/// The instructions sent to a slot process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orders {
     /// Who it is.
@@ -209,7 +210,7 @@ impl Slot {
     }
 }
 
-/// A worker's decisions.
+/// The worker's state machine.
 #[derive(Clone, Debug)]
 pub struct Core {
     patience: Patience,
@@ -362,18 +363,24 @@ impl Core {
 fn refusal(memory: &Memory, desired: &Desired) -> Option<String> {
     let name = |cluster: ClusterId| cluster.to_string();
     match memory.cluster {
-        Some(own) if own != desired.cluster => {
-            Some(format!("it belongs to the cluster {}, and a master of {} gave it orders", own, name(desired.cluster)))
-        }
+        Some(own) if own != desired.cluster => Some(format!(
+            "this worker belongs to cluster {}, but received a desired state from cluster {}",
+            own,
+            name(desired.cluster)
+        )),
         _ if desired.age < memory.age => {
             let at = |age: Age| format!("epoch {}, revision {}", age.epoch, age.revision);
-            Some(format!("a master's state ({}) is older than the one obeyed ({})", at(desired.age), at(memory.age)))
+            Some(format!(
+                "the master's state ({}) is older than the one already applied ({})",
+                at(desired.age),
+                at(memory.age)
+            ))
         }
         _ => None,
     }
 }
 
-/// The cluster's life and the slots that are wanted, for what decides over one slot.
+/// The part of the desired state needed to reconcile one slot.
 struct Word<'a> {
     cluster: Option<ClusterId>,
     epoch: Epoch,

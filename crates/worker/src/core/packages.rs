@@ -1,4 +1,4 @@
-//! Which packages are there, on their way, or waited for.
+//! Tracks which packages are available, downloading or waiting for a retry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl Packages {
     pub fn want(&mut self, package: BlobId, now: Duration) -> Wait {
         let attempts = match self.0.get(&package) {
             Some(Package::There) => return Wait::No,
-            Some(Package::Fetching { .. }) => return Wait::Until("its package is being fetched".to_owned()),
+            Some(Package::Fetching { .. }) => return Wait::Until("downloading the package".to_owned()),
             Some(Package::Failed { again_at, why, .. }) if now < *again_at => return Wait::Until(why.clone()),
             Some(Package::Failed { attempts, .. }) => *attempts,
             None => 0,
@@ -49,7 +49,7 @@ impl Packages {
     pub fn text(&self, package: BlobId) -> Option<&str> {
         match self.0.get(&package)? {
             Package::There => None,
-            Package::Fetching { .. } => Some("its package is being fetched"),
+            Package::Fetching { .. } => Some("downloading the package"),
             Package::Failed { why, .. } => Some(why),
         }
     }

@@ -1,4 +1,4 @@
-//! Bugs that the simulation plants, to see that it finds them. In no build that anybody runs.
+//! Bugs that the simulation injects to verify that it detects them. Production builds exclude them.
 
 use super::Core;
 

@@ -1,4 +1,4 @@
-//! A process of a slot, as far as its daemon knows it.
+//! The daemon's view of a slot process: identity, heartbeats and lifecycle.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use squall_types::cluster::{AssignmentVersion, ClusterId, Epoch, Revision, SlotI
 
 use super::desired::{Program, Wanted};
 
-/// What a process says that it is.
+/// The identity that a slot process reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster whose orders it had.
@@ -19,7 +19,7 @@ pub struct Identity {
     pub program: Program,
 }
 
-/// What a topology in a process is doing.
+/// The state of the topology in a slot process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doing {
     /// Components are being prepared.
@@ -34,7 +34,7 @@ pub enum Doing {
     Finished,
 }
 
-/// What a process says several times a second.
+/// A heartbeat, which a slot process sends several times per second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// What it is doing.
@@ -66,7 +66,7 @@ pub struct Exit {
     pub stderr: String,
 }
 
-/// How far a process has come.
+/// The lifecycle phase of a running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// It was started and has said nothing yet.
@@ -103,7 +103,7 @@ pub(super) struct Process {
     pub told: Option<(Epoch, Wanted)>,
 }
 
-/// What there is in a slot.
+/// The state of a slot's process.
 #[derive(Clone, Debug)]
 pub(super) enum Life {
     /// The daemon was started and hasn't looked yet whether an earlier one left a process.

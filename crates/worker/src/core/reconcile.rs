@@ -1,4 +1,4 @@
-//! Makes slots match what is wanted, one at a time, whatever has happened to them.
+//! Reconciles each slot's process with its desired state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -233,10 +233,10 @@ fn tend(
         }
         Phase::Stopping { .. } | Phase::Killing { .. } => return Vec::new(),
         Phase::Started if now.saturating_sub(process.since) > patience.hello => {
-            return kill(process, now, number, "it didn't say hello in time");
+            return kill(process, now, number, "the process did not complete its handshake in time");
         }
         Phase::Heard if now.saturating_sub(process.heard) > patience.silence => {
-            return kill(process, now, number, "it stopped answering");
+            return kill(process, now, number, "the process stopped responding");
         }
         Phase::Started | Phase::Heard => {}
     }
@@ -279,6 +279,6 @@ fn why(exit: &Exit, said: Option<&str>) -> String {
     match (said, stderr.is_empty()) {
         (Some(said), _) => format!("{said} ({how})"),
         (None, true) => how.clone(),
-        (None, false) => format!("{how}; the end of its stderr:\n{stderr}"),
+        (None, false) => format!("{how}; last lines of stderr:\n{stderr}"),
     }
 }

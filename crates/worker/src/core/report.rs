@@ -1,4 +1,4 @@
-//! What a worker says of its slots.
+//! Builds the slot reports and health issues that a worker sends to the leader.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::desired::{Program, Wanted};
 use super::process::{Doing, Life, Phase, Process};
 use super::{Core, Slot};
 
-/// How a slot does.
+/// A slot's reported state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// No process is there yet.
@@ -24,7 +24,7 @@ pub enum State {
     Kept,
 }
 
-/// What is said of one slot.
+/// The status report of one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// Which slot.
@@ -55,7 +55,7 @@ pub struct Report {
     pub text: String,
 }
 
-/// Something that isn't as it should be on the worker.
+/// A health issue on this worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Concern {
     /// Its code.
@@ -77,7 +77,7 @@ impl Core {
                     Some(self.of_none(*number, slot, wanted?, not_before.checked_sub(now), now))
                 }
                 Life::Unknown => {
-                    Some(Report { text: "its process is being looked for".to_owned(), ..bare(*number, slot, wanted?) })
+                    Some(Report { text: "looking for the slot's process".to_owned(), ..bare(*number, slot, wanted?) })
                 }
             }
         };
@@ -86,14 +86,14 @@ impl Core {
 
     fn of_none(&self, number: u16, slot: &Slot, wanted: &Wanted, wait: Option<Duration>, now: Duration) -> Report {
         let text = match wanted.program.package {
-            None => "its topology was submitted without a program".to_owned(),
+            None => "the topology was submitted without a program".to_owned(),
             Some(package) => {
                 let failed = slot.failures.text(wait);
                 let lacks = self.packages.text(package).map(str::to_owned);
                 let alone = wanted.isolated.filter(|_| self.is_isolated(wanted, now)).map(|after| {
                     let code = codes::SLOT_ISOLATED;
                     format!(
-                        "{code}: no master is heard, and the topology stops where that is so for {:.1} s",
+                        "{code}: no master is reachable, and the topology is set to stop after {:.1} s of isolation",
                         after.as_secs_f64()
                     )
                 });
@@ -140,14 +140,14 @@ impl Core {
         let refused = self.refused.iter().map(|cause| Concern {
             code: codes::STATE_REFUSED,
             cause: cause.clone(),
-            next_step: "give the worker the masters of its own cluster; if they were restored from a backup, a restore begins a new epoch, \
-                        which workers obey"
+            next_step: "point the worker at its own cluster's masters; if they lost data, restore them from a \
+                        backup, which starts a new epoch that workers accept"
                 .to_owned(),
         });
         let packages = self.packages.troubles().map(|(_, why)| Concern {
             code: codes::PACKAGE_NOT_HAD,
             cause: why.to_owned(),
-            next_step: "make room on the worker's disk, or see whether its masters can be reached".to_owned(),
+            next_step: "free disk space on the worker, or check that it can reach the masters".to_owned(),
         });
         refused.chain(packages).chain(self.cuts()).chain(self.kept()).collect()
     }
@@ -166,9 +166,9 @@ impl Core {
             let Life::Alive(process) = &slot.life else { return None };
             self.is_kept(process, self.memory.wanted.get(number)).then(|| Concern {
                 code: codes::SLOT_KEPT,
-                cause: format!("slot {number} has {}", kept_text(process)),
+                cause: format!("slot {number} runs {}", kept_text(process)),
                 next_step:
-                    "see that its topology runs as it should, then end the process with `kill` on the worker's machine"
+                    "check that the topology is running correctly, then `kill` the process on the worker's machine"
                         .to_owned(),
             })
         };
@@ -182,8 +182,8 @@ impl Core {
             let unreached = process.beat.as_ref().map(|beat| beat.unreached.join(", ")).filter(|it| !it.is_empty())?;
             Some(Concern {
                 code: codes::SLOT_UNREACHED,
-                cause: format!("slot {number} of {} doesn't reach {unreached}", process.identity.program.topology),
-                next_step: "see that these two machines reach each other: rows between them wait, and nothing is moved as masters reach both"
+                cause: format!("slot {number} of {} cannot reach {unreached}", process.identity.program.topology),
+                next_step: "check the network between the two workers; rows wait, and no work is moved while the masters reach both"
                     .to_owned(),
             })
         };
@@ -212,5 +212,5 @@ fn bare(number: u16, slot: &Slot, wanted: &Wanted) -> Report {
 fn kept_text(process: &Process) -> String {
     let Program { topology, version, .. } = &process.identity.program;
     let pid = process.pid.map_or_else(String::new, |pid| format!(" (process {pid})"));
-    format!("{topology}@{version} of epoch {}, which the masters know nothing of{pid}", process.identity.epoch)
+    format!("{topology}@{version} from epoch {}, which is unknown to the masters{pid}", process.identity.epoch)
 }

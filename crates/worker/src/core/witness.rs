@@ -1,5 +1,7 @@
-//! What a worker can say of others' silence: each looks after a few of those with which it shares topologies, whether masters are there or
-//! not. So a leader that has just come to lead knows of silence from before.
+//! Tracks when neighbouring workers last answered a probe.
+//!
+//! Each worker probes a few workers that share its topologies, even without a master. A newly elected leader can
+//! therefore learn how long a worker has been unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,10 +16,10 @@ const OTHERS: usize = 3;
 /// How often it asks each.
 const ROUND: Duration = Duration::from_millis(500);
 
-/// Where a slot answers, and by what certificate it is known, if it has one.
+/// An address to probe, with the slot's certificate fingerprint if it has one.
 pub type Place = (String, Option<Fingerprint>);
 
-/// Whom a worker looks after, each with the places at which something of it answers.
+/// The workers to monitor, each with its probe targets.
 pub type Neighbours = BTreeMap<WorkerName, Vec<Place>>;
 
 /// The next others in the order of names, so that each is looked after by as many.
@@ -36,7 +38,7 @@ pub fn neighbours(own: &WorkerName, wanted: &BTreeMap<u16, Wanted>) -> Neighbour
     after.chain(all.range::<&WorkerName, _>(..&own)).take(OTHERS).map(named).collect()
 }
 
-/// When each was there last.
+/// The time at which each neighbour was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Witness {
     signs: BTreeMap<WorkerName, Duration>,

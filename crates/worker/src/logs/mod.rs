@@ -1,4 +1,4 @@
-//! What slots wrote to stdout and stderr, for the leader to read.
+//! Rotates the stdout and stderr logs of slots and serves them to the leader.
 
 mod reader;
 mod service;
@@ -28,7 +28,7 @@ pub(crate) fn make_room(folder: &Path, (bytes, kept): (u64, u32)) {
         if std::fs::symlink_metadata(&log).is_ok_and(|it| it.len() > bytes)
             && let Err(error) = rotate(&log, kept)
         {
-            tracing::warn!(error = error.to_string(), "{} can't be rotated", log.display());
+            tracing::warn!(error = error.to_string(), "cannot rotate {}", log.display());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the lines of one of a slot's two files, from the oldest that is kept on, over rotations.
+//! Reads a slot's stdout or stderr log line by line, across rotated files.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};

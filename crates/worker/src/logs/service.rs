@@ -1,4 +1,4 @@
-//! Gives lines to the leader, who shows the ticket that it gave.
+//! The gRPC service that streams slot logs to the leader, which authenticates with a ticket that it issued.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,7 +31,7 @@ const COMPILED: usize = 1 << 20;
 /// The most lines that are asked for from the end of a file.
 const MOST_TAIL: u32 = 100_000;
 
-/// What the leader has to show. Its clones are one.
+/// The ticket that the leader must present. Clones share the same value.
 #[derive(Clone, Default)]
 pub(crate) struct Ticket(Arc<Mutex<String>>);
 
@@ -69,8 +69,8 @@ impl Logs {
             return Err(failed(
                 tonic::Code::PermissionDenied,
                 codes::NO_CREDENTIALS,
-                "only the leader may read what slots wrote",
-                "ask a master: squall logs",
+                "only the leader may read slot logs",
+                "read the logs through a master with `squall logs`",
             ));
         }
         Ok(())
@@ -92,13 +92,13 @@ impl SlotLogs for Logs {
         self.may(&request)?;
         let asked = request.into_inner();
         let pattern = pattern(&asked.grep)?;
-        let busy = "so many read what slots of this worker wrote that nobody else can";
+        let busy = "this worker has too many open log streams";
         let permit = self.readers.clone().try_acquire_owned().map_err(|_| {
             failed(
                 tonic::Code::ResourceExhausted,
                 codes::TOO_MANY_REQUESTS,
                 busy,
-                "end another squall logs -f, or try again",
+                "stop another `squall logs -f`, or try again",
             )
         })?;
         let number = u16::try_from(asked.number).ok();
@@ -130,14 +130,14 @@ fn pattern(text: &str) -> Result<Option<Regex>, Status> {
         return Ok(None);
     }
     let refused = |why: String| {
-        let next_step = "write it as in `error|warn`; \\( stands for a parenthesis";
+        let next_step = "use a pattern such as `error|warn`; write \\( for a literal parenthesis";
         failed(tonic::Code::InvalidArgument, codes::NO_PATTERN, why, next_step)
     };
     if text.len() > PATTERN {
         return Err(refused(format!("the pattern is longer than {PATTERN} bytes")));
     }
     let made = RegexBuilder::new(text).size_limit(COMPILED).dfa_size_limit(COMPILED).build();
-    made.map(Some).map_err(|error| refused(format!("{text:?} is no regular expression: {error}")))
+    made.map(Some).map_err(|error| refused(format!("invalid regular expression {text:?}: {error}")))
 }
 
 /// The topology that ran in a slot last.
@@ -252,7 +252,7 @@ async fn one(log: PathBuf, asked: &ReadLogs, lines: Lines) {
                 }
             }
             Err(error) => {
-                lines.say(vec![format!("(these lines can't be read: {error})")], None).await;
+                lines.say(vec![format!("(cannot read the log: {error})")], None).await;
                 return;
             }
         }

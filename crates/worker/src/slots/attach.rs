@@ -1,4 +1,4 @@
-//! The stream to a slot's process, over the socket in its folder.
+//! Connects to a slot process over the Unix socket in its directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,10 +30,10 @@ pub(super) struct Attached {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotAttached {
     /// Nobody listens there.
-    #[error("nobody listens there")]
+    #[error("no process is listening on the slot's socket")]
     Nobody(#[source] io::Error),
     /// Somebody listens there, and doesn't answer as a slot does.
-    #[error("process {pid} doesn't answer")]
+    #[error("process {pid} is not responding")]
     Silent {
         /// Who.
         pid: u32,

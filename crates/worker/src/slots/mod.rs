@@ -1,4 +1,4 @@
-//! The processes of the worker's slots, a task each.
+//! Runs slot processes, with one supervisor task for each.
 
 mod attach;
 mod process;

@@ -1,4 +1,4 @@
-//! Processes of slots: started so that they outlive this daemon, seen to end at once, killed as a group.
+//! Spawns slot processes that outlive the daemon, detects their exit and kills their process groups.
 
 use std::fs::File;
 use std::io;
@@ -68,7 +68,7 @@ impl Process {
             command.uid(user.uid).gid(user.gid);
         }
         let child = command.process_group(0).kill_on_drop(false).spawn()?;
-        let pid = child.id().ok_or_else(|| io::Error::other("it has ended already"))?;
+        let pid = child.id().ok_or_else(|| io::Error::other("the process has already exited"))?;
         Ok(Self::Child { child, pid })
     }
 
@@ -84,11 +84,11 @@ impl Process {
         match self {
             Self::Child { child, .. } => match child.wait().await {
                 Ok(status) => how(status),
-                Err(error) => format!("its end can't be seen: {error}"),
+                Err(error) => format!("cannot wait for the process: {error}"),
             },
             Self::Adopted(adopted) => {
                 adopted.ended().await;
-                "it ended; it was started by an earlier daemon, so how isn't known".to_owned()
+                "exit status unknown, because an earlier daemon started the process".to_owned()
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Sees to one process of a slot from its start, or from when it is found, to its end.
+//! Supervises one slot process from its start or adoption until it exits.
 
 use std::io;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// From this level of the protocol on slots have certificates.
 const CERTIFICATES: u32 = 2;
 
-/// Where a slot's process lives, and who is told of it.
+/// The location of a slot process and the channels that receive its events.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub number: u16,
@@ -62,7 +62,7 @@ impl Place {
     }
 }
 
-/// What a process is told.
+/// The desired state of a supervised process.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Wish {
     orders: Option<internal::Orders>,
@@ -74,7 +74,7 @@ struct Wish {
     heard: u64,
 }
 
-/// The way to a slot's process.
+/// A handle to a slot's supervisor task.
 pub(crate) struct Handle(watch::Sender<Wish>);
 
 impl Handle {
@@ -142,7 +142,7 @@ pub(crate) fn start(
 
 /// Why the system starts no process. A full disk is no fault of the slot's.
 pub(crate) fn refused(error: &io::Error) -> NotStarted {
-    let why = format!("no process can be started: {error}");
+    let why = format!("cannot start the slot process: {error}");
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => NotStarted::NoRoom(why),
         _ => NotStarted::System(why),
@@ -205,13 +205,13 @@ fn is_secured(place: &Place, hello: &internal::SlotHello, identity: &Identity) -
 fn misfit(tls: bool, level: u32) -> Option<String> {
     let code = codes::SLOT_CERTIFICATE;
     (tls && level < CERTIFICATES).then(|| {
-        format!("{code}: its program is of a release that speaks plain text between slots, and this worker has TLS; build it anew")
+        format!("{code}: this worker requires TLS between slots, but the program's Squall release lacks it; rebuild the program")
     })
 }
 
 /// Ends a process that nobody can speak with. Returns once it is gone.
 async fn end(place: &Place, pid: u32) -> Option<(Attached, u32, Identity)> {
-    tracing::warn!(pid, "a process in slot {} doesn't say what it is, and is ended", place.number);
+    tracing::warn!(pid, "killing a process in slot {} that did not identify itself", place.number);
     let mut process = Process::Adopted(Adopted::new(pid));
     loop {
         process.kill();
@@ -361,11 +361,8 @@ impl Tending {
         }
         self.process.kill();
         let stderr = process::last_lines(&self.place.folder, self.stderr);
-        let how = if self.place.starved() > self.starved {
-            format!("{how}: it took more memory than there is for it (slots.memory)")
-        } else {
-            how
-        };
+        let how =
+            if self.place.starved() > self.starved { format!("{how}: out of memory (slots.memory)") } else { how };
         let how = self.misfit.take().unwrap_or(how);
         let exit = Exit { how, stderr };
         tell(&self.place.events, Event::Exited { number: self.place.number, incarnation: self.incarnation, exit })

@@ -1,4 +1,4 @@
-//! What follows from a valid topology.
+//! Tests the data derived from a validated topology.
 
 use super::*;
 use crate::TaskId;

@@ -1,4 +1,4 @@
-//! Several mistakes at once: each is still found, in its place, and hides no other.
+//! Tests that one validation problem does not hide another.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The description as JSON.
+//! Tests the JSON description of a topology.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Edges whose rows may stay in a slot.
+//! Tests the detection of local edges.
 
 use super::*;
 

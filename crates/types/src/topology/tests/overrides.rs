@@ -1,4 +1,4 @@
-//! Changes from a command line.
+//! Tests command-line overrides.
 
 use serde_json::json;
 

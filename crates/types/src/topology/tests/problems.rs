@@ -1,4 +1,4 @@
-//! Each problem is found, alone, and says what was meant.
+//! Tests each validation problem and its message.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Topologies that nobody wrote.
+//! Property tests on randomly generated topologies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a topology says about its processes, as it is written down: what isn't said isn't written, so descriptions of before are read as they were.
+//! Tests that unset process settings are not serialized, which keeps older descriptions compatible.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tables of keyed state, as they are written down and compared.
+//! Tests the serialization and comparison of keyed state declarations.
 
 use serde_json::json;
 

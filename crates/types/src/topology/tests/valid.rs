@@ -1,4 +1,4 @@
-//! What looks odd, but is legal.
+//! Tests unusual but valid topologies.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Instants.
+//! Timestamps with microsecond precision, and their arithmetic.
 
 mod civil;
 mod rfc3339;
@@ -10,47 +10,47 @@ use serde::{Deserialize, Serialize};
 
 pub use rfc3339::TimestampError;
 
-/// An instant: microseconds since 1970-01-01T00:00:00Z.
+/// A point in time, in microseconds since 1970-01-01T00:00:00Z.
 ///
-/// Shown and parsed as RFC 3339, in UTC. Years outside 0000 to 9999 have a sign and six digits, as in ISO 8601. Arithmetic with a
-/// [`Duration`] saturates, and drops what is finer than a microsecond.
+/// Formats and parses as RFC 3339, in UTC. Years outside 0000 to 9999 have a sign and six digits, as in ISO 8601.
+/// Arithmetic with a [`Duration`] saturates and truncates to microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default)]
 #[serde(transparent)]
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// Before every instant.
+    /// The earliest timestamp.
     pub const MIN: Self = Self(i64::MIN);
-    /// After every instant: as a watermark, the end of the input.
+    /// The latest timestamp. As a watermark, it marks the end of the input.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The instant so many microseconds after the epoch.
+    /// Creates a timestamp from microseconds since the Unix epoch.
     pub const fn from_micros(micros: i64) -> Self {
         Self(micros)
     }
 
-    /// The instant so many milliseconds after the epoch.
+    /// Creates a timestamp from milliseconds since the Unix epoch.
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis.saturating_mul(1_000))
     }
 
-    /// Microseconds since the epoch.
+    /// Returns the microseconds since the Unix epoch.
     pub const fn micros(self) -> i64 {
         self.0
     }
 
-    /// Milliseconds since the epoch, rounded down.
+    /// Returns the milliseconds since the Unix epoch, rounded down.
     pub const fn millis(self) -> i64 {
         self.0.div_euclid(1_000)
     }
 
-    /// How long after `earlier` this is; zero if it is before.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         if self > earlier { Duration::from_micros(self.0.abs_diff(earlier.0)) } else { Duration::ZERO }
     }
 
-    /// The last multiple of `unit` since the epoch that isn't after this instant: the start of its window. A unit under a
-    /// microsecond leaves it as it is.
+    /// Rounds down to a multiple of `unit` since the epoch, which gives the start of a window. A unit below one
+    /// microsecond has no effect.
     #[must_use]
     pub fn truncate(self, unit: Duration) -> Self {
         match i64::try_from(unit.as_micros()) {

@@ -1,4 +1,4 @@
-//! Instants as text: RFC 3339.
+//! Parses and formats timestamps as RFC 3339.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,16 +9,16 @@ use super::civil::Date;
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
 
-/// Text that isn't an instant.
+/// An error parsing a timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TimestampError {
-    /// It doesn't look like one.
-    #[error("not an RFC 3339 instant such as 2026-01-31T12:00:00Z: byte {at} isn't as expected")]
+    /// The text is not in RFC 3339 format.
+    #[error("invalid timestamp at byte {at}; expected RFC 3339, such as 2026-01-31T12:00:00Z")]
     Malformed {
-        /// The first byte that doesn't fit, from 0.
+        /// The zero-based offset of the first invalid byte.
         at: usize,
     },
-    /// The calendar has no such day, or the clock no such time.
+    /// The date or time does not exist.
     #[error("no such date or time")]
     NoSuchTime,
     /// The instant is more than 292,000 years away.
@@ -47,7 +47,7 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Reads RFC 3339 with any offset. What is finer than a microsecond is dropped; a leap second is the second after it.
+/// Parses RFC 3339 with any offset, truncating to microseconds. A leap second maps to the following second.
 impl FromStr for Timestamp {
     type Err = TimestampError;
 

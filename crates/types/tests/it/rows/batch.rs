@@ -1,4 +1,4 @@
-//! Batches.
+//! Tests row access and size accounting in batches.
 
 use proptest::prelude::*;
 use squall_types::{Anchor, Batch, EdgeId, KeyGroup, Mark, RootId, Route, Timestamp, Value};

@@ -1,4 +1,4 @@
-//! `#[derive(Tuple)]`.
+//! Tests `#[derive(Tuple)]`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Each row error has its code, and each code its page.
+//! Tests the codes and pages of row errors.
 
 use squall_types::RowError;
 use squall_types::topology::Fields;

@@ -1,4 +1,4 @@
-//! What can be emitted as a row.
+//! Tests the `IntoRow` implementations.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -1,4 +1,4 @@
-//! Rows: what is emitted, what is read, and the batches they travel in.
+//! Tests of rows and batches.
 
 mod batch;
 mod derive;

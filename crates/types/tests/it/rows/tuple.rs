@@ -1,4 +1,4 @@
-//! A row as a component sees it.
+//! Tests reading fields from tuples.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Values in a format that isn't self-describing: postcard. The bytes are a promise: what one release writes, another reads.
+//! Tests the postcard encoding of values, which must be stable across releases.
 
 use std::collections::BTreeMap;
 

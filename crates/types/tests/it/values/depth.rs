@@ -1,4 +1,4 @@
-//! How deep values may nest: the same in both forms, written and read, whatever they nest by.
+//! Tests the nesting limit in the JSON and binary encodings.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Values as parts of other things: fields of structs, other readers than text in memory, broken input.
+//! Tests values embedded in structs, read from other sources, or malformed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Values as JSON: what people expect, and back exactly.
+//! Tests the JSON encoding of values.
 
 use std::collections::BTreeMap;
 

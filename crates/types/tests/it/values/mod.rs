@@ -1,4 +1,4 @@
-//! Values: what they equal, how they look, and that they survive being written and read.
+//! Tests of value comparison, formatting and serialization.
 
 mod binary;
 mod convert;

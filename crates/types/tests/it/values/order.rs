@@ -1,4 +1,4 @@
-//! Equality, order and hash.
+//! Tests the equality, ordering and hashing of values.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

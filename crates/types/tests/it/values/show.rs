@@ -1,4 +1,4 @@
-//! How values look to people.
+//! Tests the `Display` and `Debug` output of values.
 
 use std::collections::BTreeMap;
 

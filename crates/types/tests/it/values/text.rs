@@ -1,4 +1,4 @@
-//! Strings: inline to 24 bytes, shared or taken over beyond.
+//! Tests inline and shared strings.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Instants: text, arithmetic, windows.
+//! Tests timestamp parsing, formatting and arithmetic.
 
 use std::time::Duration;
 

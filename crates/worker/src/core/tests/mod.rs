@@ -1,4 +1,4 @@
-//! Cases one by one, and a world in which anything may happen.
+//! Fixtures for the state machine's example and property tests.
 
 mod cases;
 mod world;

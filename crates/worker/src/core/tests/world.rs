@@ -1,5 +1,5 @@
-//! Masters that say this and that, processes that come and go, a daemon that is started anew: whatever happens in whatever order, no slot
-//! has two processes, and in the end all run what the newest state wants.
+//! Property test with random desired states, process exits and daemon restarts. No slot may have two processes, and all
+//! slots must converge on the newest desired state.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
