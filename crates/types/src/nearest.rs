@@ -3,8 +3,7 @@
 /// Longer names than this aren't compared: the time grows with the product of the lengths.
 const LONGEST: usize = 256;
 
-/// The candidate most like `name`, if one is like enough to be what was meant: up to a third of it mistyped, case aside.
-/// Of equals, the first.
+/// Returns the candidate closest to `name`, ignoring case, if at most a third of it differs. The first wins a tie.
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = fold(name)?;
     candidates
@@ -14,37 +13,19 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
-fn fold(name: &str) -> Option<Vec<char>> {
+fn fold(name: &str) -> Option<String> {
     (name.len() <= LONGEST).then(|| name.chars().flat_map(char::to_lowercase).collect())
 }
 
-/// The distance, unless it is too far for a typing error.
-fn closeness(a: &[char], b: &[char]) -> Option<usize> {
-    let longer = a.len().max(b.len());
+/// Returns the edit distance, or `None` if it is too large for a typo. Swapping adjacent characters is one edit.
+fn closeness(a: &str, b: &str) -> Option<usize> {
+    let (a_len, b_len) = (a.chars().count(), b.chars().count());
+    let longer = a_len.max(b_len);
     let limit = (longer.max(3) / 3).min(longer.saturating_sub(1));
-    if a.len().abs_diff(b.len()) > limit {
+    if a_len.abs_diff(b_len) > limit {
         return None;
     }
-    Some(distance(a, b)).filter(|&distance| distance <= limit)
-}
-
-/// Insertions, deletions, replacements, and swaps of neighbours, that make `b` of `a` (optimal string alignment).
-fn distance(a: &[char], b: &[char]) -> usize {
-    let mut before = Vec::new();
-    let mut above: Vec<usize> = (0..=b.len()).collect();
-    for (i, &x) in a.iter().enumerate() {
-        let mut row = vec![i + 1];
-        for (j, &y) in b.iter().enumerate() {
-            let mut cost = (above[j] + usize::from(x != y)).min(above[j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && x == b[j - 1] && a[i - 1] == y {
-                let swapped: &Vec<usize> = &before;
-                cost = cost.min(swapped[j - 1] + 1);
-            }
-            row.push(cost);
-        }
-        before = std::mem::replace(&mut above, row);
-    }
-    above[b.len()]
+    Some(strsim::osa_distance(a, b)).filter(|&distance| distance <= limit)
 }
 
 #[cfg(test)]
@@ -54,7 +35,7 @@ mod tests {
     use super::*;
 
     fn apart(a: &str, b: &str) -> usize {
-        distance(&a.chars().collect::<Vec<_>>(), &b.chars().collect::<Vec<_>>())
+        strsim::osa_distance(a, b)
     }
 
     #[test]

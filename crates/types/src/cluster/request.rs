@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use uuid::fmt::Hyphenated;
+use uuid::{Builder, Uuid, Variant, Version};
 
 use super::UnixMillis;
 
@@ -13,24 +15,20 @@ use super::UnixMillis;
 #[serde(transparent)]
 pub struct RequestId(u128);
 
-const VERSION: u128 = 0xf << 76;
-const VERSION_7: u128 = 0x7 << 76;
-const VARIANT: u128 = 0b11 << 62;
-const VARIANT_RFC: u128 = 0b10 << 62;
-
 impl RequestId {
-    /// An id made at this time, with these random bits (those where time, version and variant stand are not used).
+    /// Creates an id from a time and random bits. The time, version and variant overwrite their parts of `random`.
     pub const fn new(at: UnixMillis, random: u128) -> Self {
-        let rest = random & ((1 << 80) - 1) & !VERSION & !VARIANT;
-        Self(((at.get() as u128 & ((1 << 48) - 1)) << 80) | VERSION_7 | VARIANT_RFC | rest)
+        let [_, _, _, _, _, _, random @ ..] = random.to_be_bytes();
+        Self(Builder::from_unix_timestamp_millis(at.get(), &random).into_uuid().as_u128())
     }
 
-    /// The id with these bits, if it is a UUID of version 7.
+    /// Creates an id from its 128 bits.
     ///
     /// # Errors
-    /// If version or variant are others.
+    /// Fails if the bits are not a version 7 UUID.
     pub fn from_bits(bits: u128) -> Result<Self, NotARequestId> {
-        if bits & VERSION == VERSION_7 && bits & VARIANT == VARIANT_RFC {
+        let uuid = Uuid::from_u128(bits);
+        if uuid.get_version() == Some(Version::SortRand) && uuid.get_variant() == Variant::RFC4122 {
             Ok(Self(bits))
         } else {
             Err(NotARequestId(format!("{bits:032x}")))
@@ -42,7 +40,7 @@ impl RequestId {
         self.0
     }
 
-    /// When it was made, by its maker's clock.
+    /// Returns the creation time, by the client's clock.
     pub const fn made_at(self) -> UnixMillis {
         UnixMillis::new((self.0 >> 80) as u64)
     }
@@ -50,8 +48,7 @@ impl RequestId {
 
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hex = format!("{:032x}", self.0);
-        write!(f, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+        write!(f, "{}", Uuid::from_u128(self.0))
     }
 }
 
@@ -71,12 +68,8 @@ impl FromStr for RequestId {
 
     fn from_str(text: &str) -> Result<Self, NotARequestId> {
         let malformed = || NotARequestId(text.to_owned());
-        let hyphens = |(at, byte): (usize, u8)| (byte == b'-') == [8, 13, 18, 23].contains(&at);
-        if text.len() != 36 || !text.bytes().enumerate().all(hyphens) || text.contains('+') {
-            return Err(malformed());
-        }
-        let bits = u128::from_str_radix(&text.replace('-', ""), 16).map_err(|_| malformed())?;
-        Self::from_bits(bits).map_err(|_| malformed())
+        let uuid: Hyphenated = text.parse().map_err(|_| malformed())?;
+        Self::from_bits(uuid.into_uuid().as_u128()).map_err(|_| malformed())
     }
 }
 
@@ -92,6 +85,21 @@ mod tests {
         for text in ["", version_4, "018f3c6e00007000800000000000000000000", "018f3c6e-0000-7000-c000-000000000000"] {
             assert_eq!(text.parse::<RequestId>(), Err(NotARequestId(text.to_owned())));
         }
+    }
+
+    #[test]
+    fn only_the_hyphenated_form_is_accepted() {
+        let text = "018f3c6e-0000-7000-8000-000000000000";
+        assert_eq!(text.to_uppercase().parse::<RequestId>().unwrap().to_string(), text);
+        for other in [text.replace('-', ""), format!("{{{text}}}"), format!("urn:uuid:{text}")] {
+            assert!(other.parse::<RequestId>().is_err(), "{other}");
+        }
+    }
+
+    #[test]
+    fn the_bit_layout_is_stable() {
+        let id = RequestId::new(UnixMillis::new(0xffff_018f_3c6e_0001), 0xffff_ffff_ffff_f123_c567_89ab_cdef_0123);
+        assert_eq!(id.to_string(), "018f3c6e-0001-7123-8567-89abcdef0123");
     }
 
     proptest! {

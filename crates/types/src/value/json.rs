@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::serial::{At, TOO_DEEP, capacity};
-use super::{Str, Timestamp, Value, base64};
+use super::{Str, Timestamp, Value};
 
 const TIMESTAMP: &str = "$timestamp";
 const BYTES: &str = "$bytes";
@@ -24,7 +25,7 @@ pub(super) fn serialize<S: Serializer>(at: &At<'_, Value>, serializer: S) -> Res
         Value::Float(number) if number.is_finite() => serializer.serialize_f64(*number),
         Value::Float(number) => tagged(serializer, FLOAT, &number.to_string()),
         Value::Str(text) => serializer.serialize_str(text),
-        Value::Bytes(bytes) => tagged(serializer, BYTES, &base64::encode(bytes)),
+        Value::Bytes(bytes) => tagged(serializer, BYTES, &BASE64_STANDARD.encode(bytes)),
         Value::Timestamp(instant) => tagged(serializer, TIMESTAMP, &instant.to_string()),
         Value::List(items) => At { item: &**items, depth }.serialize(serializer),
         Value::Map(entries) => match only_entry(entries) {
@@ -164,9 +165,9 @@ fn untag<E: Error>(tag: &str, content: &Value) -> Result<Value, E> {
     match (tag, content) {
         (TIMESTAMP, Value::Str(text)) => text.parse().map(Value::Timestamp).map_err(E::custom),
         (TIMESTAMP, Value::Int(micros)) => Ok(Value::Timestamp(Timestamp::from_micros(*micros))),
-        (BYTES, Value::Str(text)) => match base64::decode(text) {
-            Some(bytes) => Ok(Value::Bytes(bytes.into())),
-            None => Err(E::custom("\"$bytes\" must be base64 with padding")),
+        (BYTES, Value::Str(text)) => match BASE64_STANDARD.decode(text.as_str()) {
+            Ok(bytes) => Ok(Value::Bytes(bytes.into())),
+            Err(_) => Err(E::custom("\"$bytes\" must be base64 with padding")),
         },
         (FLOAT, Value::Str(text)) => match text.as_str() {
             "NaN" => Ok(Value::Float(f64::NAN)),

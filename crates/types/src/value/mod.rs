@@ -1,6 +1,5 @@
 //! The dynamically typed values of tuple fields.
 
-mod base64;
 mod binary;
 mod convert;
 mod json;
