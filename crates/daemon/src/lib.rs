@@ -10,16 +10,16 @@
 pub mod certs;
 pub mod config;
 mod digest;
-mod greet;
+mod handshake;
 pub mod http;
-mod lobby;
 mod machine;
 mod peers;
+mod pending;
 mod probe;
 pub mod redact;
 
 pub use digest::Sha256;
-pub use greet::{Guest, greeted};
+pub use handshake::{ClientConnection, greeted};
 pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Random};
 pub use peers::Peers;
 pub use probe::Prober;

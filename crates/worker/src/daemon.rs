@@ -16,14 +16,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
-use crate::core::{Concern, Core, Effect, Event, Memory, Neighbours, NotStarted, Orders, Patience, State};
+use crate::core::{Core, Effect, Event, HealthIssue, Memory, Neighbours, NotStarted, Orders, Patience, State};
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::Cgroups;
-use crate::link::{Heard, Said};
+use crate::link::{LinkEvent, WorkerStatus};
 use crate::metrics::{Kind, Metrics};
 use crate::packages::Packages;
-use crate::slots::{self, Handle, Place};
+use crate::slots::{self, Handle, SlotContext};
 use crate::store::Store;
 use crate::user::SlotUser;
 use crate::wire::{self, Reach};
@@ -57,9 +57,9 @@ pub(crate) struct Parts {
     pub unlimited: Option<String>,
     pub metrics: Metrics,
     pub readiness: watch::Sender<Readiness>,
-    pub said: watch::Sender<Arc<Said>>,
+    pub said: watch::Sender<Arc<WorkerStatus>>,
     pub neighbours: watch::Sender<Arc<Neighbours>>,
-    pub heard: mpsc::Receiver<Heard>,
+    pub heard: mpsc::Receiver<LinkEvent>,
     pub stats: mpsc::Sender<v1::SlotStats>,
     pub leave: CancellationToken,
 }
@@ -174,9 +174,9 @@ impl Daemon {
         }
     }
 
-    fn hear(&mut self, heard: Heard) -> Option<Event> {
+    fn hear(&mut self, heard: LinkEvent) -> Option<Event> {
         match heard {
-            Heard::Welcome { masters } => {
+            LinkEvent::Welcome { masters } => {
                 self.core.met_masters(masters);
                 self.linked = true;
                 self.parts.metrics.linked.set(1);
@@ -184,12 +184,12 @@ impl Daemon {
                 self.pass_on();
                 Some(Event::Heard)
             }
-            Heard::Beat => {
+            LinkEvent::Beat => {
                 self.pass_on();
                 Some(Event::Heard)
             }
-            Heard::Desired(desired) => Some(Event::Desired(desired)),
-            Heard::Lost(why) => {
+            LinkEvent::Desired(desired) => Some(Event::Desired(desired)),
+            LinkEvent::Lost(why) => {
                 self.linked = false;
                 self.parts.metrics.linked.set(0);
                 let reason = format!("{}: no master is reachable; last error: {why}", codes::NO_MASTER_HEARD);
@@ -313,11 +313,11 @@ impl Daemon {
         }
     }
 
-    fn place(&self, number: u16) -> Place {
+    fn place(&self, number: u16) -> SlotContext {
         let slots = &self.parts.config.slots;
         let environment =
             slots.environment.iter().filter_map(|name| Some((name.clone(), std::env::var(name).ok()?))).collect();
-        Place {
+        SlotContext {
             number,
             folder: self.parts.store.slot(number),
             owner: self.parts.store.owner(number),
@@ -372,12 +372,12 @@ impl Daemon {
             // Told by the stream, as it is when it begins.
             witnessed: Vec::new(),
         };
-        let unwritten = self.unwritten.iter().map(|cause| Concern {
+        let unwritten = self.unwritten.iter().map(|cause| HealthIssue {
             code: codes::WORKER_DISK,
             cause: cause.clone(),
             next_step: "free disk space in the worker's data directory".to_owned(),
         });
-        let unlimited = self.parts.unlimited.iter().map(|why| Concern {
+        let unlimited = self.parts.unlimited.iter().map(|why| HealthIssue {
             code: codes::LIMITS_NOT_KEPT,
             cause: format!("cannot enforce slot CPU and memory limits: {why}"),
             next_step:
@@ -385,7 +385,7 @@ impl Daemon {
                     .to_owned(),
         });
         let concerns = self.core.concerns().into_iter().chain(unwritten).chain(unlimited);
-        let new = Said { hello, concerns: concerns.map(|it| wire::concern(name, &it)).collect() };
+        let new = WorkerStatus { hello, concerns: concerns.map(|it| wire::concern(name, &it)).collect() };
         said.send_if_modified(|said| {
             let changed = **said != new;
             if changed {

@@ -22,19 +22,19 @@ pub(crate) struct Keys {
     folder: PathBuf,
     /// Who signs for daemons, in DER; none: slots speak plain text.
     authorities: Option<Arc<[Vec<u8>]>>,
-    held: Arc<Mutex<BTreeMap<u16, Held>>>,
+    held: Arc<Mutex<BTreeMap<u16, StoredCredential>>>,
 }
 
 /// A slot's certificate, and what it is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Held {
+struct StoredCredential {
     topology: TopologyName,
     version: TopologyVersion,
     certificate: Vec<u8>,
     key: Vec<u8>,
 }
 
-impl Held {
+impl StoredCredential {
     fn is_for(&self, program: &Program) -> bool {
         (&self.topology, self.version) == (&program.topology, program.version)
     }
@@ -78,7 +78,7 @@ impl Keys {
         }
         let made = SlotCredential::generate(&SlotId { worker: worker.clone(), number }, &program.topology);
         let made = made.inspect_err(|error| tracing::error!(code = %error.code(), "{}", chain(error))).ok()?;
-        let held = Held {
+        let held = StoredCredential {
             topology: program.topology.clone(),
             version: program.version,
             certificate: made.certificate.clone(),
@@ -94,12 +94,12 @@ impl Keys {
     }
 }
 
-fn read(path: &Path) -> Option<Held> {
+fn read(path: &Path) -> Option<StoredCredential> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
 /// For the worker's own user alone; whole or not at all.
-fn write(path: &Path, held: &Held) -> io::Result<()> {
+fn write(path: &Path, held: &StoredCredential) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let new = path.with_extension("new");
     let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;

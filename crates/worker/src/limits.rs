@@ -23,7 +23,7 @@ pub(crate) struct Limits {
 
 /// An error enforcing resource limits.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotKept {
+pub(crate) enum LimitError {
     #[error("cgroup v2 is not mounted at {ROOT}")]
     NoCgroups,
     #[error("cgroup {} lacks the {missing} controller", group.display())]
@@ -50,29 +50,30 @@ impl Cgroups {
     ///
     /// # Errors
     /// The host doesn't let it.
-    pub(crate) fn open(limits: Limits) -> Result<Option<Self>, NotKept> {
+    pub(crate) fn open(limits: Limits) -> Result<Option<Self>, LimitError> {
         let own = std::fs::read_to_string(OWN).unwrap_or_default();
         Self::at(Path::new(ROOT), &own, limits)
     }
 
-    fn at(root: &Path, own: &str, limits: Limits) -> Result<Option<Self>, NotKept> {
+    fn at(root: &Path, own: &str, limits: Limits) -> Result<Option<Self>, LimitError> {
         let wanted = [("cpu", limits.cpu_percent.is_some()), ("memory", limits.memory.is_some())];
         let wanted: Vec<_> = wanted.into_iter().filter(|(_, wanted)| *wanted).map(|(name, _)| name).collect();
         if wanted.is_empty() {
             return Ok(None);
         }
-        let group = group(root, own).ok_or(NotKept::NoCgroups)?;
+        let group = group(root, own).ok_or(LimitError::NoCgroups)?;
         // The daemon's group has only the controllers that are enabled for it below: none at its first start.
         let above = group.parent().filter(|_| group.ends_with(DAEMON));
         let base = above.unwrap_or(&group).to_owned();
-        let controllers = std::fs::read_to_string(base.join("cgroup.controllers")).map_err(|_| NotKept::NoCgroups)?;
+        let controllers =
+            std::fs::read_to_string(base.join("cgroup.controllers")).map_err(|_| LimitError::NoCgroups)?;
         let has = |name: &str| controllers.split_whitespace().any(|it| it == name);
         if let Some(missing) = wanted.iter().copied().find(|name| !has(name)) {
-            return Err(NotKept::NoController { group: base, missing });
+            return Err(LimitError::NoController { group: base, missing });
         }
         if above.is_none() {
             if base.extension().is_some_and(|it| it == "service") {
-                return Err(NotKept::NotDelegated(base));
+                return Err(LimitError::NotDelegated(base));
             }
             let daemon = base.join(DAEMON);
             make(&daemon)?;
@@ -87,7 +88,7 @@ impl Cgroups {
     ///
     /// # Errors
     /// The host doesn't let it.
-    pub(crate) fn put(&self, number: u16, pid: u32) -> Result<(), NotKept> {
+    pub(crate) fn put(&self, number: u16, pid: u32) -> Result<(), LimitError> {
         let group = self.base.join(format!("slot-{number}"));
         make(&group)?;
         if let Some(percent) = self.limits.cpu_percent {
@@ -131,12 +132,12 @@ fn group(root: &Path, own: &str) -> Option<PathBuf> {
     own.lines().find_map(|line| line.strip_prefix("0::/")).map(|own| root.join(own))
 }
 
-fn make(group: &Path) -> Result<(), NotKept> {
-    std::fs::create_dir_all(group).map_err(|source| NotKept::Refused { path: group.to_owned(), source })
+fn make(group: &Path) -> Result<(), LimitError> {
+    std::fs::create_dir_all(group).map_err(|source| LimitError::Refused { path: group.to_owned(), source })
 }
 
-fn write(path: &Path, text: &str) -> Result<(), NotKept> {
-    std::fs::write(path, text).map_err(|source| NotKept::Refused { path: path.to_owned(), source })
+fn write(path: &Path, text: &str) -> Result<(), LimitError> {
+    std::fs::write(path, text).map_err(|source| LimitError::Refused { path: path.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -180,11 +181,11 @@ mod tests {
     fn what_the_host_lacks_is_said_and_without_limits_it_is_not_asked() {
         let no_memory = host("box", "cpu pids");
         let refused = |root: &Path, own: &str| Cgroups::at(root, own, BOTH).unwrap_err();
-        assert!(matches!(refused(no_memory.path(), "0::/box"), NotKept::NoController { missing: "memory", .. }));
-        assert!(matches!(refused(no_memory.path(), "4:memory:/x"), NotKept::NoCgroups));
-        assert!(matches!(refused(no_memory.path(), "0::/elsewhere"), NotKept::NoCgroups));
+        assert!(matches!(refused(no_memory.path(), "0::/box"), LimitError::NoController { missing: "memory", .. }));
+        assert!(matches!(refused(no_memory.path(), "4:memory:/x"), LimitError::NoCgroups));
+        assert!(matches!(refused(no_memory.path(), "0::/elsewhere"), LimitError::NoCgroups));
         let unit = host("squall-worker.service", "cpu memory");
-        assert!(matches!(refused(unit.path(), "0::/squall-worker.service"), NotKept::NotDelegated(_)));
+        assert!(matches!(refused(unit.path(), "0::/squall-worker.service"), LimitError::NotDelegated(_)));
         assert!(Cgroups::at(Path::new("/nonexistent"), "", Limits::default()).unwrap().is_none());
     }
 

@@ -19,7 +19,7 @@ use tonic::Streaming;
 
 use crate::core::{Desired, Masters, Next};
 use crate::logs::Ticket;
-use crate::neighbours::Signs;
+use crate::neighbours::LastSeen;
 use crate::wire;
 
 /// How long a master may take to say welcome.
@@ -33,14 +33,14 @@ const PROBES: usize = 256;
 
 /// The current status of the worker and its slots.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Said {
+pub(crate) struct WorkerStatus {
     pub hello: v1::Hello,
     pub concerns: Vec<v1::Concern>,
 }
 
 /// An event from the connection to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum LinkEvent {
     /// It has let the worker in.
     Welcome { masters: Vec<String> },
     /// It is there.
@@ -60,12 +60,12 @@ pub(crate) struct Link {
     pub peers: Peers,
     /// For those that are to be probed.
     pub prober: Prober,
-    pub said: watch::Receiver<Arc<Said>>,
+    pub said: watch::Receiver<Arc<WorkerStatus>>,
     /// When others were there last.
-    pub signs: watch::Receiver<Arc<Signs>>,
+    pub signs: watch::Receiver<Arc<LastSeen>>,
     /// What slots have counted.
     pub stats: mpsc::Receiver<v1::SlotStats>,
-    pub heard: mpsc::Sender<Heard>,
+    pub heard: mpsc::Sender<LinkEvent>,
     /// What a leader has to show to read logs.
     pub ticket: Ticket,
     pub leave: CancellationToken,
@@ -78,7 +78,7 @@ pub(crate) struct Link {
 }
 
 /// The reason a stream ended.
-enum Over {
+enum Disconnect {
     /// The worker has said goodbye.
     Left,
     /// Nobody reads what is heard: the daemon ends.
@@ -97,8 +97,8 @@ impl Link {
                 Next::Nobody => return std::future::pending().await,
                 Next::Wait(until) => sleep_until(began + until).await,
                 Next::Try(master) => match self.keep(&master).await {
-                    Over::Left | Over::Unheard => return,
-                    Over::Lost(why) => {
+                    Disconnect::Left | Disconnect::Unheard => return,
+                    Disconnect::Lost(why) => {
                         self.masters.failed();
                         let line = format!("{master}: {why}");
                         if std::mem::take(&mut self.welcome) {
@@ -107,7 +107,7 @@ impl Link {
                         if told.len() < TOLD && told.insert(line.clone()) {
                             tracing::warn!("no connection to master {line}");
                         }
-                        if self.heard.send(Heard::Lost(line)).await.is_err() {
+                        if self.heard.send(LinkEvent::Lost(line)).await.is_err() {
                             return;
                         }
                     }
@@ -119,7 +119,7 @@ impl Link {
         }
     }
 
-    async fn keep(&mut self, master: &str) -> Over {
+    async fn keep(&mut self, master: &str) -> Disconnect {
         let (up, upward) = mpsc::channel(UP);
         let mut hello = self.said.borrow_and_update().hello.clone();
         hello.witnessed = self.signs.borrow().all(Instant::now());
@@ -136,19 +136,19 @@ impl Link {
         };
         let (down, welcome) = match timeout(WELCOME, opened).await {
             Ok(Ok(opened)) => opened,
-            Ok(Err(why)) => return Over::Lost(why),
-            Err(_) => return Over::Lost("the master did not respond".to_owned()),
+            Ok(Err(why)) => return Disconnect::Lost(why),
+            Err(_) => return Disconnect::Lost("the master did not respond".to_owned()),
         };
         let cluster = match welcome.cluster_id.parse::<ClusterId>() {
             Ok(cluster) => cluster,
-            Err(error) => return Over::Lost(error.to_string()),
+            Err(error) => return Disconnect::Lost(error.to_string()),
         };
         tracing::info!("connected to cluster {cluster} through {master}");
         self.welcome = true;
         self.masters.told(&welcome.masters);
         self.ticket.is(welcome.ticket.clone());
-        if self.heard.send(Heard::Welcome { masters: welcome.masters }).await.is_err() {
-            return Over::Unheard;
+        if self.heard.send(LinkEvent::Welcome { masters: welcome.masters }).await.is_err() {
+            return Disconnect::Unheard;
         }
         let pause = Duration::from_millis(welcome.heartbeat_ms.clamp(10, 10_000));
         let stream = Stream { link: self, cluster, up, down, number: 0, probing: JoinSet::new() };
@@ -167,7 +167,7 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    async fn run(mut self, pause: Duration) -> Over {
+    async fn run(mut self, pause: Duration) -> Disconnect {
         let silence = Masters::silence().max(pause.saturating_mul(2));
         let mut beats = interval(pause);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -186,8 +186,8 @@ impl Stream<'_> {
                     heard_at = Instant::now();
                     match message {
                         Ok(Some(message)) => self.take(message).await,
-                        Ok(None) => Some(Over::Lost("the master closed the stream".to_owned())),
-                        Err(status) => Some(Over::Lost(reason(&status))),
+                        Ok(None) => Some(Disconnect::Lost("the master closed the stream".to_owned())),
+                        Err(status) => Some(Disconnect::Lost(reason(&status))),
                     }
                 }
                 Some(probed) = self.probing.join_next() => {
@@ -197,7 +197,7 @@ impl Stream<'_> {
                 Ok(()) = self.link.said.changed() => self.beat(),
                 Some(stats) = self.link.stats.recv() => self.say(Up::Stats(stats)),
                 () = sleep_until(heard_at + silence) => {
-                    Some(Over::Lost(format!("the master was silent for {:.1} s", silence.as_secs_f64())))
+                    Some(Disconnect::Lost(format!("the master was silent for {:.1} s", silence.as_secs_f64())))
                 }
             };
             if let Some(over) = over {
@@ -206,14 +206,14 @@ impl Stream<'_> {
         }
     }
 
-    async fn take(&mut self, message: MasterMessage) -> Option<Over> {
+    async fn take(&mut self, message: MasterMessage) -> Option<Disconnect> {
         match message.kind? {
             Down::Desired(state) => match wire::desired(self.cluster, &self.link.name, state) {
                 Ok(desired) => {
-                    let sent = self.link.heard.send(Heard::Desired(desired)).await;
-                    sent.is_err().then_some(Over::Unheard)
+                    let sent = self.link.heard.send(LinkEvent::Desired(desired)).await;
+                    sent.is_err().then_some(Disconnect::Unheard)
                 }
-                Err(error) => Some(Over::Lost(format!("cannot decode the desired state: {error}"))),
+                Err(error) => Some(Disconnect::Lost(format!("cannot decode the desired state: {error}"))),
             },
             Down::Probe(probe) => {
                 if self.probing.len() < PROBES {
@@ -226,13 +226,13 @@ impl Stream<'_> {
                 if beat.settled {
                     self.link.settled.cancel();
                 }
-                self.link.heard.send(Heard::Beat).await.is_err().then_some(Over::Unheard)
+                self.link.heard.send(LinkEvent::Beat).await.is_err().then_some(Disconnect::Unheard)
             }
             Down::Welcome(_) => None,
         }
     }
 
-    fn beat(&mut self) -> Option<Over> {
+    fn beat(&mut self) -> Option<Disconnect> {
         self.number += 1;
         let said = self.link.said.borrow_and_update().clone();
         self.say(Up::Heartbeat(v1::Heartbeat {
@@ -247,19 +247,21 @@ impl Stream<'_> {
     }
 
     /// A master that takes nothing is found out by its silence.
-    fn say(&self, kind: Up) -> Option<Over> {
+    fn say(&self, kind: Up) -> Option<Disconnect> {
         match self.up.try_send(WorkerMessage { kind: Some(kind) }) {
             Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => None,
-            Err(mpsc::error::TrySendError::Closed(_)) => Some(Over::Lost("the master closed the stream".to_owned())),
+            Err(mpsc::error::TrySendError::Closed(_)) => {
+                Some(Disconnect::Lost("the master closed the stream".to_owned()))
+            }
         }
     }
 
     /// Says that the worker leaves, and lets it arrive.
-    async fn goodbye(mut self) -> Over {
+    async fn goodbye(mut self) -> Disconnect {
         let _ = self.say(Up::Goodbye(v1::Goodbye {}));
         drop(self.up);
         let _ = timeout(WELCOME, async { while let Ok(Some(_)) = self.down.message().await {} }).await;
-        Over::Left
+        Disconnect::Left
     }
 }
 

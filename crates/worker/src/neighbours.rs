@@ -1,4 +1,4 @@
-//! Probes the neighbouring workers that [`Witness`] selects.
+//! Probes the neighbouring workers that [`Liveness`] selects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::core::{Neighbours, Witness};
+use crate::core::{Liveness, Neighbours};
 
 /// From so much on silence is told with each beat.
 const LONG: Duration = Duration::from_secs(1);
 
 /// The time at which each neighbour was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Signs(BTreeMap<WorkerName, Instant>);
+pub(crate) struct LastSeen(BTreeMap<WorkerName, Instant>);
 
-impl Signs {
+impl LastSeen {
     /// For how long each has been silent.
     pub(crate) fn all(&self, now: Instant) -> Vec<v1::Witnessed> {
         let silent = |sign: &Instant| now.saturating_duration_since(*sign).as_millis();
@@ -42,30 +42,30 @@ impl Signs {
 pub(crate) async fn look_after(
     prober: Prober,
     neighbours: watch::Receiver<Arc<Neighbours>>,
-    signs: watch::Sender<Arc<Signs>>,
+    signs: watch::Sender<Arc<LastSeen>>,
 ) {
     let began = Instant::now();
-    let mut witness = Witness::default();
+    let mut liveness = Liveness::default();
     let mut asked = JoinSet::new();
-    let mut rounds = interval(Witness::pause());
+    let mut rounds = interval(Liveness::pause());
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             Some(answer) = asked.join_next() => {
                 if let Ok((worker, true)) = answer {
-                    witness.answered(began.elapsed(), &worker);
+                    liveness.answered(began.elapsed(), &worker);
                 }
             }
             _ = rounds.tick() => {
                 let now = neighbours.borrow().clone();
-                for (worker, (address, slot)) in witness.round(began.elapsed(), &now) {
+                for (worker, (address, slot)) in liveness.round(began.elapsed(), &now) {
                     let prober = prober.clone();
-                    asked.spawn(async move { (worker, prober.answers(&address, slot, Witness::pause()).await) });
+                    asked.spawn(async move { (worker, prober.answers(&address, slot, Liveness::pause()).await) });
                 }
             }
         }
-        let now = witness.signs().iter().map(|(worker, sign)| (worker.clone(), began + *sign)).collect();
-        signs.send_replace(Arc::new(Signs(now)));
+        let now = liveness.signs().iter().map(|(worker, sign)| (worker.clone(), began + *sign)).collect();
+        signs.send_replace(Arc::new(LastSeen(now)));
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
         let begun = Instant::now();
         let at = |millis| begun + Duration::from_millis(millis);
         let sign = |name: &str, millis| (name.parse().unwrap(), at(millis));
-        let signs = Signs([sign("b", 900), sign("c", 1_500)].into());
+        let signs = LastSeen([sign("b", 900), sign("c", 1_500)].into());
         assert_eq!(signs.if_silent(at(1_899)), []);
         let told: Vec<_> = signs.if_silent(at(2_000)).into_iter().map(|it| (it.worker, it.silent_ms)).collect();
         assert_eq!(told, [("b".to_owned(), 1_100), ("c".to_owned(), 500)]);

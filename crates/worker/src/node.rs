@@ -22,7 +22,7 @@ use crate::daemon::{Daemon, EVENTS, Parts};
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::{Cgroups, Limits, memory_limit};
-use crate::link::{Link, Said};
+use crate::link::{Link, WorkerStatus};
 use crate::logs::{Logs, Ticket};
 use crate::metrics::{Kind, Metrics};
 use crate::neighbours::look_after;
@@ -128,7 +128,7 @@ impl Node {
         let monitoring = bind(&config, &secured, &metrics, &is_ready).await?;
         let network: Arc<dyn Network> = Arc::new(Machine);
         let peers = Peers::new(network.clone(), secured.masters);
-        let (said, says) = watch::channel(Arc::new(Said::default()));
+        let (said, says) = watch::channel(Arc::new(WorkerStatus::default()));
         let (heard, hears) = mpsc::channel(EVENTS);
         let (stats, counted) = mpsc::channel(STATS);
         let (neighbours, looked_after) = watch::channel(Arc::default());

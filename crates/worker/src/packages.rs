@@ -50,7 +50,7 @@ impl Stamp {
 
 /// An error downloading or storing a package.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotHad {
+pub(crate) enum FetchError {
     /// The disk is full.
     #[error("not enough disk space on the worker for package {}", .0.short())]
     NoRoom(BlobId),
@@ -111,29 +111,29 @@ impl Packages {
     }
 
     /// Sees to it that a package is there: from this disk, or from the first master that gives it.
-    pub(crate) async fn fetch(&self, id: BlobId, masters: Vec<String>) -> Result<(), NotHad> {
+    pub(crate) async fn fetch(&self, id: BlobId, masters: Vec<String>) -> Result<(), FetchError> {
         if self.program(id).await.is_ok() {
             return Ok(());
         }
-        let mut last = NotHad::Masters { id, master: "none".to_owned(), what: "no master is known".to_owned() };
+        let mut last = FetchError::Masters { id, master: "none".to_owned(), what: "no master is known".to_owned() };
         for master in masters {
             match self.fetch_from(id, &master).await {
                 Ok(()) => {
                     tracing::info!("downloaded package {} from {master}", id.short());
                     return Ok(());
                 }
-                Err(error @ (NotHad::NoRoom(_) | NotHad::Disk { .. })) => return Err(error),
+                Err(error @ (FetchError::NoRoom(_) | FetchError::Disk { .. })) => return Err(error),
                 Err(error) => last = error,
             }
         }
         Err(last)
     }
 
-    async fn fetch_from(&self, id: BlobId, master: &str) -> Result<(), NotHad> {
-        let refused = |what: String| NotHad::Masters { id, master: master.to_owned(), what };
+    async fn fetch_from(&self, id: BlobId, master: &str) -> Result<(), FetchError> {
+        let refused = |what: String| FetchError::Masters { id, master: master.to_owned(), what };
         let disk = |source: io::Error| match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => NotHad::NoRoom(id),
-            _ => NotHad::Disk { id, source },
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => FetchError::NoRoom(id),
+            _ => FetchError::Disk { id, source },
         };
         let part = self.folder.join(format!("{id}.part"));
         let kept = part.clone();

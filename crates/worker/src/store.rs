@@ -149,8 +149,8 @@ mod tests {
 
     fn memory() -> Memory {
         let mut memory = Memory::default();
-        memory.revive(7);
-        memory.next_life(3, None);
+        memory.begin_incarnation(7);
+        memory.next_slot_incarnation(3, None);
         memory.masters = vec!["a:1".to_owned()];
         memory
     }

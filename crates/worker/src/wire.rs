@@ -13,7 +13,8 @@ use squall_types::topology::Topology;
 
 use crate::config::Slots;
 use crate::core::{
-    Age, Beat, Concern, Desired, Doing, Identity, Orders, PartKind, Program, Report, State, UpgradePart, Wanted,
+    Activity, Beat, Desired, DesiredSlot, HealthIssue, Identity, Orders, PartKind, Program, Report, State,
+    StateVersion, UpgradePart,
 };
 use crate::keys::Keys;
 
@@ -42,7 +43,7 @@ fn parsed<T: std::str::FromStr>(what: &'static str, text: &str) -> Result<T, Unr
 /// # Errors
 /// Something in it can't be what it should be.
 pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) -> Result<Desired, Unreadable> {
-    let age = Age { epoch: Epoch::new(state.epoch), revision: Revision::new(state.revision) };
+    let age = StateVersion { epoch: Epoch::new(state.epoch), revision: Revision::new(state.revision) };
     let peers = state.slots.iter().flat_map(|slot| &slot.peers).filter(|peer| peer.over);
     let over = peers.map(|peer| place(peer.slot.as_ref())).collect::<Result<_, _>>()?;
     let slots = state.slots.into_iter().map(|slot| {
@@ -52,7 +53,7 @@ pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) ->
     Ok(Desired { cluster, age, slots: slots.collect::<Result<_, _>>()?, over })
 }
 
-fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<Wanted, Unreadable> {
+fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<DesiredSlot, Unreadable> {
     let (mut slots, mut certificates) = (BTreeMap::<SlotId, Peer>::new(), BTreeMap::new());
     for peer in &slot.peers {
         let known = Peer {
@@ -72,7 +73,7 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<Wanted, Unreadable> {
     let change = slot.change.as_ref().map(|change| self::change(change, &mut slots)).transpose()?.flatten();
     let upgrade = slot.upgrade.as_ref().map(|part| self::part(part, &mut certificates)).transpose()?.flatten();
     let package = Some(slot.package).filter(|it| !it.is_empty()).map(|it| parsed("package id", &it)).transpose()?;
-    Ok(Wanted {
+    Ok(DesiredSlot {
         program: Program {
             topology: parsed("topology name", &slot.topology)?,
             version: TopologyVersion::new(slot.topology_version),
@@ -191,7 +192,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
 }
 
 /// Something that isn't as it should be, as masters take it.
-pub(crate) fn concern(worker: &WorkerName, concern: &Concern) -> v1::Concern {
+pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
     v1::Concern {
         health: v1::Health::Amber.into(),
         subject: format!("worker {worker}"),
@@ -300,12 +301,12 @@ pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, Un
 /// What a process says.
 pub fn beat(beat: internal::Beat) -> Beat {
     let doing = match beat.phase() {
-        internal::Phase::Running => Doing::Running,
-        internal::Phase::Stopping => Doing::Stopping,
-        internal::Phase::Failed => Doing::Failed,
-        internal::Phase::Finished => Doing::Finished,
+        internal::Phase::Running => Activity::Running,
+        internal::Phase::Stopping => Activity::Stopping,
+        internal::Phase::Failed => Activity::Failed,
+        internal::Phase::Finished => Activity::Finished,
         // What a later level knows besides is none of these yet.
-        internal::Phase::Unspecified | internal::Phase::Starting => Doing::Starting,
+        internal::Phase::Unspecified | internal::Phase::Starting => Activity::Starting,
     };
     Beat {
         doing,

@@ -80,11 +80,11 @@ impl Server {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.greet(stream, address)).await;
+        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream, address)).await;
         accepted.unwrap_or_else(|_| Err(TlsFault::Broken(io::ErrorKind::TimedOut.into())))
     }
 
-    async fn greet<S>(&self, stream: S, address: Option<SocketAddr>) -> Result<Accepted<S>, TlsFault>
+    async fn handshake<S>(&self, stream: S, address: Option<SocketAddr>) -> Result<Accepted<S>, TlsFault>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {

@@ -8,7 +8,7 @@ use squall_types::{Code, codes};
 use super::layers::Origin;
 use super::raw::Raw;
 use super::rules::Broken;
-use super::take::NotTaken;
+use super::value::InvalidValue;
 
 /// A single configuration error.
 #[derive(Debug, thiserror::Error)]
@@ -49,14 +49,14 @@ pub enum ConfigError {
         /// As it was written.
         value: Raw,
         /// Why not.
-        source: NotTaken,
+        source: InvalidValue,
     },
     /// Settings don't go together.
     #[error(transparent)]
     Broken(#[from] Broken),
     /// There is no place for data.
     #[error("no data directory: neither data_dir nor HOME is set")]
-    Homeless,
+    NoDataDir,
 }
 
 impl ConfigError {
@@ -68,7 +68,7 @@ impl ConfigError {
             Self::Unknown { .. } => codes::CONFIG_UNKNOWN,
             Self::Malformed { .. } => codes::CONFIG_MALFORMED,
             Self::Broken(broken) => broken.code(),
-            Self::Homeless => codes::CONFIG_HOMELESS,
+            Self::NoDataDir => codes::CONFIG_HOMELESS,
         }
     }
 
@@ -83,7 +83,7 @@ impl ConfigError {
                 format!("see docs/configuration.md for valid values of {key}; `squall config show` prints the default")
             }
             Self::Broken(broken) => broken.next_step().to_owned(),
-            Self::Homeless => "set data_dir, or --data-dir".to_owned(),
+            Self::NoDataDir => "set data_dir, or --data-dir".to_owned(),
         }
     }
 }

@@ -120,7 +120,7 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
     // Rules are for what could be read: a typing error would break them too.
     if loading.errors.is_empty() {
         if homeless && !loading.effective.origins.contains_key("data_dir") {
-            loading.errors.push(ConfigError::Homeless);
+            loading.errors.push(ConfigError::NoDataDir);
         }
         loading.errors.extend(loading.effective.config.broken().into_iter().map(ConfigError::Broken));
     }

@@ -15,7 +15,7 @@ mod render;
 mod rules;
 mod settings;
 mod size;
-mod take;
+mod value;
 
 pub use error::{ConfigError, ConfigErrors};
 pub use host::{HostPort, NotAHostPort};
@@ -26,4 +26,4 @@ pub use render::{sample, section};
 pub use rules::{Broken, Exposure, Warning, partial};
 pub use settings::{Configured, Setting, kind_of};
 pub use size::{NotASize, Size};
-pub use take::{NotTaken, Take};
+pub use value::{InvalidValue, Take};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::raw::Raw;
 use super::rules::{Broken, Warning};
-use super::take::{NotTaken, Take};
+use super::value::{InvalidValue, Take};
 
 /// One setting of configuration `C`.
 pub struct Setting<C: 'static> {
@@ -17,7 +17,7 @@ pub struct Setting<C: 'static> {
     /// What could stand there, for a setting that is unset unless given.
     pub example: Option<&'static str>,
     /// Sets it.
-    pub set: fn(&mut C, &Raw) -> Result<(), NotTaken>,
+    pub set: fn(&mut C, &Raw) -> Result<(), InvalidValue>,
     /// Its value as TOML writes it; none: it is unset.
     pub show: fn(&C) -> Option<String>,
 }

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::certs::{Peer, Server};
-use crate::lobby::{Lobby, Place};
+use crate::pending::{PendingHandshakes, PendingId};
 
 /// Connections at once. Monitoring needs few.
 const CONNECTIONS: usize = 64;
@@ -113,9 +113,9 @@ pub async fn bind(address: SocketAddr) -> Result<TcpListener, NotServed> {
 
 /// Serves until `stop` is there. What is under way then is cut off.
 pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring, stop: impl Future<Output = ()>) {
-    let mut lobby = Lobby::new(CONNECTIONS);
+    let mut pending = PendingHandshakes::new(CONNECTIONS);
     let mut connections = JoinSet::new();
-    let mut served: BTreeMap<Place, AbortHandle> = BTreeMap::new();
+    let mut served: BTreeMap<PendingId, AbortHandle> = BTreeMap::new();
     tokio::pin!(stop);
     loop {
         let accepted = tokio::select! {
@@ -123,7 +123,7 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
             accepted = listener.accept() => accepted,
             Some(ended) = connections.join_next() => {
                 if let Ok(place) = ended {
-                    lobby.leave(place);
+                    pending.leave(place);
                     served.remove(&place);
                 }
                 continue;
@@ -134,7 +134,7 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (place, displaced) = lobby.enter(from.ip().into());
+        let (place, displaced) = pending.enter(from.ip().into());
         if let Some(task) = displaced.and_then(|displaced| served.remove(&displaced)) {
             task.abort();
         }

@@ -14,7 +14,7 @@ mod problem;
 mod tables;
 mod tasks;
 mod validate;
-mod wired;
+mod validate_input;
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::checked::Source;
 use super::names::{Named, is_legal, is_reserved};
 use super::problem::Name;
-use super::wired::Wired;
+use super::validate_input::Wired;
 use super::{Checked, Component, Execution, Grouping, Input, Invalid, Kind, Problem, StreamDecl, Topology};
 use crate::ComponentId;
 

@@ -11,7 +11,7 @@ use squall_types::cluster::{
 
 /// Orders desired states by cluster epoch, then by log revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Age {
+pub struct StateVersion {
     /// The cluster's life.
     pub epoch: Epoch,
     /// The place in the log.
@@ -24,16 +24,16 @@ pub struct Desired {
     /// Whose word it is.
     pub cluster: ClusterId,
     /// How new it is.
-    pub age: Age,
+    pub age: StateVersion,
     /// By the slots' numbers.
-    pub slots: BTreeMap<u16, Wanted>,
+    pub slots: BTreeMap<u16, DesiredSlot>,
     /// Slots that have lost what they ran in a life that the leader doesn't know.
     pub over: BTreeSet<SlotId>,
 }
 
 /// The desired state of one slot. Its field names are stored on disk as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct DesiredSlot {
     /// What its process is.
     pub program: Program,
     /// Whether its spouts may emit.
@@ -152,7 +152,7 @@ impl Program {
     }
 }
 
-impl Wanted {
+impl DesiredSlot {
     /// The assignment that placed it.
     pub const fn assignment(&self) -> AssignmentVersion {
         self.placement.version
@@ -193,14 +193,14 @@ mod tests {
 
     use super::*;
 
-    fn wanted(topology: &str, incarnation: Option<u64>, address: &str) -> Wanted {
+    fn wanted(topology: &str, incarnation: Option<u64>, address: &str) -> DesiredSlot {
         let peer = Peer {
             incarnation: incarnation.map(SlotIncarnation::new),
             address: incarnation.map(|_| address.to_owned()),
             ..Peer::default()
         };
         let slot = SlotId { worker: "w".parse().unwrap(), number: 0 };
-        Wanted {
+        DesiredSlot {
             program: Program {
                 topology: topology.parse().unwrap(),
                 version: TopologyVersion::new(1),
@@ -218,7 +218,7 @@ mod tests {
         }
     }
 
-    fn address(wanted: &Wanted) -> Option<&str> {
+    fn address(wanted: &DesiredSlot) -> Option<&str> {
         wanted.placement.slots.values().next().unwrap().address.as_deref()
     }
 
@@ -240,8 +240,9 @@ mod tests {
 
     #[test]
     fn a_life_that_the_leader_never_heard_of_is_over_once() {
-        let life =
-            |wanted: &Wanted| wanted.placement.slots.values().next().unwrap().incarnation.map(SlotIncarnation::get);
+        let life = |wanted: &DesiredSlot| {
+            wanted.placement.slots.values().next().unwrap().incarnation.map(SlotIncarnation::get)
+        };
         let mut known = wanted("t", Some(3), "old:1");
         let over: BTreeSet<SlotId> = known.placement.slots.keys().cloned().collect();
         for _ in 0..2 {
@@ -258,7 +259,7 @@ mod tests {
     #[test]
     fn a_certificate_that_was_known_is_kept_until_another_is() {
         let slot = SlotId { worker: "w".parse().unwrap(), number: 0 };
-        let known = |byte: Option<u8>| Wanted {
+        let known = |byte: Option<u8>| DesiredSlot {
             certificates: byte.map(|byte| (slot.clone(), Fingerprint::from_bytes([byte; 32]))).into_iter().collect(),
             ..wanted("t", Some(1), "a:1")
         };
@@ -279,12 +280,12 @@ mod tests {
         let slots: Vec<_> = wanted.placement.slots.keys().cloned().collect();
         wanted.certificates = slots.into_iter().map(|slot| (slot, Fingerprint::from_bytes([7; 32]))).collect();
         let text = serde_json::to_string(&wanted).unwrap();
-        assert_eq!(serde_json::from_str::<Wanted>(&text).unwrap(), wanted);
+        assert_eq!(serde_json::from_str::<DesiredSlot>(&text).unwrap(), wanted);
     }
 
     #[test]
     fn a_later_life_of_the_cluster_is_newer_whatever_its_log() {
-        let age = |epoch, revision| Age { epoch: Epoch::new(epoch), revision: Revision::new(revision) };
+        let age = |epoch, revision| StateVersion { epoch: Epoch::new(epoch), revision: Revision::new(revision) };
         assert!(age(2, 1) > age(1, 900) && age(1, 2) > age(1, 1));
     }
 }

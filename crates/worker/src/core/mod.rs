@@ -9,8 +9,9 @@
 mod desired;
 mod failures;
 mod link;
-mod memory;
+mod liveness;
 mod packages;
+mod persisted;
 #[cfg(feature = "planted")]
 mod planted;
 mod process;
@@ -18,25 +19,24 @@ mod reconcile;
 mod report;
 #[cfg(test)]
 mod tests;
-mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use squall_types::cluster::{BlobId, ClusterId, Epoch, SlotIncarnation};
 
-pub use desired::{Age, Desired, PartKind, Program, UpgradePart, Wanted};
+pub use desired::{Desired, DesiredSlot, PartKind, Program, StateVersion, UpgradePart};
 pub use link::{Masters, Next};
-pub use memory::Memory;
+pub use liveness::{Liveness, Neighbours, neighbours};
+pub use persisted::Memory;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
-pub use process::{Beat, Doing, Exit, Identity};
-pub use report::{Concern, Report, State};
-pub use witness::{Neighbours, Witness, neighbours};
+pub use process::{Activity, Beat, Exit, Identity};
+pub use report::{HealthIssue, Report, State};
 
 use failures::Failures;
 use packages::Packages;
-use process::{Life, Process};
+use process::{Process, ProcessState};
 
 /// The timeouts for supervising slot processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +180,7 @@ pub struct Orders {
     /// Who it is.
     pub identity: Identity,
     /// What it runs.
-    pub wanted: Wanted,
+    pub wanted: DesiredSlot,
     /// The port that it had; 0: any.
     pub port: u16,
 }
@@ -188,7 +188,7 @@ pub struct Orders {
 /// One of a worker's slots.
 #[derive(Clone, Debug)]
 struct Slot {
-    life: Life,
+    life: ProcessState,
     failures: Failures,
     /// Why the disk kept the last start back, if it did.
     no_room: Option<String>,
@@ -197,14 +197,14 @@ struct Slot {
 }
 
 impl Slot {
-    fn new(life: Life) -> Self {
+    fn new(life: ProcessState) -> Self {
         Self { life, failures: Failures::default(), no_room: None, restarts: 0 }
     }
 
     /// Another program is to run here: it doesn't wait for what the one before has done.
     fn begin_another(&mut self, now: Duration) {
         (self.failures, self.no_room) = (Failures::default(), None);
-        if let Life::Empty { not_before } = &mut self.life {
+        if let ProcessState::Empty { not_before } = &mut self.life {
             *not_before = now.min(*not_before);
         }
     }
@@ -234,11 +234,11 @@ pub struct Core {
 impl Core {
     /// A worker that remembers this, and has these slots' folders to look into. It begins a new life.
     pub fn new(patience: Patience, now: Duration, now_ms: u64, mut memory: Memory, folders: BTreeSet<u16>) -> Self {
-        memory.revive(now_ms);
+        memory.begin_incarnation(now_ms);
         Self {
             patience,
             memory,
-            slots: folders.into_iter().map(|number| (number, Slot::new(Life::Unknown))).collect(),
+            slots: folders.into_iter().map(|number| (number, Slot::new(ProcessState::Unknown))).collect(),
             packages: Packages::default(),
             word_by: Some(now + patience.word),
             began: now,
@@ -297,9 +297,9 @@ impl Core {
     pub fn is_empty(&self) -> bool {
         let (cluster, epoch) = (self.memory.cluster, self.memory.age.epoch);
         let done = |slot: &Slot| match &slot.life {
-            Life::Unknown => false,
-            Life::Empty { .. } => true,
-            Life::Alive(process) => !process.belongs(cluster, epoch),
+            ProcessState::Unknown => false,
+            ProcessState::Empty { .. } => true,
+            ProcessState::Alive(process) => !process.belongs(cluster, epoch),
         };
         self.slots.values().all(done)
     }
@@ -308,21 +308,21 @@ impl Core {
     pub fn packages(&self) -> BTreeSet<BlobId> {
         let wanted = self.memory.wanted.values().filter_map(|wanted| wanted.program.package);
         let alive = self.slots.values().filter_map(|slot| match &slot.life {
-            Life::Alive(process) => process.identity.program.package,
-            Life::Unknown | Life::Empty { .. } => None,
+            ProcessState::Alive(process) => process.identity.program.package,
+            ProcessState::Unknown | ProcessState::Empty { .. } => None,
         });
         wanted.chain(alive).collect()
     }
 
     /// What stays of a slot when nothing is known of it.
     fn slot(&mut self, number: u16, now: Duration) -> &mut Slot {
-        self.slots.entry(number).or_insert_with(|| Slot::new(Life::Empty { not_before: now }))
+        self.slots.entry(number).or_insert_with(|| Slot::new(ProcessState::Empty { not_before: now }))
     }
 
     fn process(&mut self, number: u16, incarnation: SlotIncarnation) -> Option<&mut Process> {
         match &mut self.slots.get_mut(&number)?.life {
-            Life::Alive(process) if process.identity.incarnation == incarnation => Some(process),
-            Life::Unknown | Life::Empty { .. } | Life::Alive(_) => None,
+            ProcessState::Alive(process) if process.identity.incarnation == incarnation => Some(process),
+            ProcessState::Unknown | ProcessState::Empty { .. } | ProcessState::Alive(_) => None,
         }
     }
 
@@ -369,7 +369,7 @@ fn refusal(memory: &Memory, desired: &Desired) -> Option<String> {
             name(desired.cluster)
         )),
         _ if desired.age < memory.age => {
-            let at = |age: Age| format!("epoch {}, revision {}", age.epoch, age.revision);
+            let at = |age: StateVersion| format!("epoch {}, revision {}", age.epoch, age.revision);
             Some(format!(
                 "the master's state ({}) is older than the one already applied ({})",
                 at(desired.age),
@@ -381,10 +381,10 @@ fn refusal(memory: &Memory, desired: &Desired) -> Option<String> {
 }
 
 /// The part of the desired state needed to reconcile one slot.
-struct Word<'a> {
+struct Target<'a> {
     cluster: Option<ClusterId>,
     epoch: Epoch,
-    wanted: Option<&'a Wanted>,
+    wanted: Option<&'a DesiredSlot>,
     /// It is wanted, but not where no master is heard, as now.
     isolated: bool,
     /// A master has said so to this daemon: it isn't only remembered.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use squall_types::cluster::{AssignmentVersion, ClusterId, Epoch, Revision, SlotIncarnation};
 
-use super::desired::{Program, Wanted};
+use super::desired::{DesiredSlot, Program};
 
 /// The identity that a slot process reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Identity {
 
 /// The state of the topology in a slot process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doing {
+pub enum Activity {
     /// Components are being prepared.
     Starting,
     /// It runs.
@@ -38,7 +38,7 @@ pub enum Doing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// What it is doing.
-    pub doing: Doing,
+    pub doing: Activity,
     /// Where it takes tuples and probes; empty: nowhere yet.
     pub address: String,
     /// The assignment that it runs by.
@@ -100,12 +100,12 @@ pub(super) struct Process {
     /// Whether it ever had orders: until then it is nobody's.
     pub ordered: bool,
     /// The last orders that it was given by this daemon.
-    pub told: Option<(Epoch, Wanted)>,
+    pub told: Option<(Epoch, DesiredSlot)>,
 }
 
 /// The state of a slot's process.
 #[derive(Clone, Debug)]
-pub(super) enum Life {
+pub(super) enum ProcessState {
     /// The daemon was started and hasn't looked yet whether an earlier one left a process.
     Unknown,
     /// No process.

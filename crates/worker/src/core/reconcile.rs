@@ -7,8 +7,8 @@ use squall_types::cluster::SlotIncarnation;
 
 use super::failures::Failures;
 use super::packages::Wait;
-use super::process::{Beat, Doing, Exit, Identity, Life, Phase, Process};
-use super::{Core, Effect, NotStarted, Orders, Wanted, Word};
+use super::process::{Activity, Beat, Exit, Identity, Phase, Process, ProcessState};
+use super::{Core, DesiredSlot, Effect, NotStarted, Orders, Target};
 
 /// How long a process that was killed may take to be gone before it is killed again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -17,16 +17,18 @@ impl Core {
     pub(super) fn found(&mut self, now: Duration, number: u16, found: Option<(u32, Identity)>) {
         #[cfg(feature = "planted")]
         let found = found.filter(|_| !self.has(super::Planted::AdoptedTwice));
-        let Some(slot) = self.slots.get_mut(&number).filter(|slot| matches!(slot.life, Life::Unknown)) else { return };
+        let Some(slot) = self.slots.get_mut(&number).filter(|slot| matches!(slot.life, ProcessState::Unknown)) else {
+            return;
+        };
         let Some((pid, identity)) = found else {
-            slot.life = Life::Empty { not_before: now };
+            slot.life = ProcessState::Empty { not_before: now };
             return;
         };
         // Its counter may have been lost; it must never be used twice.
         let latest = self.memory.incarnations.entry(number).or_insert(identity.incarnation);
         self.dirty |= *latest < identity.incarnation;
         *latest = (*latest).max(identity.incarnation);
-        slot.life = Life::Alive(Box::new(Process {
+        slot.life = ProcessState::Alive(Box::new(Process {
             identity,
             pid: Some(pid),
             phase: Phase::Heard,
@@ -51,18 +53,18 @@ impl Core {
             Ok(pid) => process.pid = Some(pid),
             Err(NotStarted::Package(_)) => {
                 let package = process.identity.program.package;
-                self.slot(number, now).life = Life::Empty { not_before: now };
+                self.slot(number, now).life = ProcessState::Empty { not_before: now };
                 package.into_iter().for_each(|package| self.packages.lost(package));
             }
             Err(NotStarted::System(why)) => {
                 let slot = self.slot(number, now);
                 let wait = slot.failures.add(Duration::ZERO, why, random);
                 // The system needs time: an immediate second attempt would meet the same.
-                slot.life = Life::Empty { not_before: now + wait.max(AGAIN) };
+                slot.life = ProcessState::Empty { not_before: now + wait.max(AGAIN) };
             }
             Err(NotStarted::NoRoom(why)) => {
                 let slot = self.slot(number, now);
-                (slot.no_room, slot.life) = (Some(why), Life::Empty { not_before: now + AGAIN });
+                (slot.no_room, slot.life) = (Some(why), ProcessState::Empty { not_before: now + AGAIN });
             }
         }
     }
@@ -82,7 +84,7 @@ impl Core {
         let ran = now.saturating_sub(process.since);
         let port = beat.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         // What has only got ready has yet to show that it stays up.
-        let runs = beat.doing != Doing::Starting;
+        let runs = beat.doing != Activity::Starting;
         process.beat = Some(beat);
         if runs {
             self.slot(number, now).failures.ran(ran);
@@ -97,7 +99,7 @@ impl Core {
         let Some(process) = self.process(number, incarnation) else { return };
         let (ran, phase) = (now.saturating_sub(process.since), process.phase);
         let beat = process.beat.take();
-        let stops = beat.as_ref().is_some_and(|beat| beat.doing == Doing::Stopping);
+        let stops = beat.as_ref().is_some_and(|beat| beat.doing == Activity::Stopping);
         let said = beat.map(|beat| beat.text).filter(|text| !text.is_empty());
         let slot = self.slot(number, now);
         let wait = match phase {
@@ -110,7 +112,7 @@ impl Core {
             Phase::Started | Phase::Heard => slot.failures.add(ran, why(&exit, said.as_deref()), random),
             Phase::Killing { why, .. } => slot.failures.add(ran, why.to_owned(), random),
         };
-        slot.life = Life::Empty { not_before: now + wait };
+        slot.life = ProcessState::Empty { not_before: now + wait };
     }
 
     /// In time that this daemon has slept through nobody was silent.
@@ -119,7 +121,7 @@ impl Core {
         self.last_tick = now;
         let Some(stall) = slept.checked_sub(self.patience.tick * 2) else { return };
         for slot in self.slots.values_mut() {
-            if let Life::Alive(process) = &mut slot.life {
+            if let ProcessState::Alive(process) = &mut slot.life {
                 process.heard += stall;
                 process.since += stall;
             }
@@ -136,7 +138,7 @@ impl Core {
     }
 
     /// Whether what is wanted isn't wanted without a master, and none is heard.
-    pub(super) fn is_isolated(&self, wanted: &Wanted, now: Duration) -> bool {
+    pub(super) fn is_isolated(&self, wanted: &DesiredSlot, now: Duration) -> bool {
         wanted.isolated.is_some_and(|after| is_isolated(self.heard_at, now, after))
     }
 
@@ -146,7 +148,7 @@ impl Core {
         let wanted = memory.wanted.get(&number);
         let isolated =
             |heard_at| wanted.and_then(|it| it.isolated).is_some_and(|after| is_isolated(heard_at, now, after));
-        let word = Word {
+        let word = Target {
             cluster: memory.cluster,
             epoch: memory.age.epoch,
             wanted,
@@ -156,19 +158,19 @@ impl Core {
         };
         let Some(slot) = slots.get_mut(&number) else { return Vec::new() };
         match (&mut slot.life, word.wanted) {
-            (Life::Unknown, _) => Vec::new(),
-            (Life::Empty { .. }, None) => {
+            (ProcessState::Unknown, _) => Vec::new(),
+            (ProcessState::Empty { .. }, None) => {
                 slots.remove(&number);
                 Vec::new()
             }
-            (Life::Empty { .. }, Some(_)) if isolated(*heard_at) => Vec::new(),
-            (Life::Empty { not_before }, Some(_)) => {
+            (ProcessState::Empty { .. }, Some(_)) if isolated(*heard_at) => Vec::new(),
+            (ProcessState::Empty { not_before }, Some(_)) => {
                 let not_before = word_by.map_or(*not_before, |by| by.max(*not_before));
                 if now < not_before { Vec::new() } else { self.start(now, number) }
             }
-            (Life::Alive(process), _) => {
+            (ProcessState::Alive(process), _) => {
                 let port = memory.ports.get(&number).copied().unwrap_or(0);
-                tend(process, &word, now, patience, (number, port))
+                supervise(process, &word, now, patience, (number, port))
             }
         }
     }
@@ -183,13 +185,13 @@ impl Core {
             Wait::Fetch => vec![Effect::Fetch(package)],
             Wait::Until(_) => Vec::new(),
             Wait::No => {
-                let incarnation = self.memory.next_life(number, latest);
+                let incarnation = self.memory.next_slot_incarnation(number, latest);
                 self.dirty = true;
                 let identity = Identity { cluster, epoch, incarnation, program };
                 let slot = self.slot(number, now);
                 slot.restarts = slot.restarts.saturating_add(1);
                 slot.no_room = None;
-                slot.life = Life::Alive(Box::new(Process {
+                slot.life = ProcessState::Alive(Box::new(Process {
                     identity,
                     pid: None,
                     phase: Phase::Started,
@@ -211,9 +213,9 @@ fn is_isolated(heard_at: Option<Duration>, now: Duration, after: Duration) -> bo
 }
 
 /// What is to be done about a process that lives.
-fn tend(
+fn supervise(
     process: &mut Process,
-    word: &Word<'_>,
+    word: &Target<'_>,
     now: Duration,
     patience: &super::Patience,
     (number, port): (u16, u16),
@@ -264,7 +266,7 @@ fn kill(process: &mut Process, now: Duration, number: u16, why: &'static str) ->
 }
 
 /// Tells a process what to run, if it hasn't been told just that.
-fn order(process: &mut Process, word: &Word<'_>, wanted: &Wanted, number: u16, port: u16) -> Vec<Effect> {
+fn order(process: &mut Process, word: &Target<'_>, wanted: &DesiredSlot, number: u16, port: u16) -> Vec<Effect> {
     let told = (word.epoch, wanted.clone());
     let Some(cluster) = word.cluster.filter(|_| process.told.as_ref() != Some(&told)) else { return Vec::new() };
     (process.told, process.ordered) = (Some(told), true);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotIncarnation};
 use squall_types::{Code, codes};
 
-use super::desired::{Program, Wanted};
-use super::process::{Doing, Life, Phase, Process};
+use super::desired::{DesiredSlot, Program};
+use super::process::{Activity, Phase, Process, ProcessState};
 use super::{Core, Slot};
 
 /// A slot's reported state.
@@ -57,7 +57,7 @@ pub struct Report {
 
 /// A health issue on this worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Concern {
+pub struct HealthIssue {
     /// Its code.
     pub code: Code,
     /// What is wrong.
@@ -72,11 +72,11 @@ impl Core {
         let of = |(number, slot): (&u16, &Slot)| {
             let wanted = self.memory.wanted.get(number);
             match &slot.life {
-                Life::Alive(process) => Some(self.of_process(*number, slot, process, wanted)),
-                Life::Empty { not_before } => {
+                ProcessState::Alive(process) => Some(self.of_process(*number, slot, process, wanted)),
+                ProcessState::Empty { not_before } => {
                     Some(self.of_none(*number, slot, wanted?, not_before.checked_sub(now), now))
                 }
-                Life::Unknown => {
+                ProcessState::Unknown => {
                     Some(Report { text: "looking for the slot's process".to_owned(), ..bare(*number, slot, wanted?) })
                 }
             }
@@ -84,7 +84,7 @@ impl Core {
         self.slots.iter().filter_map(of).collect()
     }
 
-    fn of_none(&self, number: u16, slot: &Slot, wanted: &Wanted, wait: Option<Duration>, now: Duration) -> Report {
+    fn of_none(&self, number: u16, slot: &Slot, wanted: &DesiredSlot, wait: Option<Duration>, now: Duration) -> Report {
         let text = match wanted.program.package {
             None => "the topology was submitted without a program".to_owned(),
             Some(package) => {
@@ -103,13 +103,13 @@ impl Core {
         Report { text, ..bare(number, slot, wanted) }
     }
 
-    fn of_process(&self, number: u16, slot: &Slot, process: &Process, wanted: Option<&Wanted>) -> Report {
+    fn of_process(&self, number: u16, slot: &Slot, process: &Process, wanted: Option<&DesiredSlot>) -> Report {
         let kept = self.is_kept(process, wanted);
         let beat = process.beat.as_ref();
         let state = match (process.phase, beat.map(|beat| beat.doing)) {
             _ if kept => State::Kept,
-            (Phase::Stopping { .. } | Phase::Killing { .. }, _) | (_, Some(Doing::Stopping)) => State::Stopping,
-            (Phase::Heard, Some(Doing::Running | Doing::Finished)) => State::Running,
+            (Phase::Stopping { .. } | Phase::Killing { .. }, _) | (_, Some(Activity::Stopping)) => State::Stopping,
+            (Phase::Heard, Some(Activity::Running | Activity::Finished)) => State::Running,
             (Phase::Started | Phase::Heard, _) => State::Starting,
         };
         let mut text = beat.map(|beat| beat.text.clone()).filter(|text| !text.is_empty());
@@ -117,7 +117,7 @@ impl Core {
             text = Some(kept_text(process));
         }
         let failed = || slot.failures.text(None);
-        let version = beat.map(|beat| beat.version).or_else(|| wanted.map(Wanted::assignment)).unwrap_or_default();
+        let version = beat.map(|beat| beat.version).or_else(|| wanted.map(DesiredSlot::assignment)).unwrap_or_default();
         Report {
             number,
             program: process.identity.program.clone(),
@@ -136,15 +136,15 @@ impl Core {
     }
 
     /// What isn't as it should be, slots aside.
-    pub fn concerns(&self) -> Vec<Concern> {
-        let refused = self.refused.iter().map(|cause| Concern {
+    pub fn concerns(&self) -> Vec<HealthIssue> {
+        let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,
             cause: cause.clone(),
             next_step: "point the worker at its own cluster's masters; if they lost data, restore them from a \
                         backup, which starts a new epoch that workers accept"
                 .to_owned(),
         });
-        let packages = self.packages.troubles().map(|(_, why)| Concern {
+        let packages = self.packages.troubles().map(|(_, why)| HealthIssue {
             code: codes::PACKAGE_NOT_HAD,
             cause: why.to_owned(),
             next_step: "free disk space on the worker, or check that it can reach the masters".to_owned(),
@@ -153,7 +153,7 @@ impl Core {
     }
 
     /// Whether a process is none that the masters know of, nor one that they may end.
-    fn is_kept(&self, process: &Process, wanted: Option<&Wanted>) -> bool {
+    fn is_kept(&self, process: &Process, wanted: Option<&DesiredSlot>) -> bool {
         let is_wanted = wanted.is_some_and(|wanted| process.identity.program.may_become(&wanted.program));
         // A daemon that has lost its memory can't tell before masters have spoken, and they move the work of what it calls kept.
         let can_tell = self.memory.cluster.is_some();
@@ -161,10 +161,10 @@ impl Core {
     }
 
     /// Processes here that no state decides over.
-    fn kept(&self) -> impl Iterator<Item = Concern> {
+    fn kept(&self) -> impl Iterator<Item = HealthIssue> {
         let kept = |(number, slot): (&u16, &Slot)| {
-            let Life::Alive(process) = &slot.life else { return None };
-            self.is_kept(process, self.memory.wanted.get(number)).then(|| Concern {
+            let ProcessState::Alive(process) = &slot.life else { return None };
+            self.is_kept(process, self.memory.wanted.get(number)).then(|| HealthIssue {
                 code: codes::SLOT_KEPT,
                 cause: format!("slot {number} runs {}", kept_text(process)),
                 next_step:
@@ -176,11 +176,11 @@ impl Core {
     }
 
     /// Slots here that don't reach others.
-    fn cuts(&self) -> impl Iterator<Item = Concern> {
+    fn cuts(&self) -> impl Iterator<Item = HealthIssue> {
         let cut = |(number, slot): (&u16, &Slot)| {
-            let Life::Alive(process) = &slot.life else { return None };
+            let ProcessState::Alive(process) = &slot.life else { return None };
             let unreached = process.beat.as_ref().map(|beat| beat.unreached.join(", ")).filter(|it| !it.is_empty())?;
-            Some(Concern {
+            Some(HealthIssue {
                 code: codes::SLOT_UNREACHED,
                 cause: format!("slot {number} of {} cannot reach {unreached}", process.identity.program.topology),
                 next_step: "check the network between the two workers; rows wait, and no work is moved while the masters reach both"
@@ -191,7 +191,7 @@ impl Core {
     }
 }
 
-fn bare(number: u16, slot: &Slot, wanted: &Wanted) -> Report {
+fn bare(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
     Report {
         number,
         program: wanted.program.clone(),

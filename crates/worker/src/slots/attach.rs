@@ -28,7 +28,7 @@ pub(super) struct Attached {
 
 /// Why there is no stream.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotAttached {
+pub(super) enum AttachError {
     /// Nobody listens there.
     #[error("no process is listening on the slot's socket")]
     Nobody(#[source] io::Error),
@@ -41,13 +41,13 @@ pub(super) enum NotAttached {
 }
 
 /// Connects to the process of a folder. Its socket says which process that is.
-pub(super) async fn attach(folder: &Path) -> Result<(Attached, u32), NotAttached> {
-    let socket = UnixStream::connect(folder.join(slot::SOCKET)).await.map_err(NotAttached::Nobody)?;
-    let credentials = socket.peer_cred().map_err(NotAttached::Nobody)?;
+pub(super) async fn attach(folder: &Path) -> Result<(Attached, u32), AttachError> {
+    let socket = UnixStream::connect(folder.join(slot::SOCKET)).await.map_err(AttachError::Nobody)?;
+    let credentials = socket.peer_cred().map_err(AttachError::Nobody)?;
     let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0);
     match tokio::time::timeout(ANSWER, greet(socket)).await {
         Ok(Some(attached)) => Ok((attached, pid)),
-        Ok(None) | Err(_) => Err(NotAttached::Silent { pid }),
+        Ok(None) | Err(_) => Err(AttachError::Silent { pid }),
     }
 }
 

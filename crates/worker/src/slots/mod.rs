@@ -2,6 +2,6 @@
 
 mod attach;
 mod process;
-mod tend;
+mod supervisor;
 
-pub(crate) use tend::{Handle, Place, adopt, refused, start};
+pub(crate) use supervisor::{Handle, SlotContext, adopt, refused, start};

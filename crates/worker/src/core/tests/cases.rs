@@ -14,7 +14,7 @@ fn running() -> Core {
     assert_eq!(core.handle(ms(2), 0, pid), []);
     let ordered = core.handle(ms(3), 0, Event::Greeted { number: 0, incarnation: life(1_000) });
     assert!(matches!(ordered.as_slice(), [Effect::Order { number: 0, .. }]), "{ordered:?}");
-    let heard = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Doing::Running) };
+    let heard = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Activity::Running) };
     assert_eq!(core.handle(ms(10), 0, heard), []);
     core
 }
@@ -107,7 +107,7 @@ fn another_program_doesnt_wait_for_what_the_one_before_has_done() {
 
 #[test]
 fn only_a_process_that_runs_has_got_over_its_failures() {
-    for (doing, failures) in [(Doing::Starting, 1), (Doing::Running, 0)] {
+    for (doing, failures) in [(Activity::Starting, 1), (Activity::Running, 0)] {
         let mut core = running();
         core.handle(ms(20), 0, exited(1_000));
         core.handle(ms(100_000), 0, Event::Beat { number: 0, incarnation: life(1_001), beat: beat(doing) });
@@ -217,7 +217,7 @@ fn a_slot_that_doesnt_reach_another_is_a_concern_until_it_does() {
     let mut core = running();
     let said = |unreached: &[&str]| {
         let unreached = unreached.iter().map(|it| (*it).to_owned()).collect();
-        let beat = Beat { unreached, ..beat(Doing::Running) };
+        let beat = Beat { unreached, ..beat(Activity::Running) };
         Event::Beat { number: 0, incarnation: life(1_000), beat }
     };
     core.handle(ms(20), 0, said(&["w2/0 at h:1 (timed out)", "w3/0 at h:2 (refused)"]));
@@ -379,7 +379,7 @@ fn what_stops_where_no_master_is_heard_stops_and_comes_back_with_one() {
     core.handle(ms(100), 0, hermit(6));
     let beats = |core: &mut Core, from: u64, to: u64| {
         for now in (from..=to).step_by(100) {
-            let heard = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Doing::Running) };
+            let heard = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Activity::Running) };
             assert_eq!(core.handle(ms(now), 0, heard), [], "{now}");
             assert_eq!(core.handle(ms(now), 0, Event::Tick), [], "{now}");
         }
@@ -419,7 +419,7 @@ fn a_worker_that_was_started_anew_starts_nothing_that_stops_without_masters_and_
 fn a_process_that_ends_in_order_by_itself_has_not_failed_unless_it_does_so_at_once() {
     for (at, failures) in [(5_000, 0), (500, 1)] {
         let mut core = running();
-        let stops = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Doing::Stopping) };
+        let stops = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Activity::Stopping) };
         core.handle(ms(at), 0, stops);
         let effects = core.handle(ms(at + 1), 0, exited(1_000));
         assert_eq!(effects, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);

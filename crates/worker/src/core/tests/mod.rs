@@ -35,8 +35,8 @@ pub fn program(number: u8) -> Program {
     }
 }
 
-pub fn wanted(number: u8, active: bool) -> Wanted {
-    Wanted {
+pub fn wanted(number: u8, active: bool) -> DesiredSlot {
+    DesiredSlot {
         certificates: BTreeMap::new(),
         isolated: None,
         upgrade: None,
@@ -52,13 +52,13 @@ pub fn wanted(number: u8, active: bool) -> Wanted {
 pub fn desired(epoch: u64, revision: u64, slots: &[(u16, u8)]) -> Desired {
     Desired {
         cluster: cluster(1),
-        age: Age { epoch: Epoch::new(epoch), revision: Revision::new(revision) },
+        age: StateVersion { epoch: Epoch::new(epoch), revision: Revision::new(revision) },
         slots: slots.iter().map(|(number, program)| (*number, wanted(*program, true))).collect(),
         over: BTreeSet::new(),
     }
 }
 
-pub fn beat(doing: Doing) -> Beat {
+pub fn beat(doing: Activity) -> Beat {
     Beat {
         doing,
         address: "h:77".to_owned(),

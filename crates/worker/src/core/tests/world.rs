@@ -44,7 +44,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Living {
     incarnation: SlotIncarnation,
     identity: Option<Identity>,
-    ordered: Option<Wanted>,
+    ordered: Option<DesiredSlot>,
 }
 
 fn slot_of(event: &Event) -> Option<u16> {
@@ -120,7 +120,7 @@ impl World {
                 self.tell(Event::Desired(self.state(*slots)));
             }
             Step::SayOld(slots) => {
-                let old = Desired { age: Age::default(), ..self.state(*slots) };
+                let old = Desired { age: StateVersion::default(), ..self.state(*slots) };
                 self.tell(Event::Desired(old));
             }
             Step::Epoch(slots) => {
@@ -156,7 +156,7 @@ impl World {
     fn hear(&mut self) {
         for (number, living) in self.living.clone() {
             let incarnation = living.incarnation;
-            self.tell(Event::Beat { number, incarnation, beat: beat(Doing::Running) });
+            self.tell(Event::Beat { number, incarnation, beat: beat(Activity::Running) });
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use squall_types::cluster::{Fingerprint, WorkerName};
 
-use super::Wanted;
+use super::DesiredSlot;
 
 /// How many others a worker looks after.
 const OTHERS: usize = 3;
@@ -17,14 +17,14 @@ const OTHERS: usize = 3;
 const ROUND: Duration = Duration::from_millis(500);
 
 /// An address to probe, with the slot's certificate fingerprint if it has one.
-pub type Place = (String, Option<Fingerprint>);
+pub type ProbeTarget = (String, Option<Fingerprint>);
 
 /// The workers to monitor, each with its probe targets.
-pub type Neighbours = BTreeMap<WorkerName, Vec<Place>>;
+pub type Neighbours = BTreeMap<WorkerName, Vec<ProbeTarget>>;
 
 /// The next others in the order of names, so that each is looked after by as many.
-pub fn neighbours(own: &WorkerName, wanted: &BTreeMap<u16, Wanted>) -> Neighbours {
-    let mut all = BTreeMap::<&WorkerName, BTreeSet<Place>>::new();
+pub fn neighbours(own: &WorkerName, wanted: &BTreeMap<u16, DesiredSlot>) -> Neighbours {
+    let mut all = BTreeMap::<&WorkerName, BTreeSet<ProbeTarget>>::new();
     for wanted in wanted.values() {
         for (slot, peer) in &wanted.placement.slots {
             if let Some(address) = peer.address.clone().filter(|_| slot.worker != *own) {
@@ -34,32 +34,33 @@ pub fn neighbours(own: &WorkerName, wanted: &BTreeMap<u16, Wanted>) -> Neighbour
         }
     }
     let after = all.range::<&WorkerName, _>((Bound::Excluded(&own), Bound::Unbounded));
-    let named = |(name, places): (&&WorkerName, &BTreeSet<Place>)| ((*name).clone(), places.iter().cloned().collect());
+    let named =
+        |(name, places): (&&WorkerName, &BTreeSet<ProbeTarget>)| ((*name).clone(), places.iter().cloned().collect());
     after.chain(all.range::<&WorkerName, _>(..&own)).take(OTHERS).map(named).collect()
 }
 
 /// The time at which each neighbour was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Witness {
+pub struct Liveness {
     signs: BTreeMap<WorkerName, Duration>,
     rounds: usize,
     last: Duration,
 }
 
-impl Witness {
+impl Liveness {
     /// How often there is a round, and so how long an answer may take.
     pub const fn pause() -> Duration {
         ROUND
     }
 
     /// A round begins. Says whom to ask, and where; at another of its places each time.
-    pub fn round(&mut self, now: Duration, neighbours: &Neighbours) -> Vec<(WorkerName, Place)> {
+    pub fn round(&mut self, now: Duration, neighbours: &Neighbours) -> Vec<(WorkerName, ProbeTarget)> {
         self.forgive_own_stall(now);
         self.rounds += 1;
         // Of one that is new here nothing is known from before.
         let known = |name| self.signs.get(name).copied().unwrap_or(now);
         self.signs = neighbours.keys().map(|name| (name.clone(), known(name))).collect();
-        let place = |places: &Vec<Place>| places.get(self.rounds % places.len().max(1)).cloned();
+        let place = |places: &Vec<ProbeTarget>| places.get(self.rounds % places.len().max(1)).cloned();
         neighbours.iter().filter_map(|(name, places)| Some((name.clone(), place(places)?))).collect()
     }
 
@@ -95,7 +96,7 @@ mod tests {
     }
 
     /// A topology in these slots, each with its address.
-    fn placed(slots: &[(&str, u16, Option<&str>)]) -> Wanted {
+    fn placed(slots: &[(&str, u16, Option<&str>)]) -> DesiredSlot {
         let slot = |(worker, number, address): &(&str, u16, Option<&str>)| {
             let peer = Peer { address: address.map(str::to_owned), ..Peer::default() };
             (SlotId { worker: name(worker), number: *number }, peer)
@@ -105,7 +106,7 @@ mod tests {
         wanted
     }
 
-    fn at(address: &str) -> Place {
+    fn at(address: &str) -> ProbeTarget {
         (address.to_owned(), None)
     }
 
@@ -131,25 +132,25 @@ mod tests {
     #[test]
     fn a_sign_is_what_answered_last_and_places_take_turns() {
         let neighbours = Neighbours::from([(name("b"), vec![at("b0"), at("b1")])]);
-        let mut witness = Witness::default();
-        let places: Vec<_> = (0..3).map(|round| witness.round(ms(500 * round), &neighbours)[0].1.clone()).collect();
+        let mut liveness = Liveness::default();
+        let places: Vec<_> = (0..3).map(|round| liveness.round(ms(500 * round), &neighbours)[0].1.clone()).collect();
         assert_eq!(places, [at("b1"), at("b0"), at("b1")]);
-        assert_eq!(witness.signs()[&name("b")], ms(0), "it was first asked then");
-        witness.answered(ms(1_200), &name("b"));
-        witness.answered(ms(700), &name("b"));
-        witness.answered(ms(1_200), &name("stranger"));
-        assert_eq!(witness.signs(), &BTreeMap::from([(name("b"), ms(1_200))]));
-        witness.round(ms(1_500), &Neighbours::new());
-        assert!(witness.signs().is_empty());
+        assert_eq!(liveness.signs()[&name("b")], ms(0), "it was first asked then");
+        liveness.answered(ms(1_200), &name("b"));
+        liveness.answered(ms(700), &name("b"));
+        liveness.answered(ms(1_200), &name("stranger"));
+        assert_eq!(liveness.signs(), &BTreeMap::from([(name("b"), ms(1_200))]));
+        liveness.round(ms(1_500), &Neighbours::new());
+        assert!(liveness.signs().is_empty());
     }
 
     #[test]
     fn a_stall_of_its_own_is_nobody_s_silence() {
         let neighbours = Neighbours::from([(name("b"), vec![at("b0")])]);
-        let mut witness = Witness::default();
-        witness.round(ms(0), &neighbours);
-        witness.round(ms(500), &neighbours);
-        witness.round(ms(9_000), &neighbours);
-        assert_eq!(ms(9_000) - witness.signs()[&name("b")], ms(1_000));
+        let mut liveness = Liveness::default();
+        liveness.round(ms(0), &neighbours);
+        liveness.round(ms(500), &neighbours);
+        liveness.round(ms(9_000), &neighbours);
+        assert_eq!(ms(9_000) - liveness.signs()[&name("b")], ms(1_000));
     }
 }

@@ -16,14 +16,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
 use crate::certs::{Accepted, HANDSHAKE_TIMEOUT, Peer, Prefixed, Server, TlsFault};
-use crate::lobby::{Lobby, Origin, Place};
+use crate::pending::{Origin, PendingHandshakes, PendingId};
 use crate::{BoxFuture, Connection, Incoming, chain};
 
 /// Connections that say who they are at the same time.
-const GREETED_AT_ONCE: usize = 256;
+const MAX_PENDING: usize = 256;
 
 /// Connections from one origin. More than a cluster's workers behind one address need, and a small part of the files that a daemon may have open.
-const OF_ONE_ORIGIN: usize = 10_000;
+const MAX_PER_ORIGIN: usize = 10_000;
 
 /// Who is turned away tries again, many times a second: it is said once in so long.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
@@ -40,38 +40,38 @@ pub fn greeted(
     server: Server,
     incoming: Incoming,
     refused: impl Fn() + Send + 'static,
-) -> impl Stream<Item = io::Result<Guest>> {
-    let door = Door {
+) -> impl Stream<Item = io::Result<ClientConnection>> {
+    let acceptor = Acceptor {
         server,
         incoming: incoming.fuse(),
         refused,
-        lobby: Lobby::new(GREETED_AT_ONCE),
+        pending: PendingHandshakes::new(MAX_PENDING),
         waiting: BTreeMap::new(),
         greetings: FuturesUnordered::new(),
-        seats: Seats::default(),
+        permits: Permits::default(),
         told: BTreeMap::new(),
     };
-    unfold(door, |mut door| async move { door.next().await.map(|guest| (Ok(guest), door)) })
+    unfold(acceptor, |mut acceptor| async move { acceptor.next().await.map(|client| (Ok(client), acceptor)) })
 }
 
-type Greeted = Result<Prefixed<Accepted<Connection>>, TlsFault>;
-type Greeting = BoxFuture<(Place, SocketAddr, Result<Greeted, Aborted>)>;
+type HandshakeResult = Result<Prefixed<Accepted<Connection>>, TlsFault>;
+type Greeting = BoxFuture<(PendingId, SocketAddr, Result<HandshakeResult, Aborted>)>;
 
-struct Door<F> {
+struct Acceptor<F> {
     server: Server,
     incoming: futures_util::stream::Fuse<Incoming>,
     refused: F,
-    lobby: Lobby,
-    waiting: BTreeMap<Place, AbortHandle>,
+    pending: PendingHandshakes,
+    waiting: BTreeMap<PendingId, AbortHandle>,
     greetings: FuturesUnordered<Greeting>,
-    seats: Seats,
+    permits: Permits,
     /// When it was said of whom that it was turned away, and for what.
     told: BTreeMap<(Origin, Code), Instant>,
 }
 
-impl<F: Fn()> Door<F> {
+impl<F: Fn()> Acceptor<F> {
     /// The next that is known. None: no more come.
-    async fn next(&mut self) -> Option<Guest> {
+    async fn next(&mut self) -> Option<ClientConnection> {
         loop {
             tokio::select! {
                 Some(connection) = self.incoming.next() => match connection {
@@ -79,10 +79,10 @@ impl<F: Fn()> Door<F> {
                     Err(error) => tracing::warn!("cannot accept a connection: {error}"),
                 },
                 Some((place, from, greeted)) = self.greetings.next() => {
-                    self.lobby.leave(place);
+                    self.pending.leave(place);
                     self.waiting.remove(&place);
-                    if let Some(guest) = self.seat(from, greeted) {
-                        return Some(guest);
+                    if let Some(client) = self.permit(from, greeted) {
+                        return Some(client);
                     }
                 }
                 else => return None,
@@ -91,12 +91,12 @@ impl<F: Fn()> Door<F> {
     }
 
     fn enter(&mut self, connection: Connection, from: SocketAddr) {
-        let (place, displaced) = self.lobby.enter(from.ip().into());
+        let (place, displaced) = self.pending.enter(from.ip().into());
         if let Some(greeting) = displaced.and_then(|displaced| self.waiting.remove(&displaced)) {
             greeting.abort();
         }
         let server = self.server.clone();
-        let (greeting, handle) = abortable(async move { greet(&server, connection, from).await });
+        let (greeting, handle) = abortable(async move { handshake(&server, connection, from).await });
         self.waiting.insert(place, handle);
         self.greetings.push(Box::pin(async move { (place, from, greeting.await) }));
     }
@@ -113,15 +113,15 @@ impl<F: Fn()> Door<F> {
         is_news
     }
 
-    fn seat(&mut self, from: SocketAddr, greeted: Result<Greeted, Aborted>) -> Option<Guest> {
+    fn permit(&mut self, from: SocketAddr, greeted: Result<HandshakeResult, Aborted>) -> Option<ClientConnection> {
         match greeted {
             Ok(Ok(stream)) => {
-                let seat = self.seats.take(from.ip().into());
-                if seat.is_none() {
-                    tracing::debug!("rejected connection from {from}: limit of {OF_ONE_ORIGIN} per address reached");
+                let permit = self.permits.take(from.ip().into());
+                if permit.is_none() {
+                    tracing::debug!("rejected connection from {from}: limit of {MAX_PER_ORIGIN} per address reached");
                     (self.refused)();
                 }
-                return Some(Guest { stream, _seat: seat? });
+                return Some(ClientConnection { stream, _permit: permit? });
             }
             // Who looks whether the port is open, as balancers do: nobody was there to be turned away.
             Ok(Err(TlsFault::Broken(error))) if error.kind() == ErrorKind::UnexpectedEof => {
@@ -145,7 +145,7 @@ impl<F: Fn()> Door<F> {
     }
 }
 
-async fn greet(server: &Server, connection: Connection, from: SocketAddr) -> Greeted {
+async fn handshake(server: &Server, connection: Connection, from: SocketAddr) -> HandshakeResult {
     let opened = async {
         let accepted = server.accept(connection, Some(from)).await?;
         let opened = Prefixed::peek(accepted, PREFACE).await.map_err(TlsFault::Broken)?;
@@ -157,18 +157,18 @@ async fn greet(server: &Server, connection: Connection, from: SocketAddr) -> Gre
 
 /// The number of open connections per origin.
 #[derive(Clone, Default)]
-struct Seats(Arc<Mutex<BTreeMap<Origin, usize>>>);
+struct Permits(Arc<Mutex<BTreeMap<Origin, usize>>>);
 
 /// A permit for one connection, released on drop.
-struct Seat(Seats, Origin);
+struct Permit(Permits, Origin);
 
-impl Seats {
-    fn take(&self, origin: Origin) -> Option<Seat> {
+impl Permits {
+    fn take(&self, origin: Origin) -> Option<Permit> {
         let mut taken = self.taken();
         let of_one = taken.entry(origin).or_default();
-        (*of_one < OF_ONE_ORIGIN).then(|| {
+        (*of_one < MAX_PER_ORIGIN).then(|| {
             *of_one += 1;
-            Seat(self.clone(), origin)
+            Permit(self.clone(), origin)
         })
     }
 
@@ -177,7 +177,7 @@ impl Seats {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut taken = self.0.taken();
         if let Some(of_one) = taken.get_mut(&self.1) {
@@ -190,12 +190,12 @@ impl Drop for Seat {
 }
 
 /// A connection that has completed its handshake.
-pub struct Guest {
+pub struct ClientConnection {
     stream: Prefixed<Accepted<Connection>>,
-    _seat: Seat,
+    _permit: Permit,
 }
 
-impl Connected for Guest {
+impl Connected for ClientConnection {
     type ConnectInfo = Peer;
 
     fn connect_info(&self) -> Peer {
@@ -203,13 +203,13 @@ impl Connected for Guest {
     }
 }
 
-impl AsyncRead for Guest {
+impl AsyncRead for ClientConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Guest {
+impl AsyncWrite for ClientConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
@@ -243,7 +243,7 @@ mod tests {
         tokio::pin!(guests);
         let connecting = async {
             let mut silent = Vec::new();
-            for number in 0..2 * GREETED_AT_ONCE {
+            for number in 0..2 * MAX_PENDING {
                 let mut connection = TcpStream::connect(address).await.unwrap();
                 // Half of them begin to speak, and leave it at that.
                 connection.write_all(&SPOKEN[..number % 2]).await.unwrap();
@@ -255,13 +255,13 @@ mod tests {
             silent
         };
         let both = async { tokio::join!(guests.next(), connecting) };
-        let (guest, _silent) = tokio::time::timeout(Duration::from_secs(5), both).await.expect("it is heard at once");
+        let (client, _silent) = tokio::time::timeout(Duration::from_secs(5), both).await.expect("it is heard at once");
         let mut said = Vec::new();
-        guest.unwrap().unwrap().read_to_end(&mut said).await.unwrap();
+        client.unwrap().unwrap().read_to_end(&mut said).await.unwrap();
         assert_eq!(said, SPOKEN);
         // All but those that have a place were turned away for others, long before their time was up.
         let displaced = async {
-            for _ in 0..GREETED_AT_ONCE {
+            for _ in 0..MAX_PENDING {
                 told.recv().await.unwrap();
             }
         };
@@ -277,13 +277,13 @@ mod tests {
     #[test]
     fn one_origin_has_so_many_connections_and_others_have_theirs() {
         let from = |last| Origin::from(IpAddr::from([10, 0, 0, last]));
-        let (seats, one, other) = (Seats::default(), from(1), from(2));
-        let mut taken: Vec<_> = (0..OF_ONE_ORIGIN).map(|_| seats.take(one).unwrap()).collect();
-        assert!(seats.take(one).is_none());
-        assert!(seats.take(other).is_some());
+        let (permits, one, other) = (Permits::default(), from(1), from(2));
+        let mut taken: Vec<_> = (0..MAX_PER_ORIGIN).map(|_| permits.take(one).unwrap()).collect();
+        assert!(permits.take(one).is_none());
+        assert!(permits.take(other).is_some());
         taken.pop();
-        assert!(seats.take(one).is_some());
+        assert!(permits.take(one).is_some());
         drop(taken);
-        assert!(seats.taken().is_empty());
+        assert!(permits.taken().is_empty());
     }
 }

@@ -14,7 +14,7 @@ use super::size::{NotASize, Size};
 
 /// An error parsing a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotTaken {
+pub enum InvalidValue {
     /// It is of another type.
     #[error("expected {0}")]
     Type(&'static str),
@@ -47,7 +47,7 @@ pub trait Take: Sized {
     ///
     /// # Errors
     /// If it is none of this type.
-    fn take(raw: &Raw) -> Result<Self, NotTaken>;
+    fn take(raw: &Raw) -> Result<Self, InvalidValue>;
 
     /// How it is written in TOML; none: it is unset.
     fn show(&self) -> Option<String>;
@@ -57,18 +57,18 @@ fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
-fn word<T: Take>(raw: &Raw) -> Result<&str, NotTaken> {
-    raw.text().ok_or(NotTaken::Type(T::KIND))
+fn word<T: Take>(raw: &Raw) -> Result<&str, InvalidValue> {
+    raw.text().ok_or(InvalidValue::Type(T::KIND))
 }
 
 impl Take for bool {
     const KIND: &'static str = "true or false";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         match raw {
             Raw::Bool(truth) => Ok(*truth),
-            Raw::Word(word) => word.parse().map_err(|_| NotTaken::Type(Self::KIND)),
-            Raw::Text(_) | Raw::Number(_) | Raw::List(_) | Raw::Other(_) => Err(NotTaken::Type(Self::KIND)),
+            Raw::Word(word) => word.parse().map_err(|_| InvalidValue::Type(Self::KIND)),
+            Raw::Text(_) | Raw::Number(_) | Raw::List(_) | Raw::Other(_) => Err(InvalidValue::Type(Self::KIND)),
         }
     }
 
@@ -81,13 +81,13 @@ impl Take for bool {
 impl Take for u32 {
     const KIND: &'static str = "an integer from 1 to 4294967295";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         let number = match raw {
             Raw::Number(number) => Self::try_from(*number).ok(),
             Raw::Word(word) => word.parse().ok(),
             Raw::Text(_) | Raw::Bool(_) | Raw::List(_) | Raw::Other(_) => None,
         };
-        number.filter(|&number| number > 0).ok_or(NotTaken::Type(Self::KIND))
+        number.filter(|&number| number > 0).ok_or(InvalidValue::Type(Self::KIND))
     }
 
     fn show(&self) -> Option<String> {
@@ -98,7 +98,7 @@ impl Take for u32 {
 impl Take for Duration {
     const KIND: &'static str = "a duration such as \"500ms\"";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         Ok(duration::parse(word::<Self>(raw)?)?)
     }
 
@@ -110,8 +110,8 @@ impl Take for Duration {
 impl Take for PathBuf {
     const KIND: &'static str = "a path";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
-        Some(word::<Self>(raw)?).filter(|path| !path.is_empty()).map(Self::from).ok_or(NotTaken::Type(Self::KIND))
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
+        Some(word::<Self>(raw)?).filter(|path| !path.is_empty()).map(Self::from).ok_or(InvalidValue::Type(Self::KIND))
     }
 
     fn show(&self) -> Option<String> {
@@ -124,7 +124,7 @@ macro_rules! take_parsed {
         impl Take for $type {
             const KIND: &'static str = $kind;
 
-            fn take(raw: &Raw) -> Result<Self, NotTaken> {
+            fn take(raw: &Raw) -> Result<Self, InvalidValue> {
                 Ok(word::<Self>(raw)?.parse::<Self>()?)
             }
 
@@ -148,10 +148,10 @@ macro_rules! take_choice {
         impl Take for $type {
             const KIND: &'static str = $kind;
 
-            fn take(raw: &Raw) -> Result<Self, NotTaken> {
+            fn take(raw: &Raw) -> Result<Self, InvalidValue> {
                 match word::<Self>(raw)? {
                     $($word => Ok($value),)*
-                    _ => Err(NotTaken::Choice($kind)),
+                    _ => Err(InvalidValue::Choice($kind)),
                 }
             }
 
@@ -175,7 +175,7 @@ take_choice!(
 impl<T: Take> Take for Option<T> {
     const KIND: &'static str = T::KIND;
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         if raw.text() == Some("") { Ok(None) } else { T::take(raw).map(Some) }
     }
 
@@ -188,13 +188,13 @@ impl<T: Take> Take for Option<T> {
 impl Take for Vec<HostPort> {
     const KIND: &'static str = "a list of HOST:PORT addresses";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         match raw {
             Raw::List(items) => items.iter().map(HostPort::take).collect(),
             Raw::Word(word) => {
                 word.split(',').map(str::trim).filter(|item| !item.is_empty()).map(|item| Ok(item.parse()?)).collect()
             }
-            Raw::Text(_) | Raw::Number(_) | Raw::Bool(_) | Raw::Other(_) => Err(NotTaken::Type(Self::KIND)),
+            Raw::Text(_) | Raw::Number(_) | Raw::Bool(_) | Raw::Other(_) => Err(InvalidValue::Type(Self::KIND)),
         }
     }
 
@@ -208,15 +208,15 @@ impl Take for Vec<HostPort> {
 impl Take for Vec<String> {
     const KIND: &'static str = "a list of strings";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         match raw {
             Raw::List(items) => {
-                items.iter().map(|item| item.text().map(str::to_owned).ok_or(NotTaken::Type(Self::KIND))).collect()
+                items.iter().map(|item| item.text().map(str::to_owned).ok_or(InvalidValue::Type(Self::KIND))).collect()
             }
             Raw::Word(word) => {
                 Ok(word.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
             }
-            Raw::Text(_) | Raw::Number(_) | Raw::Bool(_) | Raw::Other(_) => Err(NotTaken::Type(Self::KIND)),
+            Raw::Text(_) | Raw::Number(_) | Raw::Bool(_) | Raw::Other(_) => Err(InvalidValue::Type(Self::KIND)),
         }
     }
 
@@ -230,7 +230,7 @@ impl Take for Vec<String> {
 impl Take for String {
     const KIND: &'static str = "a string";
 
-    fn take(raw: &Raw) -> Result<Self, NotTaken> {
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         Ok(word::<Self>(raw)?.to_owned())
     }
 

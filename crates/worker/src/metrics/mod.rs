@@ -92,6 +92,6 @@ mod tests {
         let text = metrics.text();
         let described: String =
             text.lines().filter(|line| line.starts_with('#')).map(|line| format!("{line}\n")).collect();
-        assert_eq!(described, include_str!("metrics/golden.txt"));
+        assert_eq!(described, include_str!("golden.txt"));
     }
 }

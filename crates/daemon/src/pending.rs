@@ -8,15 +8,15 @@ use std::net::{IpAddr, Ipv6Addr};
 /// Holds at most `most` connections and always admits a new one. When full, it evicts the oldest connection of the
 /// origin that has the most, so a client that opens idle connections evicts only its own.
 #[derive(Debug)]
-pub struct Lobby {
+pub struct PendingHandshakes {
     most: usize,
     next: u64,
-    waiting: VecDeque<(Place, Origin)>,
+    waiting: VecDeque<(PendingId, Origin)>,
 }
 
 /// Identifies a pending connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(u64);
+pub struct PendingId(u64);
 
 /// A connection's source: an IPv4 address or an IPv6 /64 prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,15 +31,15 @@ impl From<IpAddr> for Origin {
     }
 }
 
-impl Lobby {
+impl PendingHandshakes {
     /// An empty one with this many places, at least one.
     pub const fn new(most: usize) -> Self {
         Self { most, next: 0, waiting: VecDeque::new() }
     }
 
     /// Lets one in. Says who has to go for it.
-    pub fn enter(&mut self, from: Origin) -> (Place, Option<Place>) {
-        let place = Place(self.next);
+    pub fn enter(&mut self, from: Origin) -> (PendingId, Option<PendingId>) {
+        let place = PendingId(self.next);
         self.next += 1;
         self.waiting.push_back((place, from));
         let displaced = if self.waiting.len() > self.most { self.displace() } else { None };
@@ -47,11 +47,11 @@ impl Lobby {
     }
 
     /// One has been heard, or is gone.
-    pub fn leave(&mut self, place: Place) {
+    pub fn leave(&mut self, place: PendingId) {
         self.waiting.retain(|(waiting, _)| *waiting != place);
     }
 
-    fn displace(&mut self) -> Option<Place> {
+    fn displace(&mut self) -> Option<PendingId> {
         let mut from: BTreeMap<Origin, usize> = BTreeMap::new();
         self.waiting.iter().for_each(|(_, origin)| *from.entry(*origin).or_default() += 1);
         let most = from.values().copied().max()?;
@@ -72,18 +72,18 @@ mod tests {
 
     #[test]
     fn who_fills_all_places_displaces_its_own() {
-        let mut lobby = Lobby::new(3);
-        let (honest, _) = lobby.enter(from(1));
-        let silent: Vec<_> = (0..10).map(|_| lobby.enter(from(2))).collect();
+        let mut pending = PendingHandshakes::new(3);
+        let (honest, _) = pending.enter(from(1));
+        let silent: Vec<_> = (0..10).map(|_| pending.enter(from(2))).collect();
         let displaced: Vec<_> = silent.iter().filter_map(|(_, displaced)| *displaced).collect();
         assert_eq!(displaced, silent[..8].iter().map(|(place, _)| *place).collect::<Vec<_>>());
-        assert!(lobby.waiting.iter().any(|(place, _)| *place == honest));
+        assert!(pending.waiting.iter().any(|(place, _)| *place == honest));
     }
 
     #[test]
     fn where_all_come_from_elsewhere_the_first_goes() {
-        let mut lobby = Lobby::new(2);
-        let places: Vec<_> = (0..3).map(|last| lobby.enter(from(last))).collect();
+        let mut pending = PendingHandshakes::new(2);
+        let places: Vec<_> = (0..3).map(|last| pending.enter(from(last))).collect();
         assert_eq!(places[2].1, Some(places[0].0));
     }
 
@@ -101,21 +101,21 @@ mod tests {
             most in 1_usize..8,
             steps in proptest::collection::vec((0_u8..4, any::<bool>()), 1..100),
         ) {
-            let mut lobby = Lobby::new(most);
+            let mut pending = PendingHandshakes::new(most);
             for (last, leaves) in steps {
-                let before = lobby.waiting.clone();
-                let (place, displaced) = lobby.enter(from(last));
-                prop_assert_eq!(lobby.waiting.back(), Some(&(place, from(last))));
+                let before = pending.waiting.clone();
+                let (place, displaced) = pending.enter(from(last));
+                prop_assert_eq!(pending.waiting.back(), Some(&(place, from(last))));
                 prop_assert_eq!(displaced.is_some(), before.len() == most);
-                prop_assert!(lobby.waiting.len() <= most);
+                prop_assert!(pending.waiting.len() <= most);
                 if let Some(origin) = before.iter().find(|(place, _)| Some(*place) == displaced).map(|(_, origin)| *origin) {
                     let of = |origin| before.iter().filter(|(_, other)| *other == origin).count();
                     let most_of_one = (0..4).map(|last| of(from(last))).max();
                     prop_assert!(of(origin) + usize::from(origin == from(last)) >= most_of_one.unwrap());
                 }
                 if leaves {
-                    lobby.leave(place);
-                    prop_assert!(lobby.waiting.iter().all(|(waiting, _)| *waiting != place));
+                    pending.leave(place);
+                    prop_assert!(pending.waiting.iter().all(|(waiting, _)| *waiting != place));
                 }
             }
         }

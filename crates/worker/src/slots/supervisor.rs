@@ -12,7 +12,7 @@ use squall_types::codes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::attach::{Attached, NotAttached, attach, attach_soon};
+use super::attach::{AttachError, Attached, attach, attach_soon};
 use super::process::{self, Adopted, Process, Start};
 use crate::core::{Event, Exit, Identity, NotStarted};
 use crate::keys::Keys;
@@ -30,7 +30,7 @@ const CERTIFICATES: u32 = 2;
 
 /// The location of a slot process and the channels that receive its events.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct SlotContext {
     pub number: u16,
     pub folder: PathBuf,
     pub environment: Vec<(String, String)>,
@@ -47,7 +47,7 @@ pub(crate) struct Place {
     pub stats: mpsc::Sender<v1::SlotStats>,
 }
 
-impl Place {
+impl SlotContext {
     /// Puts a process under the slot's limits, if there are any.
     fn limit(&self, pid: u32) {
         let number = self.number;
@@ -64,7 +64,7 @@ impl Place {
 
 /// The desired state of a supervised process.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Wish {
+struct DesiredState {
     orders: Option<internal::Orders>,
     /// It is to end; what is in flight has so long.
     stop: Option<Duration>,
@@ -75,40 +75,40 @@ struct Wish {
 }
 
 /// A handle to a slot's supervisor task.
-pub(crate) struct Handle(watch::Sender<Wish>);
+pub(crate) struct Handle(watch::Sender<DesiredState>);
 
 impl Handle {
     /// What it has to run.
     pub(crate) fn order(&self, orders: internal::Orders) {
-        self.0.send_modify(|wish| wish.orders = Some(orders));
+        self.0.send_modify(|desired| desired.orders = Some(orders));
     }
 
     /// Asks it to end.
     pub(crate) fn stop(&self, drain: Duration) {
-        self.0.send_modify(|wish| wish.stop = Some(drain));
+        self.0.send_modify(|desired| desired.stop = Some(drain));
     }
 
     /// A master is heard.
     pub(crate) fn heard(&self) {
-        self.0.send_modify(|wish| wish.heard += 1);
+        self.0.send_modify(|desired| desired.heard += 1);
     }
 
     /// Kills it.
     pub(crate) fn kill(&self) {
-        self.0.send_modify(|wish| wish.kills += 1);
+        self.0.send_modify(|desired| desired.kills += 1);
     }
 }
 
 /// Starts a process in a slot and sees to it.
 pub(crate) fn start(
-    place: Place,
+    place: SlotContext,
     incarnation: SlotIncarnation,
     program: PathBuf,
     topology: TopologyName,
 ) -> (Handle, impl Future<Output = ()>) {
-    let (wish, wishes) = watch::channel(Wish::default());
+    let (desired, wishes) = watch::channel(DesiredState::default());
     let work = async move {
-        let Place { number, folder, owner, user, environment, events, .. } = place.clone();
+        let SlotContext { number, folder, owner, user, environment, events, .. } = place.clone();
         crate::logs::make_room(&folder, place.logs);
         let stderr = std::fs::metadata(folder.join(slot::STDERR)).map_or(0, |it| it.len());
         let start = Start { program, folder, topology, owner, user, environment };
@@ -123,21 +123,21 @@ pub(crate) fn start(
         };
         tell(&events, Event::Started { number, incarnation, result }).await;
         if let Ok(process) = started {
-            let tending = Tending {
+            let supervisor = Supervisor {
                 starved,
                 place,
                 incarnation,
                 process,
                 attached: None,
                 wishes,
-                sent: Wish::default(),
+                sent: DesiredState::default(),
                 stderr,
                 misfit: None,
             };
-            tending.run().await;
+            supervisor.run().await;
         }
     };
-    (Handle(wish), work)
+    (Handle(desired), work)
 }
 
 /// Why the system starts no process. A full disk is no fault of the slot's.
@@ -150,28 +150,30 @@ pub(crate) fn refused(error: &io::Error) -> NotStarted {
 }
 
 /// Looks for a process that an earlier daemon has started, and sees to it if there is one.
-pub(crate) fn adopt(place: Place) -> (Handle, impl Future<Output = ()>) {
-    let (wish, wishes) = watch::channel(Wish::default());
+pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
+    let (desired, wishes) = watch::channel(DesiredState::default());
     let work = async move {
         let found = find(&place).await;
         let who = found.as_ref().map(|(_, pid, identity)| (*pid, identity.clone()));
         tell(&place.events, Event::Found { number: place.number, found: who }).await;
         if let Some((attached, pid, identity)) = found {
-            let (process, sent) = (Process::Adopted(Adopted::new(pid)), Wish::default());
+            let (process, sent) = (Process::Adopted(Adopted::new(pid)), DesiredState::default());
             let incarnation = identity.incarnation;
             let stderr = std::fs::metadata(place.folder.join(slot::STDERR)).map_or(0, |it| it.len());
             let attached = Some(attached);
             // They may have been others, or none, when it was started.
             place.limit(pid);
             let starved = place.starved();
-            Tending { starved, place, incarnation, process, attached, wishes, sent, stderr, misfit: None }.run().await;
+            Supervisor { starved, place, incarnation, process, attached, wishes, sent, stderr, misfit: None }
+                .run()
+                .await;
         }
     };
-    (Handle(wish), work)
+    (Handle(desired), work)
 }
 
 /// The process of a folder, if one lives there that says who it is. One that doesn't is nobody's, and is ended.
-async fn find(place: &Place) -> Option<(Attached, u32, Identity)> {
+async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
     let until = Instant::now() + PATIENCE;
     loop {
         match attach(&place.folder).await {
@@ -184,11 +186,11 @@ async fn find(place: &Place) -> Option<(Attached, u32, Identity)> {
                     Some(_) | None => return end(place, pid).await,
                 }
             }
-            Err(NotAttached::Silent { pid }) => return end(place, pid).await,
-            Err(NotAttached::Nobody(_)) if !process::is_taken(&place.folder) => return None,
+            Err(AttachError::Silent { pid }) => return end(place, pid).await,
+            Err(AttachError::Nobody(_)) if !process::is_taken(&place.folder) => return None,
             // It was just started, or has lost its socket.
-            Err(NotAttached::Nobody(_)) if Instant::now() < until => tokio::time::sleep(PATIENCE / 100).await,
-            Err(NotAttached::Nobody(_)) => match process::holder(&place.folder, place.user) {
+            Err(AttachError::Nobody(_)) if Instant::now() < until => tokio::time::sleep(PATIENCE / 100).await,
+            Err(AttachError::Nobody(_)) => match process::holder(&place.folder, place.user) {
                 Some(pid) => return end(place, pid).await,
                 None => tokio::time::sleep(PATIENCE / 10).await,
             },
@@ -197,7 +199,7 @@ async fn find(place: &Place) -> Option<(Attached, u32, Identity)> {
 }
 
 /// Whether a process shows to others what they are told to expect of it: it may have been started before the worker had certificates.
-fn is_secured(place: &Place, hello: &internal::SlotHello, identity: &Identity) -> bool {
+fn is_secured(place: &SlotContext, hello: &internal::SlotHello, identity: &Identity) -> bool {
     Fingerprint::read(&hello.certificate) == place.keys.fingerprint(&place.worker, place.number, &identity.program)
 }
 
@@ -210,7 +212,7 @@ fn misfit(tls: bool, level: u32) -> Option<String> {
 }
 
 /// Ends a process that nobody can speak with. Returns once it is gone.
-async fn end(place: &Place, pid: u32) -> Option<(Attached, u32, Identity)> {
+async fn end(place: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)> {
     tracing::warn!(pid, "killing a process in slot {} that did not identify itself", place.number);
     let mut process = Process::Adopted(Adopted::new(pid));
     loop {
@@ -226,101 +228,104 @@ async fn tell(events: &mpsc::Sender<Event>, event: Event) {
     let _ = events.send(event).await;
 }
 
-struct Tending {
+struct Supervisor {
     /// How often the slot had no memory left before.
     starved: u64,
-    place: Place,
+    place: SlotContext,
     incarnation: SlotIncarnation,
     process: Process,
     attached: Option<Attached>,
-    wishes: watch::Receiver<Wish>,
+    wishes: watch::Receiver<DesiredState>,
     /// What the process was told over the stream that there is.
-    sent: Wish,
+    sent: DesiredState,
     /// Where in its file of stderr it began.
     stderr: u64,
     /// Why it can't be a slot here.
     misfit: Option<String>,
 }
 
-enum Happened {
+enum SupervisorEvent {
     Ended(String),
     Wished,
     /// Nobody will wish anything any more: the daemon ends.
     Alone,
     Attached(Box<Attached>),
-    Said(Option<FromSlot>),
+    Message(Option<FromSlot>),
 }
 
-impl Tending {
+impl Supervisor {
     async fn run(mut self) {
         loop {
             match self.next().await {
-                Happened::Ended(how) => return self.ended(how).await,
-                Happened::Wished => self.carry_out(),
-                Happened::Alone => return,
-                Happened::Attached(attached) => {
+                SupervisorEvent::Ended(how) => return self.ended(how).await,
+                SupervisorEvent::Wished => self.carry_out(),
+                SupervisorEvent::Alone => return,
+                SupervisorEvent::Attached(attached) => {
                     self.misfit = misfit(self.place.keys.wanted(), attached.hello.level);
                     if self.misfit.is_some() {
                         self.process.kill();
                     }
                     self.attached = Some(*attached);
-                    self.sent = Wish { kills: self.sent.kills, heard: self.sent.heard, ..Wish::default() };
+                    self.sent =
+                        DesiredState { kills: self.sent.kills, heard: self.sent.heard, ..DesiredState::default() };
                     tell(&self.place.events, self.greeted()).await;
                     self.carry_out();
                 }
-                Happened::Said(Some(FromSlot { kind: Some(from_slot::Kind::Beat(beat)) })) => {
+                SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Beat(beat)) })) => {
                     tell(&self.place.events, self.beat(beat)).await;
                 }
-                Happened::Said(Some(FromSlot { kind: Some(from_slot::Kind::Stats(stats)) })) => self.pass_on(stats),
-                Happened::Said(Some(_)) => {}
-                Happened::Said(None) => self.attached = None,
+                SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Stats(stats)) })) => {
+                    self.pass_on(stats)
+                }
+                SupervisorEvent::Message(Some(_)) => {}
+                SupervisorEvent::Message(None) => self.attached = None,
             }
         }
     }
 
-    async fn next(&mut self) -> Happened {
+    async fn next(&mut self) -> SupervisorEvent {
         let (folder, pid) = (self.place.folder.clone(), self.process.pid());
         let heard = async {
             match &mut self.attached {
-                Some(attached) => Happened::Said(attached.up.message().await.ok().flatten()),
-                None => Happened::Attached(Box::new(attach_soon(folder, pid).await)),
+                Some(attached) => SupervisorEvent::Message(attached.up.message().await.ok().flatten()),
+                None => SupervisorEvent::Attached(Box::new(attach_soon(folder, pid).await)),
             }
         };
         tokio::select! {
             biased;
-            how = self.process.ended() => Happened::Ended(how),
-            changed = self.wishes.changed() => if changed.is_ok() { Happened::Wished } else { Happened::Alone },
+            how = self.process.ended() => SupervisorEvent::Ended(how),
+            changed = self.wishes.changed() => if changed.is_ok() { SupervisorEvent::Wished } else { SupervisorEvent::Alone },
             heard = heard => heard,
         }
     }
 
     /// Tells the process what it hasn't been told yet.
     fn carry_out(&mut self) {
-        let wish = self.wishes.borrow_and_update().clone();
-        if wish.kills > self.sent.kills {
+        let desired = self.wishes.borrow_and_update().clone();
+        if desired.kills > self.sent.kills {
             self.process.kill();
-            self.sent.kills = wish.kills;
+            self.sent.kills = desired.kills;
         }
         let Some(attached) = &self.attached else {
             // One that can't be spoken with can't be asked.
-            if wish.stop.is_some() {
+            if desired.stop.is_some() {
                 self.process.kill();
             }
             return;
         };
         let say = |kind| attached.down.try_send(ToSlot { kind: Some(kind) }).is_ok();
-        if let Some(orders) = wish.orders.as_ref().filter(|_| wish.orders != self.sent.orders)
+        if let Some(orders) = desired.orders.as_ref().filter(|_| desired.orders != self.sent.orders)
             && say(to_slot::Kind::Orders(orders.clone()))
         {
-            self.sent.orders.clone_from(&wish.orders);
+            self.sent.orders.clone_from(&desired.orders);
         }
-        if wish.heard != self.sent.heard && say(to_slot::Kind::MastersHeard(internal::MastersHeard {})) {
-            self.sent.heard = wish.heard;
+        if desired.heard != self.sent.heard && say(to_slot::Kind::MastersHeard(internal::MastersHeard {})) {
+            self.sent.heard = desired.heard;
         }
-        if let Some(drain) = wish.stop.filter(|_| wish.stop != self.sent.stop) {
+        if let Some(drain) = desired.stop.filter(|_| desired.stop != self.sent.stop) {
             let drain_ms = u64::try_from(drain.as_millis()).unwrap_or(u64::MAX);
             if say(to_slot::Kind::Stop(internal::Stop { drain_ms })) {
-                self.sent.stop = wish.stop;
+                self.sent.stop = desired.stop;
             }
         }
     }
