@@ -4,16 +4,16 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked -p squall-cli
+RUN cargo build --release --locked -p squall-cli
 
-# Slots are programs of users: they need the C library that they were built with, or an older one.
+# Topology programs must be built against this image's C library version or an older one.
 FROM debian:bookworm-slim
-# An init as process 1 reaps what slots leave behind; it ends with what it has started, so that is what keeps the daemon running.
+# tini runs as PID 1 and reaps orphaned processes. It exits when its child does, so `keep` restarts the daemon.
 RUN apt-get update && apt-get install -y --no-install-recommends tini procps ca-certificates && rm -rf /var/lib/apt/lists/* \
     && useradd --system --uid 10001 --home-dir /var/lib/squall squall \
     && useradd --system --uid 10002 --no-create-home squall-slots \
     && install -d -o squall -g squall -m 0711 /var/lib/squall
-COPY --from=build /src/target/dist/squall /usr/bin/squall
+COPY --from=build /src/target/release/squall /usr/bin/squall
 COPY --chmod=0755 deploy/docker/keep.sh /usr/bin/keep
 USER squall
 VOLUME /var/lib/squall

@@ -1,4 +1,4 @@
-# Three masters and three workers on one machine, in plain text on a network of their own: to try it, not for production.
+# Three masters and three workers on one machine, in plain text on a private network. Not for production.
 # docker compose -f deploy/docker/compose.yaml up --build
 # docker compose -f deploy/docker/compose.yaml exec master-1 squall status
 
@@ -16,8 +16,8 @@ x-master: &master
   <<: *squall
   command: ["master", "--config", "/etc/squall/master.toml"]
 
-# Slots are users' programs, and run as a user of their own, who can't read what is the worker's. For that the worker is root, with the few rights of
-# root that it takes to start and end them.
+# Slots run user code as a separate user that cannot read the worker's files. The worker runs as root, with only the
+# capabilities needed to manage that user's processes.
 x-worker: &worker
   <<: *squall
   user: "0:0"

@@ -1,6 +1,7 @@
 #!/bin/sh
-# keep PROGRAM ARGUMENTS…: starts a worker's daemon again when it was killed, as systemd does on a host: slots outlive it, but not the container.
-# When it ends by itself, or because it was told to, so does this, with the same exit code. Whatever else there is to run simply runs.
+# Usage: keep PROGRAM ARGUMENTS…
+# Restarts a killed worker daemon, so that the container and its slots keep running. If the daemon exits or is asked to
+# stop, this script exits with the same code. Other commands run once.
 
 case " $* " in
     *" worker "* | *" node "*) ;;
@@ -10,25 +11,25 @@ esac
 told=
 tell() {
     told=$1
-    # At a terminal Ctrl-C reaches the program without help, and a second one would hurry it.
+    # A terminal already sends Ctrl-C to the program; forwarding it would force a shutdown.
     if [ "$1" != INT ] || [ ! -t 0 ]; then kill -s "$1" "$program"; fi
 }
 trap 'tell TERM' TERM
 trap 'tell INT' INT
 
-# What runs aside would have no input else.
+# A background process would otherwise lose stdin.
 exec 3<&0
 while :; do
     "$@" <&3 3<&- &
     program=$!
     wait "$program"
     code=$?
-    # A signal ends the wait, not the program.
+    # A signal interrupts `wait` while the program may still be running.
     while kill -0 "$program" 2>/dev/null; do
         wait "$program"
         code=$?
     done
     if [ -n "$told" ] || [ "$code" -le 128 ]; then exit "$code"; fi
-    echo "keep: $1 was ended by signal $((code - 128)), and is started again" >&2
+    echo "keep: $1 was killed by signal $((code - 128)); restarting it" >&2
     sleep 1
 done

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes an authority and a certificate for each of three masters and three workers, and one for an operator, in ./certs (or $1).
+# Creates a CA and certificates for three masters, three workers and an operator in ./certs (or $1).
 set -eu
 dir=${1:-certs}
 squall=${SQUALL:-squall}

@@ -1,6 +1,6 @@
 #!/bin/sh
-# The same on this machine alone, to try it: each daemon at an address of its own, 127.0.0.11 to 127.0.0.16, with its data and its log in
-# ./three-by-three (or $1). Ctrl-C ends them, the workers first, and what runs on them.
+# Runs the example cluster locally on 127.0.0.11 to 127.0.0.16, with data and logs in ./three-by-three (or $1). Ctrl-C
+# stops the workers and their slots, then the masters.
 set -eu
 dir=${1:-three-by-three}
 mkdir -p "$dir"
@@ -19,7 +19,7 @@ if [ ! -e "$certs" ]; then
     "$squall" certs issue user --name operator --role admin --dir "$certs"
 fi >/dev/null
 
-# Starts a daemon, and says how: its kind, its number, its address, further flags.
+# Starts a daemon and prints its command line. Arguments: role, number, address, extra flags.
 start() {
     kind=$1 name=$1-$2 address=$3
     shift 3
@@ -29,11 +29,11 @@ start() {
     echo "$name is process $!: $*" >&2
 }
 
-# Some may have been killed before: that is what one tries here.
+# The user may already have killed some daemons to test failover.
 trap 'set +e; kill $workers 2>/dev/null; wait $workers; kill $all_masters 2>/dev/null; wait; exit 0' INT TERM
 workers='' all_masters=''
 for i in 1 2 3; do
-    # On loopback masters would ask nobody who calls.
+    # Masters do not require authentication on loopback by default.
     start master "$i" "$net.1$i:7400" --tokens-required
     all_masters="$all_masters $!"
     start worker "$i" "$net.1$((i + 3)):7500"

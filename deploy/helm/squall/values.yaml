@@ -4,7 +4,7 @@ image:
   pullPolicy: IfNotPresent
 
 masters:
-  # An odd number: any minority of them may be lost.
+  # Use an odd number. The cluster tolerates the loss of any minority.
   replicas: 3
   storage: 10Gi
   storageClass: ""
@@ -13,17 +13,18 @@ masters:
 
 workers:
   replicas: 3
-  # Processes of topologies that each runs at most.
+  # Maximum number of slots per worker.
   slots: 4
-  # Whom they run as: another user than the worker, so that they can't read its key. It takes workers that are root, with few of its rights. Where the
-  # cluster lets no pod be root, leave it empty: then they run as the worker's own user.
+  # User that slots run as, so that they cannot read the worker's key. Requires workers to run as root with a few
+  # capabilities. If root pods are forbidden, leave this empty to run slots as the worker's user.
   slotsRunAs: squall-slots
   storage: 20Gi
   storageClass: ""
   resources:
     requests: { cpu: "1", memory: 1Gi }
 
-# A secret with ca.crt, and for each pod POD.crt and POD.key, as RELEASE-squall-master-0.crt (`squall certs issue`, with the pod's name in the
-# headless service as --host). Without one everything is in plain text: whoever reaches a pod owns the cluster.
+# Secret containing ca.crt, and POD.crt and POD.key for each pod, such as RELEASE-squall-master-0.crt. Create them with
+# `squall certs issue`, passing the pod's headless service name as --host. Without a secret, traffic is plain text and
+# anyone who can reach a pod has full access to the cluster.
 tls:
   secretName: ""

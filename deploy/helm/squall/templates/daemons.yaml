@@ -3,7 +3,7 @@
 {{- range $role := list "master" "worker" }}
 {{- $values := ternary $root.Values.masters $root.Values.workers (eq $role "master") }}
 {{- $grpc := ternary 7400 7500 (eq $role "master") }}
-{{- /* To start processes of another user takes root, with a few of its rights. */}}
+{{- /* Running slots as another user requires root with a few capabilities. */}}
 {{- $apart := and (eq $role "worker") $root.Values.workers.slotsRunAs }}
 ---
 apiVersion: apps/v1
@@ -14,7 +14,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-{{ $role }}
   replicas: {{ $values.replicas }}
-  # All at once: masters wait for each other.
+  # Start pods in parallel, because the masters wait for each other.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -85,7 +85,7 @@ spec:
             - { name: grpc, containerPort: {{ $grpc }} }
             - { name: http, containerPort: {{ add $grpc 1 }} }
           livenessProbe:
-            # A daemon that has failed ends by itself: what is left to see is whether it still takes connections.
+            # A failed daemon exits, so this probe only checks that it accepts connections.
             tcpSocket: { port: grpc }
             periodSeconds: 5
             failureThreshold: 6

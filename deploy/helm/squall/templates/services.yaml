@@ -1,7 +1,7 @@
 {{- $root := . -}}
 {{- range $role := list "master" "worker" }}
 ---
-# Headless: each pod has a name of its own, by which the others find it before it is ready too.
+# A headless service gives each pod a DNS name that resolves before the pod is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ spec:
       port: {{ if eq $role "master" }}7401{{ else }}7501{{ end }}
 {{- end }}
 ---
-# More than one master at a time is not evicted.
+# Evict at most one master at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
