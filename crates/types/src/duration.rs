@@ -170,7 +170,7 @@ mod tests {
             assert!(read(broken).is_err(), "{broken}");
         }
         let error = read(r#"{"timeout":"1s","tick":"soon"}"#).unwrap_err().to_string();
-        assert!(error.starts_with("\"soon\" is no duration; write a whole number"), "{error}");
+        assert!(error.starts_with("invalid duration \"soon\"; expected an integer"), "{error}");
     }
 
     proptest! {

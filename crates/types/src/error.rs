@@ -121,7 +121,7 @@ mod tests {
         assert_eq!("SQ65535".parse(), Ok(Code(65_535)));
         assert_eq!(
             "SQ65536".parse::<Code>().unwrap_err().to_string(),
-            "\"SQ65536\" is no error code; a code is written SQ1001"
+            "invalid error code \"SQ65536\"; expected a code such as SQ1001"
         );
     }
 

@@ -257,8 +257,8 @@ mod tests {
     fn settings_that_do_not_go_together_are_refused() {
         for (file, hint) in [
             ("masters = []\n", "masters is empty"),
-            ("listen = \"0.0.0.0:1\"\n", "there is no TLS"),
-            ("listen = \"0.0.0.0:1\"\ninsecure = true\n", "every address of this machine"),
+            ("listen = \"0.0.0.0:1\"\n", "TLS is not configured"),
+            ("listen = \"0.0.0.0:1\"\ninsecure = true\n", "wildcard address"),
             ("[slots]\ncount = 5000\n", "slots.count is 5000"),
             ("[tls]\ncert = \"c\"\n", "is missing"),
         ] {

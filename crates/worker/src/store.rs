@@ -185,7 +185,7 @@ mod tests {
             let changed = format!("{}{other}{}", &body[..at], &body[(at + cut).min(body.len())..]);
             // With the sum that belongs to it, so that all of it is looked at.
             let read = decode(&format!("{MAGIC} {}\n{changed}\n", checksum(&changed)));
-            prop_assert!(read.is_ok() || read == Err("it was not written by this release or an earlier one"));
+            prop_assert!(read.is_ok() || read == Err("unknown format, possibly from a newer release"));
         }
     }
 

@@ -272,9 +272,9 @@ fn files_that_are_not_what_they_should_be_are_refused_with_their_names() {
     assert!(read(&good).is_ok());
 
     let missing = TlsFiles { cert: PathBuf::from("nowhere/a.crt"), ..good.clone() };
-    assert_eq!(refused(&missing), (6101, "can't read nowhere/a.crt".to_owned()));
+    assert_eq!(refused(&missing), (6101, "cannot read nowhere/a.crt".to_owned()));
     let swapped = TlsFiles { cert: good.key.clone(), key: good.cert.clone(), ..good.clone() };
-    assert!(refused(&swapped).1.ends_with("m-1.key has no certificate in PEM"));
+    assert!(refused(&swapped).1.ends_with("m-1.key contains no PEM certificate"));
     let mismatch = TlsFiles { key: other.key, ..good.clone() };
     assert_eq!(refused(&mismatch).0, 6103);
     let authority = TlsFiles { cert: good.ca.clone(), ..good.clone() };

@@ -133,7 +133,7 @@ mod tests {
     fn a_text_that_is_no_name_is_refused_and_shown() {
         for text in ["", "-a", ".a", "a b", "ä", "a/b", "a\n", &"x".repeat(129)] {
             let error = WorkerName::new(text).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("worker name {text:?} is not legal")), "{error}");
+            assert!(error.starts_with(&format!("invalid worker name {text:?}")), "{error}");
         }
     }
 

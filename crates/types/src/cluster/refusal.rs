@@ -76,6 +76,6 @@ mod tests {
         ];
         assert!(!for_good.iter().any(Refusal::may_pass_later));
         assert_eq!(for_good[2].to_string(), "this is slot w/2");
-        assert_eq!(for_good[3].to_string(), "a later life of that slot has been seen: 7");
+        assert_eq!(for_good[3].to_string(), "the sending slot has a newer incarnation: 7");
     }
 }

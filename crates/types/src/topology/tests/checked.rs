@@ -203,7 +203,7 @@ fn an_input_keyed_in_another_way_than_the_first_is_named() {
 #[test]
 fn a_spout_has_no_key() {
     let Keying::No(reason) = word_count().validate().unwrap().keying(0) else { panic!("keyed") };
-    assert_eq!(reason.to_string(), "spout \"sentences\" takes no rows, so it has no key to keep state by");
+    assert_eq!(reason.to_string(), "spout \"sentences\" has no inputs, so it cannot have keyed state");
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn an_illegal_topology_name_is_found_with_the_legal_alphabet() {
     for name in ["", "word count", "a/b", "-a"] {
         let topology = Topology { name: name.into(), ..word_count() };
         let text = format!(
-            "topology name {name:?} is not legal: a name is 1 to 128 of the letters A-Z and a-z, digits, '_', '-' and \
+            "invalid topology name {name:?}: a name has 1 to 128 ASCII letters, digits, '_', '-' or \
              '.', and starts with a letter, a digit or '_'"
         );
         only(topology, codes::ILLEGAL_NAME, &text);
@@ -43,20 +43,20 @@ fn an_illegal_component_id_is_found() {
     let broken = problem(with(2, |count| count.id = "count words".into()));
     assert_eq!(broken.code(), codes::ILLEGAL_NAME);
     assert_eq!(broken.component(), Some(&"count words".into()));
-    assert!(broken.to_string().starts_with("component id \"count words\" is not legal"), "{broken}");
+    assert!(broken.to_string().starts_with("invalid component id \"count words\""), "{broken}");
 }
 
 #[test]
 fn an_illegal_stream_id_is_found_with_its_component() {
     let broken = problem(with(2, |count| count.streams[0].id = "".into()));
     assert_eq!(broken.component(), Some(&"count".into()));
-    assert!(broken.to_string().starts_with("stream id \"\" of component \"count\" is not legal"), "{broken}");
+    assert!(broken.to_string().starts_with("invalid stream id \"\" of component \"count\""), "{broken}");
 }
 
 #[test]
 fn an_illegal_field_name_is_found_with_its_component() {
     let broken = problem(with(2, |count| count.streams[0].fields = Fields::new(["n\n"])));
-    assert!(broken.to_string().starts_with("field name \"n\\n\" of component \"count\" is not legal"), "{broken}");
+    assert!(broken.to_string().starts_with("invalid field name \"n\\n\" of component \"count\""), "{broken}");
 }
 
 #[test]
@@ -64,17 +64,17 @@ fn reserved_names_are_found_wherever_they_are() {
     only(
         Topology { name: "__t".into(), ..word_count() },
         codes::RESERVED_NAME,
-        "topology name \"__t\" is reserved, as all that start with \"__\"",
+        "topology name \"__t\" starts with the reserved prefix \"__\"",
     );
     only(
         with(2, |count| count.id = "__acker".into()),
         codes::RESERVED_NAME,
-        "component id \"__acker\" is reserved, as all that start with \"__\"",
+        "component id \"__acker\" starts with the reserved prefix \"__\"",
     );
     only(
         with(2, |count| count.streams[0].id = "__tick".into()),
         codes::RESERVED_NAME,
-        "stream id \"__tick\" of component \"count\" is reserved, as all that start with \"__\"",
+        "stream id \"__tick\" of component \"count\" starts with the reserved prefix \"__\"",
     );
 }
 
@@ -105,13 +105,13 @@ fn an_empty_topology_is_one_problem() {
 #[test]
 fn a_topology_without_a_spout_is_one_problem_not_one_for_each_bolt() {
     let loops = topology([bolt("a", &["b"]), bolt("b", &["a"])]);
-    only(loops, codes::NO_SPOUT, "the topology has no spout, so nothing makes tuples");
+    only(loops, codes::NO_SPOUT, "the topology has no spout to emit tuples");
 }
 
 #[test]
 fn a_spout_with_inputs_is_found_and_the_inputs_are_not_looked_at() {
     let broken = with(0, |spout| spout.inputs = vec![input("nobody", by(["nothing"]))]);
-    only(broken, codes::SPOUT_WITH_INPUTS, "spout \"sentences\" has inputs; only bolts take tuples");
+    only(broken, codes::SPOUT_WITH_INPUTS, "spout \"sentences\" has inputs; only bolts can have inputs");
 }
 
 #[test]
@@ -171,9 +171,7 @@ fn an_unknown_field_is_found_with_the_one_that_was_meant() {
 fn bolts_that_only_feed_each_other_are_found() {
     let mut island = word_count();
     island.components.extend([bolt("a", &["b"]), bolt("b", &["a"]), bolt("after", &["b"])]);
-    let text = |id: &str| {
-        format!("SQ1013: bolt {id:?} is reached by no spout: its inputs come only from bolts that get no tuples either")
-    };
+    let text = |id: &str| format!("SQ1013: bolt {id:?} is not reachable from any spout");
     assert_eq!(lines(island), [text("a"), text("b"), text("after")]);
 }
 
@@ -210,7 +208,7 @@ fn the_limit_of_tasks_counts_all_components() {
     only(
         with(1, |split| split.tasks = 65_534),
         codes::TOO_MANY_TASKS,
-        "the topology has 65536 tasks; it can have 65535",
+        "the topology has 65536 tasks; the maximum is 65535",
     );
     let huge = Topology {
         components: word_count().components.into_iter().map(|it| Component { tasks: u32::MAX, ..it }).collect(),
@@ -292,7 +290,7 @@ fn an_async_bolt_with_nothing_in_flight_is_found() {
     only(
         with(1, |split| split.execution = Execution::Async { in_flight: 0, ordered: true }),
         codes::ZERO_IN_FLIGHT,
-        "async bolt \"split\" may have 0 tuples in flight, so it could take none",
+        "async bolt \"split\" has an in-flight limit of 0",
     );
 }
 
@@ -313,13 +311,13 @@ fn ticks_are_for_bolts_and_take_time() {
         only(
             with(0, |spout| spout.tick = Some(tick)),
             codes::TICK_ON_SPOUT,
-            "spout \"sentences\" asks for ticks; only bolts are given them",
+            "spout \"sentences\" has a tick interval; only bolts receive ticks",
         );
     }
     only(
         with(1, |split| split.tick = Some(Duration::ZERO)),
         codes::ZERO_TICK,
-        "bolt \"split\" asks for a tick every 0s",
+        "bolt \"split\" has a tick interval of 0s",
     );
 }
 
@@ -345,7 +343,7 @@ fn a_keyed_bolt_has_at_most_a_task_for_each_key_group() {
     only(
         sized(2, 5),
         codes::TOO_FEW_KEY_GROUPS,
-        "bolt \"count\" takes keyed rows with 5 tasks, but of 4 key group(s) some would own none",
+        "keyed bolt \"count\" has 5 tasks, but the topology has only 4 key group(s)",
     );
 }
 
@@ -369,8 +367,8 @@ fn resources_of_zero_are_found_each() {
     assert_eq!(
         lines(none),
         [
-            "SQ1032: component \"split\" has memory_mib 0; placement needs to know what an executor takes",
-            "SQ1032: component \"split\" has cpu_percent 0; placement needs to know what an executor takes",
+            "SQ1032: component \"split\" has memory_mib 0; resource requests must be positive",
+            "SQ1032: component \"split\" has cpu_percent 0; resource requests must be positive",
         ]
     );
 }
@@ -380,7 +378,7 @@ fn an_empty_tag_is_found() {
     only(
         with(1, |split| split.tags = vec!["gpu".into(), String::new()]),
         codes::EMPTY_TAG,
-        "component \"split\" asks for workers with an empty tag",
+        "component \"split\" requires an empty worker tag",
     );
 }
 
@@ -422,9 +420,9 @@ fn next_steps_that_name_a_default_name_the_right_one() {
         problem(topology).next_step()
     };
     let timeout = crate::duration::format(Topology::DEFAULT_MESSAGE_TIMEOUT);
-    assert!(step(|it| it.message_timeout = Duration::ZERO).contains(&format!("for {timeout},")));
+    assert!(step(|it| it.message_timeout = Duration::ZERO).contains(&format!("default of {timeout},")));
     let pending = Topology::DEFAULT_MAX_SPOUT_PENDING;
-    assert!(step(|it| it.max_spout_pending = 0).contains(&format!("for {pending},")));
+    assert!(step(|it| it.max_spout_pending = 0).contains(&format!("default of {pending},")));
     let key_groups = Topology::DEFAULT_KEY_GROUPS;
-    assert!(step(|it| it.key_groups = 0).contains(&format!("for {key_groups},")));
+    assert!(step(|it| it.key_groups = 0).contains(&format!("default of {key_groups} key groups,")));
 }

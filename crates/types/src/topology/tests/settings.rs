@@ -39,5 +39,5 @@ fn what_a_cut_off_process_does_is_refused_in_other_words() {
     let mut value = written(|_| ());
     value["isolated"] = json!("stop at once");
     let error = serde_json::from_value::<Topology>(value).unwrap_err();
-    assert!(error.to_string().contains("write it as in \"stop after 5s\""), "{error}");
+    assert!(error.to_string().contains("expected a value such as \"stop after 5s\""), "{error}");
 }

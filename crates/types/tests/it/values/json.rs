@@ -116,7 +116,7 @@ fn a_tag_with_a_content_that_is_none_is_refused() {
 #[test]
 fn a_number_that_an_int_cannot_hold_is_refused_not_rounded() {
     assert_eq!(read("9223372036854775807"), Value::Int(i64::MAX));
-    assert!(refusal("9223372036854775808").contains("9223372036854775808 doesn't fit an int"));
+    assert!(refusal("9223372036854775808").contains("9223372036854775808 does not fit in a signed 64-bit integer"));
 }
 
 #[test]

@@ -218,7 +218,7 @@ fn written_out() -> impl Strategy<Value = (String, i64)> {
 #[test]
 fn each_error_says_what_is_wrong_with_the_text() {
     let message = |text: &str| text.parse::<Timestamp>().expect_err("no instant").to_string();
-    assert!(message("2024-05-01").ends_with("byte 10 isn't as expected"), "{}", message("2024-05-01"));
+    assert!(message("2024-05-01").starts_with("invalid timestamp at byte 10;"), "{}", message("2024-05-01"));
     assert_eq!(message("2024-02-30T00:00:00Z"), "no such date or time");
     assert_eq!(message("+294248-01-01T00:00:00Z"), "outside the years -290308 to 294247");
 }

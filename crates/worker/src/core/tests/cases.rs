@@ -76,7 +76,7 @@ fn what_it_said_and_the_end_of_its_stderr_are_told_of_a_failure() {
     let exit = Exit { how: "exit code 101".to_owned(), stderr: "thread 'main' panicked".to_owned() };
     core.handle(ms(20), 0, Event::Exited { number: 0, incarnation: life(1_000), exit });
     let text = report(&core, 20).text;
-    assert_eq!(text, "failed once, last: exit code 101; the end of its stderr:\nthread 'main' panicked");
+    assert_eq!(text, "failed once, last: exit code 101; last lines of stderr:\nthread 'main' panicked");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_silent_process_is_killed_and_started_again() {
     assert_eq!(killed, Some(3_110));
     let effects = core.handle(ms(3_120), 0, exited(1_000));
     assert_eq!(effects, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);
-    assert_eq!(report(&core, 3_120).text, "failed once, last: it stopped answering");
+    assert_eq!(report(&core, 3_120).text, "failed once, last: the process stopped responding");
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_slot_that_doesnt_reach_another_is_a_concern_until_it_does() {
     };
     core.handle(ms(20), 0, said(&["w2/0 at h:1 (timed out)", "w3/0 at h:2 (refused)"]));
     let [concern] = &core.concerns()[..] else { panic!("it is one") };
-    assert!(concern.cause.ends_with("doesn't reach w2/0 at h:1 (timed out), w3/0 at h:2 (refused)"), "{concern:?}");
+    assert!(concern.cause.ends_with("cannot reach w2/0 at h:1 (timed out), w3/0 at h:2 (refused)"), "{concern:?}");
     core.handle(ms(30), 0, said(&[]));
     assert_eq!(core.concerns(), []);
 }
@@ -363,7 +363,7 @@ fn a_topology_without_a_program_is_said_to_have_none() {
     let mut bare = desired(1, 1, &[(0, 1)]);
     bare.slots.get_mut(&0).unwrap().program.package = None;
     assert_eq!(core.handle(ms(0), 0, Event::Desired(bare)), []);
-    assert_eq!(report(&core, 0).text, "its topology was submitted without a program");
+    assert_eq!(report(&core, 0).text, "the topology was submitted without a program");
 }
 
 /// A newer state in which slot 0 runs program 1, and stops where no master is heard for 5 s.
@@ -392,7 +392,7 @@ fn what_stops_where_no_master_is_heard_stops_and_comes_back_with_one() {
     assert_eq!(core.handle(ms(9_000), 0, Event::Tick), []);
     let waits = report(&core, 9_000);
     assert_eq!((waits.state, waits.failures), (State::Waiting, 0));
-    assert!(waits.text.starts_with("SQ8016: no master is heard"), "{}", waits.text);
+    assert!(waits.text.starts_with("SQ8016: no master is reachable"), "{}", waits.text);
     let back = core.handle(ms(20_000), 0, Event::Heard);
     assert_eq!(back, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);
 }
