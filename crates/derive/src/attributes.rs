@@ -1,14 +1,14 @@
-//! What `#[tuple(…)]` says.
+//! Parses `#[tuple(…)]` attributes.
 
 use syn::meta::ParseNestedMeta;
 use syn::{Attribute, Error, LitStr, Path, Result};
 
-/// The path to Squall's names: what `crate = "…"` on the struct says, or `::squall`.
+/// Returns the path to the SDK: the struct's `crate = "…"` attribute, or `::squall`.
 pub fn squall_path(attributes: &[Attribute]) -> Result<Path> {
     let mut path = None;
     for_each(attributes, |meta| {
         if !meta.path.is_ident("crate") {
-            return Err(unknown(meta, "on a struct there is `crate = \"path\"`"));
+            return Err(unknown(meta, "on a struct, expected `crate = \"path\"`"));
         }
         once(meta, &mut path)
     })?;
@@ -20,7 +20,7 @@ pub fn renamed(attributes: &[Attribute]) -> Result<Option<LitStr>> {
     let mut name = None;
     for_each(attributes, |meta| {
         if !meta.path.is_ident("rename") {
-            return Err(unknown(meta, "on a field there is `rename = \"name\"`"));
+            return Err(unknown(meta, "on a field, expected `rename = \"name\"`"));
         }
         once(meta, &mut name)
     })?;
@@ -39,7 +39,7 @@ fn for_each(attributes: &[Attribute], mut logic: impl FnMut(&ParseNestedMeta<'_>
 
 fn once(meta: &ParseNestedMeta<'_>, value: &mut Option<LitStr>) -> Result<()> {
     if value.is_some() {
-        return Err(Error::new_spanned(&meta.path, "said twice"));
+        return Err(Error::new_spanned(&meta.path, "attribute specified twice"));
     }
     *value = Some(meta.value()?.parse()?);
     Ok(())

@@ -1,4 +1,4 @@
-//! The implementations.
+//! Generates the `IntoRow` and `FromTuple` implementations.
 
 use proc_macro2::{Span, TokenStream};
 use quote::quote;
@@ -6,9 +6,9 @@ use syn::{DeriveInput, Index, Lifetime, LitStr, Result};
 
 use crate::row::Row;
 
-/// The implementations of `IntoRow` and `FromTuple` for a struct.
+/// Expands the derive for a struct.
 ///
-/// Both point at one static list of names: a schema remembers the list's address once it has compared it.
+/// Both implementations share one static list of field names, because a schema caches the address of a matching list.
 pub fn expand(input: &DeriveInput) -> Result<TokenStream> {
     let row = Row::new(input)?;
     let (count, names) = (Index::from(row.fields.len()), row.fields.iter().map(|(_, name)| name));
@@ -53,8 +53,8 @@ fn from_tuple(row: &Row<'_>) -> TokenStream {
     let names: Vec<&LitStr> = row.fields.iter().map(|(_, name)| name).collect();
     let positions: Vec<Index> = (0..row.fields.len()).map(Index::from).collect();
     let count = Index::from(row.fields.len());
-    // What is done for each row must be small enough to vanish into its caller: a call costs a third of a row. So whatever is not as
-    // it nearly always is, errors too, is found out anew apart.
+    // The per-row path must be small enough to inline: a call adds a third to the cost of a row. Uncommon cases and
+    // errors fall back to a separate cold function.
     quote! {
         #[inline(always)]
         fn by_position<#params>(

@@ -1,6 +1,6 @@
-//! `#[derive(Tuple)]`: a struct as a row of a stream.
+//! The `#[derive(Tuple)]` macro, which maps a struct to a row of a stream.
 //!
-//! The work is in `expand`, which maps syntax to syntax and is tested as such; this file only carries tokens in and out.
+//! Code generation lives in `expand`, where it can be unit tested.
 
 mod attributes;
 mod expand;
@@ -10,8 +10,8 @@ mod tests;
 
 use proc_macro::TokenStream;
 
-/// Makes a struct a row: its named fields, in their order, are the row's fields. Implements `IntoRow`, so that it can be emitted, and
-/// `FromTuple`, so that a tuple can be read as it.
+/// Derives `IntoRow` and `FromTuple`, so that a struct can be emitted as a row and read from a tuple. The struct's
+/// named fields become the row's fields, in order.
 ///
 /// ```ignore
 /// #[derive(Tuple)]
@@ -22,11 +22,11 @@ use proc_macro::TokenStream;
 /// }
 /// ```
 ///
-/// The struct may have one lifetime, that of the text and bytes it borrows from the tuple it is read from; it can't have type
-/// parameters. A tuple is read by position where the stream has exactly the struct's fields in their order, else by name.
+/// The struct may have one lifetime, for strings and bytes borrowed from the tuple, and no type parameters. Fields are
+/// read by position if the stream has exactly the same fields in the same order, and by name otherwise.
 ///
-/// - `#[tuple(rename = "x")]` on a field: what the field is called in the stream.
-/// - `#[tuple(crate = "path")]` on the struct: where Squall's names are, if not at `::squall`.
+/// - `#[tuple(rename = "x")]` on a field sets its name in the stream.
+/// - `#[tuple(crate = "path")]` on the struct sets the path to the SDK. Defaults to `::squall`.
 #[proc_macro_derive(Tuple, attributes(tuple))]
 pub fn derive_tuple(input: TokenStream) -> TokenStream {
     let expanded = syn::parse(input).and_then(|input| expand::expand(&input));

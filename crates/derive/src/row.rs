@@ -1,4 +1,4 @@
-//! The struct as a row, checked: what can't become one is refused here, at the place that is to blame.
+//! Validates the derive input and reports errors at the offending span.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub struct Row<'a> {
     pub squall: Path,
     pub name: &'a Ident,
     pub generics: &'a Generics,
-    /// What the row borrows for, if it borrows.
+    /// The struct's lifetime parameter, if any.
     pub lifetime: Option<&'a Lifetime>,
     /// The struct's fields, and what each is called in the stream.
     pub fields: Vec<(&'a Ident, LitStr)>,
@@ -32,7 +32,7 @@ impl<'a> Row<'a> {
 }
 
 fn named_fields(input: &DeriveInput) -> Result<impl Iterator<Item = &Field>> {
-    const WANTED: &str = "`Tuple` is for structs with named fields: their names are the stream's";
+    const WANTED: &str = "`Tuple` can only be derived for structs with named fields";
     match &input.data {
         Data::Struct(data) => match &data.fields {
             Fields::Named(fields) => Ok(fields.named.iter()),
@@ -50,7 +50,7 @@ fn lifetime(generics: &Generics) -> Result<Option<&Lifetime>> {
         match param {
             GenericParam::Lifetime(param) if own.is_none() => own = Some(&param.lifetime),
             GenericParam::Lifetime(param) => {
-                return Err(refused(&param.lifetime, "a row has one lifetime: that of the tuple it is read from"));
+                return Err(refused(&param.lifetime, "a row can have at most one lifetime parameter"));
             }
             GenericParam::Type(param) => {
                 return Err(refused(

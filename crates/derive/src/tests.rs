@@ -1,5 +1,4 @@
-//! What the derive expands to, and where it points when it refuses. That the expansion compiles and works is tested where the traits
-//! are, in `squall-types`.
+//! Tests the macro's expansion and error spans. Tests in `squall-types` compile and run the generated code.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -1,4 +1,4 @@
-//! When a task that panicked is started again.
+//! Computes the restart delay for a task that panicked.
 
 const MS: u64 = 1_000_000;
 

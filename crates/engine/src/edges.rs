@@ -1,8 +1,8 @@
-//! Edge ids: 64 pseudo-random bits a tuple, made without shared state.
+//! Generates edge IDs: 64 pseudo-random bits per tuple, without shared state.
 //!
-//! The ledger takes a tree for complete when its edges XOR to zero, so edges must not be related by XOR. A linear generator
-//! (xorshift and its kin) seeded by task number is: tasks 4, 5, 6 and 7 that emit a row each would make four edges whose sum
-//! is zero, and complete the root before any of these rows was seen. Splitmix64's finaliser multiplies, which is not linear.
+//! The ledger treats a tree as complete when its edge IDs XOR to zero, so the generator must not be linear. With
+//! xorshift seeded by task ID, one row each from tasks 4, 5, 6 and 7 would XOR to zero and complete the root early.
+//! SplitMix64 avoids this because its finalizer multiplies.
 
 use squall_types::EdgeId;
 

@@ -1,8 +1,8 @@
-//! Who may send what to a slot: decided by who owns the work, not by whether both know the same assignment.
+//! Decides which peers may send to a slot, based on task ownership rather than on equal assignment versions.
 //!
-//! A slot knows the newest assignment that it was told, and of each other slot the latest life that it has heard of. Slots that a change
-//! doesn't touch stream on while they learn of it at different times; who has lost its work, or has been followed by a later life, is
-//! refused from the moment that this slot knows.
+//! A slot tracks its newest assignment and each peer's latest incarnation. Slots unaffected by a change keep streaming
+//! even if they learn of it at different times. A peer is rejected as soon as this slot learns that the peer's tasks
+//! were reassigned or that it has a newer incarnation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

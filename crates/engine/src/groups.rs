@@ -1,4 +1,4 @@
-//! Key groups: what a key hashes to, and which task owns it.
+//! Maps keys to key groups, and key groups to tasks.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! What a slot still has to do of a change that tuples follow already: the lanes that let tasks go, and the tasks that wait for their state.
+//! Tracks a migration after routing has switched: lanes that must release tasks, and tasks that await their state.
 //!
-//! A lane lets its tasks go once all that was sent to it by the old routes has been done: each channel that led to it has ended, or was
-//! lost, and so have the routes within the slot. Then it hands over what it holds of them. A task that comes waits for that, or for word that
-//! whoever should hand over is gone: then what had not come is lost, and it begins with what had.
+//! A lane releases its tasks and transfers their state once every old route to it, local or remote, has drained or been
+//! lost. An incoming task waits for that state. If the source slot is lost, the task starts with the state received so
+//! far and the rest is lost.
 //!
-//! Invariant: a lane is told to let go once, after the last of its ends; a task is opened once.
+//! Invariant: a lane is told to release once, after its last old route ends, and a task is opened once.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,11 @@
-//! The hash of a key: the same on every machine and in every release, for it decides where a key's state lives.
+//! Hashes keys. The hash determines where a key's state lives, so it is identical on every machine and in every
+//! release.
 //!
-//! Each value is hashed by its canonical form: a tag for its type, which selects the seed, then its bytes, little-endian. There is one NaN
-//! and one zero; a string is its text, however it is stored. Lists, maps and keys of several fields fold the hashes of their parts, in
-//! order, after their length. Nothing is allocated or buffered.
+//! Each value is hashed in canonical form: its type selects the seed, and its bytes are little-endian. All NaNs hash
+//! alike, as do both zeros and all representations of a string. Lists, maps and composite keys hash their length and
+//! then their parts in order. Hashing does not allocate or buffer.
 //!
-//! Changing anything here moves keys away from their state: the golden table in the tests must never change.
+//! Any change here separates keys from their state: the golden table in the tests must never change.
 
 use squall_types::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

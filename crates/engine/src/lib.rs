@@ -1,4 +1,4 @@
-//! The data path's decisions, without I/O, clock or randomness: times and seeds come in as arguments.
+//! The pure logic of the data path. It uses no I/O, clock or randomness: callers pass in times and seeds.
 
 pub mod backoff;
 pub mod edges;

@@ -1,12 +1,11 @@
-//! When a slot's ledgers give up what was lost with another slot, or with the way to it.
+//! Decides when a slot's ledgers fail pending roots after a peer slot or a connection is lost.
 //!
-//! Each slot that sends to a lost one leaves it: from then on it sends nothing there. Then it says so to every slot with spouts. Whatever
-//! it has lost belongs to roots that were opened before its word comes, so to give up all older roots at each word would be right. But the
-//! words of many come one after another, and what a spout emits again at the first would fail again at the second. So the ledger waits for
-//! the last, but not for long: who shares the loss is known only if the slot itself is lost and not a single way to it, and one that
-//! should have spoken may be gone too.
+//! Each sender stops sending to the lost slot, then notifies every slot that has spouts. Lost tuples belong to roots
+//! opened before the notice, so failing all older roots on each notice would be correct. However, rows replayed after
+//! one notice would fail again on the next. The ledger therefore waits for the last notice, with a timeout: the
+//! affected senders are known only if the whole slot was lost, and a sender may itself have failed.
 //!
-//! Invariant: after each word, all roots that were opened before it and reach what was lost are given up, [`GRACE_NS`] later at the latest.
+//! Invariant: within [`GRACE_NS`] of each notice, every older root that can reach the lost tasks has been failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

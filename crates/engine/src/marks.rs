@@ -1,4 +1,4 @@
-//! Marks between rows, over all that send to a task: watermarks, which say how far event time has come, and checkpoint barriers.
+//! Combines the watermarks and checkpoint barriers from all senders of a task.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! What a change of a placement has each slot start and let go.
+//! Computes the executors that each slot must start and release when the placement changes.
 //!
-//! An executor stays if the slot that runs it runs it afterwards too, with the same tasks. Where an edge becomes local, or ceases to be, the
-//! lanes of both ends are made anew in their places: an executor that would stay there leaves and comes, too.
+//! An executor stays if its slot and tasks are unchanged. If an edge changes between local and remote, the lanes at
+//! both ends are rebuilt, so their executors are released and started again in the same slot.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Which of a consumer's tasks an edge deals its rows to, where the grouping leaves that open: those that are near, or all.
+//! Chooses between nearby tasks and all tasks as an edge's receivers, for groupings that allow either.
 
 use squall_types::cluster::{Placement, SlotId};
 use squall_types::topology::Grouping;

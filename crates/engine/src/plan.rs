@@ -1,11 +1,11 @@
-//! Which lane runs which tasks, and where batches are handed over within a lane.
+//! Assigns a slot's tasks to lanes and decides which bolts are chained.
 //!
-//! A lane runs the tasks of one component that were dealt to one core, and the bolts that are chained behind them. Executors
-//! that block or await have lanes of their own.
+//! A lane runs one component's tasks on one core, plus the bolts chained to them. Blocking and async executors get
+//! dedicated lanes.
 //!
-//! A slot runs some of a topology's executors, or all. Each slot deals those that it has to its own cores, and decides by itself what it
-//! chains: what may be chained at all ([`Checked::local_parent`]) follows from the topology alone. Where a placement has parted some of such
-//! executors, the edge between them isn't local anywhere: all is right then, but slower.
+//! Each slot plans its own executors independently. The topology alone determines which edges can be chained
+//! ([`Checked::local_parent`]). If a placement separates any executors on such an edge, the edge is non-local in every
+//! slot, which is correct but slower.
 
 use std::collections::{BTreeMap, BTreeSet};
 

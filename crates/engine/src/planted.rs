@@ -1,6 +1,6 @@
-//! Bugs that the simulation plants, to see that it finds them. In no build that anybody runs.
+//! Injected bugs, used to verify that the simulation detects them. Production builds do not include them.
 //!
-//! A simulation runs on one thread, and what is planted is that thread's.
+//! The selection is thread-local, because each simulation runs on one thread.
 
 use std::cell::Cell;
 

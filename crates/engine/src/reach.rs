@@ -1,4 +1,4 @@
-//! Which components rows can come to from which.
+//! Computes reachability between the components of a topology.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! Rows kept until they are acked, and emitted again when they fail: the core of the `Replay` wrapper around a spout whose
-//! source can't repeat itself.
+//! The retry queue behind the `Replay` spout: buffers rows until they are acked and schedules failed rows for replay.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,24 +8,24 @@ use hashbrown::HashMap;
 
 use crate::ledger::FailureKind;
 
-/// The longest delay once rows are in a hurry.
+/// The maximum retry delay while draining.
 const HURRIED_NS: u64 = 1_000_000_000;
 
-/// How failed rows are tried again.
+/// The retry policy for failed rows: exponential backoff with jitter.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ReplayPolicy {
-    /// The delay after a row's first failure; it doubles with each further one.
+    /// The delay after a row's first failure. It doubles with each further failure.
     pub base: Duration,
-    /// The longest delay.
+    /// The maximum delay.
     pub max: Duration,
-    /// The share of each delay that is left to chance, 0 to 1: at 0.2 a delay of 10 s becomes 8 to 10 s.
+    /// The randomized fraction of each delay, from 0 to 1. At 0.2, a delay of 10 s becomes 8 to 10 s.
     pub jitter: f64,
-    /// A row that has failed this often is given up; `u32::MAX`: never. At 0 and 1, the first failure is the last.
+    /// The number of failures after which a row is abandoned. `u32::MAX` retries forever; 0 and 1 disable retries.
     pub max_failures: u32,
 }
 
 impl Default for ReplayPolicy {
-    /// From 100 ms up to 10 s, a fifth left to chance, given up at the fifth failure.
+    /// Backs off from 100 ms to 10 s with 20% jitter, and abandons a row on its fifth failure.
     fn default() -> Self {
         Self { base: Duration::from_millis(100), max: Duration::from_secs(10), jitter: 0.2, max_failures: 5 }
     }
@@ -46,7 +45,7 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Names a row for as long as it is kept, over all its tries. Never given out twice.
+/// Identifies a buffered row across all its attempts. IDs are never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplayId(u64);
 

@@ -1,4 +1,4 @@
-//! Counts over a sliding window of event time, and the largest of many: state for windows that hold no tuples.
+//! Sliding event-time counts and top-k rankings, for windows that store aggregates instead of tuples.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,36 +9,36 @@ use squall_types::{Code, Timestamp};
 /// Slots in a window, at most.
 const MAX_SLOTS: u64 = 4_096;
 
-/// A window that can't be cut into slots.
+/// An invalid combination of window length and slide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WindowError {
     /// The slide is under a microsecond.
     #[error("a window's slide must be at least 1 µs")]
     NoSlide,
-    /// The length is no multiple of the slide.
+    /// The length is not a multiple of the slide.
     #[error("a window of {length:?} is not a whole number of slides of {slide:?}")]
     NotWhole {
-        /// The length asked for.
+        /// The requested length.
         length: Duration,
-        /// The slide asked for.
+        /// The requested slide.
         slide: Duration,
     },
-    /// Too fine a slide for so long a window.
-    #[error("a window of {slots} slides is too fine; 4,096 are the most")]
+    /// The window spans more than 4,096 slides.
+    #[error("the window spans {slots} slides, but the maximum is 4,096")]
     TooManySlots {
-        /// Slides in the length asked for.
+        /// The number of slides in the requested length.
         slots: u64,
     },
 }
 
 impl WindowError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         Code::new(2311)
     }
 }
 
-/// A sliding window: how long it is, and by how much it moves.
+/// The length and slide of a sliding window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowSpec {
     slide_us: i64,
@@ -46,10 +46,10 @@ pub struct WindowSpec {
 }
 
 impl WindowSpec {
-    /// A window of `length` that moves by `slide`; equal ones make a tumbling window.
+    /// Creates a window of `length` that advances by `slide`. Equal values create a tumbling window.
     ///
     /// # Errors
-    /// `slide` is no whole number of microseconds above 0, does not divide `length`, or does so more than 4,096 times.
+    /// Fails unless `slide` is a positive whole number of microseconds that divides `length` into at most 4,096 parts.
     pub fn new(length: Duration, slide: Duration) -> Result<Self, WindowError> {
         let slide_us = i64::try_from(slide.as_micros()).unwrap_or(i64::MAX);
         if slide_us == 0 {
@@ -71,7 +71,7 @@ impl WindowSpec {
         slot + i64::from(rest > 0)
     }
 
-    /// The end of the first window that covers an instant: the multiple of the slide that it is, or the next one.
+    /// Returns the end of the first window that contains `at`, which is `at` rounded up to a multiple of the slide.
     pub fn end_of(&self, at: Timestamp) -> Timestamp {
         self.end(self.slot(at))
     }
@@ -80,7 +80,7 @@ impl WindowSpec {
         Timestamp::from_micros(slot.saturating_mul(self.slide_us))
     }
 
-    /// How much the window moves by.
+    /// Returns the interval by which the window advances.
     pub fn slide(&self) -> Duration {
         Duration::from_micros(self.slide_us.unsigned_abs())
     }
@@ -91,25 +91,25 @@ impl WindowSpec {
     }
 }
 
-/// A count over a sliding window, in slots of one slide. Small: only slots that hold something take room.
+/// A count over a sliding window, stored in buckets one slide wide. Empty buckets use no memory.
 ///
-/// A window that ends at `now` covers `(now - length, now]`: exactly where `now` is a multiple of the slide, else up to the end of `now`'s
-/// slot. Rows ahead of `now`, by however much, wait in their slots and push nothing out.
+/// A window that ends at `now` covers `(now - length, now]`, with `now` rounded up to a multiple of the slide. Counts
+/// later than `now` are retained and evict nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rolling {
     /// Slot and count, ascending by slot, counts above 0.
     slots: VecDeque<(i64, u64)>,
     /// The last slot that has passed out of the window for good.
     passed: Option<i64>,
-    /// Whether somebody says how far time has come. Then nothing is let go of before it has passed.
+    /// Whether `advance_to` has been called. If so, only expired slots are evicted.
     advanced: bool,
 }
 
 impl Rolling {
-    /// Counts `n` at an instant. Says whether they count: not if the window has passed that instant.
+    /// Adds `n` at time `at`. Returns `false`, and counts nothing, if that time has already expired.
     ///
-    /// What has passed is known from [`advance_to`](Self::advance_to); until that has come, every row is kept, however far ahead others are.
-    /// Of a key that was never advanced, the newest slots are kept, two windows of them.
+    /// [`advance_to`](Self::advance_to) determines which times have expired. Until its first call, only the newest two
+    /// windows' worth of buckets are retained.
     pub fn add(&mut self, at: Timestamp, n: u64, spec: &WindowSpec) -> bool {
         let slot = spec.slot(at);
         if Some(slot) <= self.passed {
@@ -136,7 +136,7 @@ impl Rolling {
         }
     }
 
-    /// Lets go of what no window that ends at `now` or later covers. Going back changes nothing.
+    /// Evicts counts that no window ending at or after `now` contains. Moving backwards has no effect.
     pub fn advance_to(&mut self, now: Timestamp, spec: &WindowSpec) {
         self.advanced = true;
         self.passed = self.passed.max(Some(spec.before(spec.slot(now))));
@@ -145,7 +145,7 @@ impl Rolling {
         }
     }
 
-    /// The count in the window that ends at `now`.
+    /// Returns the count of the window that ends at `now`.
     pub fn total(&self, now: Timestamp, spec: &WindowSpec) -> u64 {
         let last = spec.slot(now);
         let inside = spec.before(last)..last;
@@ -153,8 +153,8 @@ impl Rolling {
         slots.take_while(|(slot, _)| *slot > inside.start).fold(0, |sum, (_, n)| sum.saturating_add(*n))
     }
 
-    /// The end of the first window that counts something and ends at `from` or later, and no earlier than what this was
-    /// [advanced to](Self::advance_to); `None` if there is none. Where rows are far apart, it leads over the empty windows between them.
+    /// Returns the end of the first non-empty window that ends at or after both `from` and the time passed to
+    /// [`advance_to`](Self::advance_to). Use it to skip empty windows in sparse data.
     pub fn next_end(&self, from: Timestamp, spec: &WindowSpec) -> Option<Timestamp> {
         let open = self.passed.filter(|_| self.advanced).map(|passed| passed.saturating_add(spec.slots));
         let first = spec.slot(from).max(open.unwrap_or(i64::MIN));
@@ -163,14 +163,14 @@ impl Rolling {
         counted.map(|&(slot, _)| spec.end(slot.max(first)))
     }
 
-    /// Whether no window that ends at `now` or later counts anything, so that the key can be dropped.
+    /// Returns `true` if every window ending at or after `now` is empty, so the key can be removed.
     pub fn is_empty_at(&self, now: Timestamp, spec: &WindowSpec) -> bool {
         let before = spec.before(spec.slot(now));
         self.slots.back().is_none_or(|&(slot, _)| slot <= before)
     }
 }
 
-/// The `k` keys with the largest counts: by count, descending, then by key, ascending. The order of offers makes no difference.
+/// The `k` keys with the highest counts, with ties broken by ascending key. Insertion order does not matter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopK<K> {
     k: usize,
@@ -179,12 +179,12 @@ pub struct TopK<K> {
 }
 
 impl<K: Ord + Clone> TopK<K> {
-    /// The best `k` of nothing yet.
+    /// Creates an empty ranking of at most `k` keys.
     pub fn new(k: usize) -> Self {
         Self { k, ranked: Vec::new() }
     }
 
-    /// Offers a key with its count; of several offers of one key the highest counts. The key is cloned only if it gets in.
+    /// Adds a candidate. A key offered repeatedly retains its highest count. The key is cloned only if it ranks.
     pub fn offer(&mut self, key: &K, count: u64) {
         let worst = self.ranked.last().filter(|_| self.ranked.len() >= self.k);
         if self.k == 0 || worst.is_some_and(|(other, least)| !better((key, count), (other, *least))) {
@@ -201,7 +201,7 @@ impl<K: Ord + Clone> TopK<K> {
         self.ranked.truncate(self.k);
     }
 
-    /// The keys and their counts, best first.
+    /// Returns the keys and their counts, highest first.
     pub fn ranked(&self) -> &[(K, u64)] {
         &self.ranked
     }

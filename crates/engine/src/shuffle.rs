@@ -1,4 +1,4 @@
-//! Dealing rows to receivers that are all as good: in runs, and by load.
+//! Balances rows across interchangeable receivers by load, in runs of consecutive rows.
 
 /// A receiver's measured work in one run, at most: 100 µs.
 const RUN_NS: u32 = 100_000;

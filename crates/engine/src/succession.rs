@@ -1,10 +1,10 @@
-//! When a slot's lanes may believe what moved tasks say from their new places: once all is there that the old ones have sent.
+//! Decides when a lane may accept watermarks from a migrated task's new location.
 //!
-//! While a task moves, both its places send, each on a way of its own, so what the new one says of event time may overtake the old one's last
-//! rows. A lane that takes rows of the task is told when that can't be any more: its old place is in this slot and has let the task go, has
-//! said on the way to that lane that nothing follows, or lives no more.
+//! During a migration, the old and new locations send on separate channels, so a new watermark could overtake the last
+//! old rows. A receiving lane is notified once that is impossible: the old location is in this slot and has released
+//! the task, has ended its channel to the lane, or has died.
 //!
-//! Invariant: each lane is told of each task once, whichever of these comes first.
+//! Invariant: each lane is notified once per task, on the first of these events.
 
 use std::collections::{BTreeMap, BTreeSet};
 

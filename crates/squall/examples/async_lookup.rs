@@ -1,6 +1,7 @@
-//! A bolt that awaits: each user's country is asked of a server, over TCP, with up to 200 questions under way at a time.
+//! An async bolt that looks up each user's country over TCP, with up to 200 requests in flight.
 //!
-//! The server is part of the example; it takes 5 ms for an answer. 2,000 questions one after another would take ten seconds.
+//! The example includes the server, which takes 5 ms per request. Sent sequentially, the 2,000 requests would take 10
+//! s.
 //!
 //! `cargo run --example async_lookup`
 
@@ -56,7 +57,7 @@ impl Spout for Visits {
     }
 }
 
-/// Asks the server for each visit. Many calls are under way at a time, so connections that are free are kept for the next call.
+/// Queries the server for each visit. Calls run concurrently and share a pool of idle connections.
 struct Locate {
     server: SocketAddr,
     free: Mutex<Vec<BufStream<TcpStream>>>,
@@ -77,7 +78,7 @@ impl Locate {
         connection.flush().await?;
         let mut country = String::new();
         connection.read_line(&mut country).await?;
-        // A connection that failed was dropped on the way here.
+        // Only healthy connections return to the pool: an error above drops the connection.
         self.free.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
         Ok(country.trim_end().to_owned())
     }
@@ -119,7 +120,7 @@ impl Bolt for Countries {
     }
 }
 
-/// A server that says where a user is, on a thread of its own.
+/// A lookup server that runs on its own thread.
 struct Server {
     address: SocketAddr,
     stop: oneshot::Sender<()>,
@@ -151,13 +152,13 @@ async fn serve(listener: TcpListener, mut stopped: oneshot::Receiver<()>) {
             _ = &mut stopped => return,
             accepted = listener.accept() => match accepted {
                 Ok((client, _)) => drop(clients.spawn(answer(client))),
-                Err(error) => return eprintln!("the server takes no more clients: {error}"),
+                Err(error) => return eprintln!("failed to accept a connection: {error}"),
             },
         }
     }
 }
 
-/// Answers a line for a line, until the client has gone.
+/// Answers each request line until the client disconnects.
 async fn answer(client: TcpStream) -> std::io::Result<()> {
     const COUNTRIES: [&str; 3] = ["Chile", "Kenya", "Norway"];
     let mut client = BufStream::new(client);

@@ -1,4 +1,4 @@
-//! A grouping of one's own: orders over 1,000 go to a task that is kept free for them, all others take turns among the rest.
+//! A custom grouping: orders of 1,000 or more go to a dedicated task, and the rest go round-robin to the other tasks.
 //!
 //! `cargo run --example custom_grouping`
 
@@ -15,7 +15,7 @@ struct Order {
     amount: i64,
 }
 
-/// Sends large orders to the first task and deals the others to those behind it.
+/// Sends large orders to the first task and distributes the rest across the other tasks.
 #[derive(Default)]
 struct LargeFirst {
     tasks: usize,
@@ -24,7 +24,7 @@ struct LargeFirst {
 
 impl LargeFirst {
     const LARGE: i64 = 1_000;
-    /// Where `amount` stands in an [`Order`].
+    /// The index of the `amount` field in an [`Order`].
     const AMOUNT: usize = 1;
 }
 
@@ -70,7 +70,7 @@ impl Spout for Orders {
     }
 }
 
-/// Says at the end how many orders its task has seen.
+/// Prints its task's order count at the end of input.
 #[derive(Default)]
 struct Desk {
     index: usize,

@@ -1,4 +1,4 @@
-//! A topology that misbehaves as it is told, to see what a drain, a metrics table and the books make of it:
+//! A topology with configurable faults, to show how they affect draining, metrics and the run summary:
 //!
 //! ```sh
 //! cargo run --example misbehave -- --metrics-every 1s --set work.fail_every=1000
@@ -21,7 +21,7 @@ struct Number {
     number: i64,
 }
 
-/// Numbers, unless `numbers.limit` says otherwise: few enough to be done with at once.
+/// The default for `numbers.limit`, small enough to finish quickly.
 const LIMIT: i64 = 100_000;
 
 /// Counts from 0 up to `limit`.
@@ -59,8 +59,8 @@ impl Spout for Numbers {
     }
 }
 
-/// Takes numbers, unless it is told to fail each so-manieth, or to panic, to hang, or to hold its core for a moment at one, or to
-/// panic at the end.
+/// Consumes numbers. Settings make it fail every nth tuple; panic, hang or stall at a given number; or panic at the end
+/// of input.
 #[derive(Default)]
 struct Work {
     fail_every: Option<i64>,

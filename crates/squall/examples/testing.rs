@@ -1,6 +1,7 @@
-//! Testing with the kit: a topology that warns of failed logins, tried as a pure function.
+//! Uses the test kit on a topology that warns about failed logins.
 //!
-//! `cargo run --example testing` prints what each check saw; they would stand in `#[test]` functions just as they are.
+//! `cargo run --example testing` prints the result of each check. The checks also work unchanged as `#[test]`
+//! functions.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ struct Warning<'a> {
     failures: i64,
 }
 
-/// Would read a log. Here one login is all that there is.
+/// Stands in for a log reader and emits a single login.
 #[derive(Default)]
 struct Logins {
     done: bool,
@@ -45,7 +46,7 @@ impl Spout for Logins {
     }
 }
 
-/// Counts failed logins by user, warns at the third, and forgets every minute.
+/// Counts failed logins per user, warns on the third, and resets the counts every minute.
 #[derive(Default)]
 struct Warn {
     failures: Option<StateHandle<String, i64>>,
@@ -100,7 +101,7 @@ fn failed(user: &str) -> Login<'_> {
     Login { user, ok: false }
 }
 
-/// The whole topology: three failures within a minute warn, three in two minutes don't.
+/// Tests the topology: three failures within a minute trigger a warning, but three over two minutes do not.
 fn a_user_who_fails_three_times_within_a_minute_is_warned_of() -> Result {
     let logins = Mock::rows(["eve", "bob", "eve"].map(failed))
         .row(Login { user: "eve", ok: true })
@@ -117,11 +118,11 @@ fn a_user_who_fails_three_times_within_a_minute_is_warned_of() -> Result {
     Ok(())
 }
 
-/// The bolt alone, with its state and its errors.
+/// Tests the bolt's state and error handling in isolation.
 fn a_login_without_a_user_fails() {
     let mut bolt = BoltHarness::new(Warn::default).input(["user", "ok"]).keyed(["user"]);
     assert_eq!(bolt.execute(failed("eve")).fate, RowFate::Acked);
-    let RowFate::Failed(Some(why)) = bolt.execute((None::<String>, false)).fate else { panic!("null is no user") };
+    let RowFate::Failed(Some(why)) = bolt.execute((None::<String>, false)).fate else { panic!("null must fail") };
     assert_eq!(bolt.state::<String, i64>("failures")["eve"], 1);
     bolt.advance(MINUTE);
     bolt.tick();
@@ -129,7 +130,7 @@ fn a_login_without_a_user_fails() {
     println!("a login without a user: {why}");
 }
 
-/// The spout alone.
+/// Tests the spout in isolation.
 fn the_log_is_read_to_its_end() -> Result {
     let mut spout = SpoutHarness::open(Logins::default())?;
     let first = spout.call()?;
@@ -140,7 +141,7 @@ fn the_log_is_read_to_its_end() -> Result {
     Ok(())
 }
 
-/// Failures, panics and a kill: replayed logins still all get through.
+/// Tests that replay delivers every login despite failures, panics and a killed task.
 fn nothing_is_lost_under_faults() -> Result {
     let mut emitted = 0;
     for seed in 0..10 {

@@ -1,4 +1,4 @@
-//! Declaring a topology.
+//! The topology builder: declares components, their settings and their subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use squall_types::topology::{
 };
 use squall_types::{ComponentId, StreamId};
 
-/// A stream to subscribe to: a component's default stream, or one by name.
+/// A stream to subscribe to: `"component"` for a default stream, or `("component", "stream")` for a named one.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     from: ComponentId,
@@ -33,10 +33,10 @@ impl From<(&str, &str)> for Subscription {
 
 type Groupings = BTreeMap<Arc<str>, GroupingFactory>;
 
-/// Declares a topology: components, their parallelism, and who takes which stream.
+/// Declares a topology: its components, their parallelism and their subscriptions.
 ///
-/// Each component is given by a function that makes it; it is called once when the component is declared, for its streams, and
-/// then for each task and each start of one.
+/// Each component is added with a factory function. The builder calls the factory once to read the component's
+/// declarations. The runtime calls it again each time a task starts or restarts.
 pub struct TopologyBuilder {
     topology: Topology,
     codes: Vec<Code>,
@@ -44,57 +44,62 @@ pub struct TopologyBuilder {
 }
 
 impl TopologyBuilder {
-    /// A topology with this name, at least once, and nothing in it.
+    /// Creates an empty topology with at-least-once delivery.
     pub fn new(name: &str) -> Self {
         Self { topology: Topology::new(name), codes: Vec::new(), groupings: Groupings::new() }
     }
 
-    /// What the topology promises for each spout tuple.
+    /// Sets the delivery guarantee for spout tuples.
     pub fn delivery(&mut self, delivery: Delivery) -> &mut Self {
         self.topology.delivery = delivery;
         self
     }
 
-    /// How long a root may stay pending before it fails as timed out. 30 s unless set.
+    /// Sets how long a root may stay pending before it times out. Defaults to 30 s.
     pub fn message_timeout(&mut self, timeout: Duration) -> &mut Self {
         self.topology.message_timeout = timeout;
         self
     }
 
-    /// Has a process in which no master has been heard of for so long stop, and start again once one is; at least 2 s. For sinks that must
-    /// not be written by a node that is cut off while another does its work. Unless set, processes run on without masters.
+    /// Stops a process that has had no contact with a master for `after` (at least 2 s), and restarts it when contact
+    /// returns.
+    ///
+    /// Use this when a partitioned node must not write to a sink while another node takes over its work. By default,
+    /// processes keep running without masters.
     pub fn stop_when_isolated(&mut self, after: Duration) -> &mut Self {
         self.topology.isolated = Some(after.max(Duration::from_secs(2)));
         self
     }
 
-    /// Has a process start anew in which a call hasn't returned for so long; an asynchronous bolt's call counts while it awaits, too. Waiting for
-    /// room to emit is no such call, nor is the `next` of a spout that blocks. Off unless set.
+    /// Restarts a process in which a component call has not returned within `after`. Disabled by default.
+    ///
+    /// Time that an async bolt spends awaiting counts. Time blocked by backpressure, or in the `next` of a blocking
+    /// spout, does not.
     pub fn stuck_after(&mut self, after: Duration) -> &mut Self {
         self.topology.stuck_after = Some(after);
         self
     }
 
-    /// Whether tuples are compressed on their way to processes in another zone. They are unless set: LZ4 takes a little CPU, and a line between zones
-    /// costs by the byte.
+    /// Sets whether tuples sent to another zone are compressed with LZ4. Enabled by default, because compression takes
+    /// little CPU and cross-zone traffic is billed by volume.
     pub fn compress_between_zones(&mut self, whether: bool) -> &mut Self {
         self.topology.compress_between_zones = whether;
         self
     }
 
-    /// The most roots that a spout task may have pending. 65,536 unless set.
+    /// Sets the maximum number of pending roots per spout task. Defaults to 65,536.
     pub fn max_spout_pending(&mut self, roots: u32) -> &mut Self {
         self.topology.max_spout_pending = roots;
         self
     }
 
-    /// Key groups that keys are hashed into, fixed for the topology's life. 1,024 unless set.
+    /// Sets the number of key groups, which is fixed for the lifetime of the topology. Defaults to 1,024.
     pub fn key_groups(&mut self, groups: u16) -> &mut Self {
         self.topology.key_groups = groups;
         self
     }
 
-    /// A setting for all components.
+    /// Sets a configuration value for all components.
     pub fn config(&mut self, key: &str, value: impl Into<serde_json::Value>) -> &mut Self {
         self.topology.config.insert(key.to_owned(), value.into());
         self
@@ -107,7 +112,7 @@ impl TopologyBuilder {
         SpoutDeclarer { component: self.add(id, Kind::Spout, streams, Code::spout(make)) }
     }
 
-    /// Adds a bolt that computes, or blocks if it is declared as [`blocking`](BoltDeclarer::blocking).
+    /// Adds a synchronous bolt. Declare it [`blocking`](BoltDeclarer::blocking) if its calls can block.
     pub fn bolt<B: Bolt>(&mut self, id: &str, make: impl Fn() -> B + Send + Sync + 'static) -> BoltDeclarer<'_> {
         let mut streams = Declarer::new();
         make().declare(&mut streams);
@@ -115,7 +120,7 @@ impl TopologyBuilder {
         self.last()
     }
 
-    /// Adds a bolt that awaits, with at most 1,000 tuples in flight in each executor, in any order.
+    /// Adds an async bolt. By default, each executor has up to 1,000 tuples in flight and output is unordered.
     pub fn async_bolt<B: AsyncBolt>(
         &mut self,
         id: &str,
@@ -141,31 +146,31 @@ impl TopologyBuilder {
         BoltDeclarer { component, groupings: &mut self.groupings }
     }
 
-    /// The topology as declared so far, unchecked.
+    /// Returns the topology declared so far, without validating it.
     pub fn topology(&self) -> &Topology {
         &self.topology
     }
 
-    /// Changes a component's parallelism, and its tasks if there was one for each executor.
+    /// Sets a component's executor count. The task count follows if the two were equal.
     ///
     /// # Errors
-    /// There is no such component.
+    /// Fails if the component does not exist.
     pub fn set_parallelism(&mut self, component: &str, executors: u32) -> Result<(), NoSuchComponent> {
         self.topology.set_parallelism(&component.into(), executors)
     }
 
-    /// Changes a component's tasks.
+    /// Sets a component's task count.
     ///
     /// # Errors
-    /// There is no such component.
+    /// Fails if the component does not exist.
     pub fn set_tasks(&mut self, component: &str, tasks: u32) -> Result<(), NoSuchComponent> {
         self.topology.set_tasks(&component.into(), tasks)
     }
 
-    /// Changes a setting of a component, or of all.
+    /// Sets a configuration value for one component, or for all if `component` is `None`.
     ///
     /// # Errors
-    /// There is no such component.
+    /// Fails if the component does not exist.
     pub fn set_config(
         &mut self,
         component: Option<&str>,
@@ -175,16 +180,16 @@ impl TopologyBuilder {
         self.topology.set_config(component.map(ComponentId::from).as_ref(), key, value)
     }
 
-    /// A component's code, to put other code in its place.
+    /// Returns a component and its code, so that the test kit can replace the code.
     pub(crate) fn code_mut(&mut self, component: &ComponentId) -> Result<(&Component, &mut Code), NoSuchComponent> {
         let index = self.topology.index_of(component)?;
         Ok((&self.topology.components[index], &mut self.codes[index]))
     }
 
-    /// The program of a topology that was described by this one, perhaps with other settings and numbers of executors: it runs this code.
+    /// Combines this builder's code with a submitted description, whose settings and parallelism may differ.
     ///
     /// # Errors
-    /// It has other components, or can't be run.
+    /// Fails if the description has different components or is invalid.
     #[cfg(unix)]
     pub(crate) fn described(mut self, mut topology: Topology) -> Result<Program, Misfit> {
         let own = &self.topology.components;
@@ -194,9 +199,9 @@ impl TopologyBuilder {
         }
         if own.len() != topology.components.len() {
             let (own, other) = (own.len(), topology.components.len());
-            return Err(Misfit(format!("the program has {own} components, and the topology {other}")));
+            return Err(Misfit(format!("the program has {own} components, but the topology has {other}")));
         }
-        // A master of a release before this one passes on nothing of tables.
+        // Masters of older releases do not forward state table declarations.
         for (own, other) in self.topology.components.iter_mut().zip(&mut topology.components) {
             other.keeps = std::mem::take(&mut own.keeps);
         }
@@ -204,16 +209,16 @@ impl TopologyBuilder {
         self.build().map_err(|invalid| Misfit(invalid.to_string()))
     }
 
-    /// Checks the topology. What it gives can be run.
+    /// Validates the topology and returns a runnable program.
     ///
     /// # Errors
-    /// All that is wrong with the topology, at once.
+    /// Returns every validation problem found.
     pub fn build(self) -> Result<Program, Invalid> {
         Ok(Program::new(self.topology.validate()?, self.codes, self.groupings))
     }
 }
 
-/// Whether the code of one component can run the other.
+/// Returns whether the code of `own` can run `other`.
 #[cfg(unix)]
 fn is_same_code(own: &Component, other: &Component) -> bool {
     let is_async = |it: &Component| matches!(it.execution, Execution::Async { .. });
@@ -222,7 +227,7 @@ fn is_same_code(own: &Component, other: &Component) -> bool {
 
 macro_rules! component_settings {
     ($($to:tt)+) => {
-        /// How many executors run it: how many of its tasks can run at a time. 1 unless set.
+        /// Sets the number of executors, which limits how many tasks run in parallel. Defaults to 1.
         pub fn parallelism(self, executors: u32) -> Self {
             let component = &mut *self.$($to)+;
             if component.tasks == component.parallelism {
@@ -232,25 +237,25 @@ macro_rules! component_settings {
             self
         }
 
-        /// How many instances there are; as many as executors unless set.
+        /// Sets the number of tasks (instances of the component). Defaults to the number of executors.
         pub fn tasks(self, tasks: u32) -> Self {
             self.$($to)+.tasks = tasks;
             self
         }
 
-        /// A setting of its own.
+        /// Sets a configuration value for this component, overriding the topology's value.
         pub fn config(self, key: &str, value: impl Into<serde_json::Value>) -> Self {
             self.$($to)+.config.insert(key.to_owned(), value.into());
             self
         }
 
-        /// What each executor needs, for placement: hundredths of a core, and mebibytes.
+        /// Requests resources for each executor: CPU in percent of a core, and memory in MiB. Used for scheduling.
         pub fn resources(self, cpu_percent: u32, memory_mib: u32) -> Self {
             self.$($to)+.resources = squall_types::topology::Resources { cpu_percent, memory_mib };
             self
         }
 
-        /// What a worker must be tagged with to run it.
+        /// Restricts the component to workers that have this tag.
         pub fn tag(self, tag: &str) -> Self {
             self.$($to)+.tags.push(tag.to_owned());
             self
@@ -262,30 +267,32 @@ macro_rules! bolt_settings {
     ($($to:tt)+) => {
         component_settings!($($to)+);
 
-        /// Which version of what it keeps by key it writes, as you count them (0 unless set), and the oldest that it reads. A new version of the
-        /// topology is handed what the old one keeps; one whose code can't read that is refused before anything is touched.
+        /// Sets the keyed state version that the bolt writes (0 by default) and the oldest version that it can read.
+        ///
+        /// An upgrade transfers keyed state to the new topology version. If the new code cannot read that state, the
+        /// upgrade is rejected before it changes anything.
         pub fn state_version(self, version: u32, reads_from: u32) -> Self {
             self.$($to)+.state = squall_types::topology::StateFormat { version, reads_from };
             self
         }
 
-        /// How often each of its tasks is given a tick.
+        /// Sets the interval at which each task's `tick` is called.
         pub fn tick(self, every: Duration) -> Self {
             self.$($to)+.tick = Some(every);
             self
         }
 
-        /// Takes a stream evenly, by load.
+        /// Subscribes with a shuffle grouping: rows are balanced across tasks by load.
         pub fn shuffle(self, stream: impl Into<Subscription>) -> Self {
             self.subscribe(stream, Grouping::Shuffle)
         }
 
-        /// Takes a stream by key: rows with equal values in these fields come to the same task.
+        /// Subscribes with a fields grouping: rows with equal values in the `key` fields go to the same task.
         pub fn fields<N: AsRef<str>>(self, stream: impl Into<Subscription>, key: impl IntoIterator<Item = N>) -> Self {
             self.subscribe(stream, Grouping::Fields(Fields::new(key)))
         }
 
-        /// Takes a stream by key, each key in the less used of two tasks.
+        /// Subscribes with a partial key grouping: each key maps to two tasks, and a row goes to the less used one.
         pub fn partial_key<N: AsRef<str>>(
             self,
             stream: impl Into<Subscription>,
@@ -294,32 +301,32 @@ macro_rules! bolt_settings {
             self.subscribe(stream, Grouping::PartialKey(Fields::new(key)))
         }
 
-        /// Takes a stream whole, in every task.
+        /// Subscribes with an all grouping: every task receives every row.
         pub fn all(self, stream: impl Into<Subscription>) -> Self {
             self.subscribe(stream, Grouping::All)
         }
 
-        /// Takes a stream in the task with the lowest id.
+        /// Subscribes with a global grouping: all rows go to the task with the lowest ID.
         pub fn global(self, stream: impl Into<Subscription>) -> Self {
             self.subscribe(stream, Grouping::Global)
         }
 
-        /// Takes a stream in whatever way is best; today as `shuffle`.
+        /// Subscribes with no grouping preference. Currently equivalent to `shuffle`.
         pub fn none(self, stream: impl Into<Subscription>) -> Self {
             self.subscribe(stream, Grouping::None)
         }
 
-        /// Takes a direct stream: the emitter names the task.
+        /// Subscribes to a direct stream: the sender chooses the receiving task.
         pub fn direct(self, stream: impl Into<Subscription>) -> Self {
             self.subscribe(stream, Grouping::Direct)
         }
 
-        /// Takes a stream in the tasks of the same process, if there are any, else as `shuffle`.
+        /// Subscribes like `shuffle`, but uses only the tasks in the sender's process if there are any.
         pub fn local_or_shuffle(self, stream: impl Into<Subscription>) -> Self {
             self.subscribe(stream, Grouping::LocalOrShuffle)
         }
 
-        /// Switches chaining off for the input declared last: its batches always go through a queue.
+        /// Disables chaining for the most recently declared input, so its batches always pass through a queue.
         pub fn unchained(self) -> Self {
             if let Some(input) = self.$($to)+.inputs.last_mut() {
                 input.chain = false;
@@ -335,7 +342,7 @@ macro_rules! bolt_settings {
     };
 }
 
-/// Goes on declaring a spout.
+/// Configures a spout. Returned by [`TopologyBuilder::spout`].
 pub struct SpoutDeclarer<'a> {
     component: &'a mut Component,
 }
@@ -343,14 +350,14 @@ pub struct SpoutDeclarer<'a> {
 impl SpoutDeclarer<'_> {
     component_settings!(component);
 
-    /// Its `next` may block: each task gets a thread.
+    /// Allows `next` to block by giving each task a dedicated thread.
     pub fn blocking(self) -> Self {
         self.component.execution = Execution::Blocking;
         self
     }
 }
 
-/// Goes on declaring a bolt.
+/// Configures a bolt. Returned by [`TopologyBuilder::bolt`].
 pub struct BoltDeclarer<'a> {
     component: &'a mut Component,
     groupings: &'a mut Groupings,
@@ -359,13 +366,13 @@ pub struct BoltDeclarer<'a> {
 impl BoltDeclarer<'_> {
     bolt_settings!(component);
 
-    /// Its `execute` may block: each executor gets a thread.
+    /// Allows `execute` to block by giving each executor a dedicated thread.
     pub fn blocking(self) -> Self {
         self.component.execution = Execution::Blocking;
         self
     }
 
-    /// Takes a stream as code of the author's own says. `make` is called for each sender.
+    /// Subscribes with a [`CustomGrouping`]. `make` is called once per sender.
     pub fn custom<G: CustomGrouping + 'static>(
         self,
         stream: impl Into<Subscription>,
@@ -377,7 +384,7 @@ impl BoltDeclarer<'_> {
     }
 }
 
-/// Goes on declaring a bolt that awaits.
+/// Configures an async bolt. Returned by [`TopologyBuilder::async_bolt`].
 pub struct AsyncBoltDeclarer<'a> {
     bolt: BoltDeclarer<'a>,
 }
@@ -385,7 +392,7 @@ pub struct AsyncBoltDeclarer<'a> {
 impl AsyncBoltDeclarer<'_> {
     bolt_settings!(bolt.component);
 
-    /// The most tuples in flight, in each executor. 1,000 unless set.
+    /// Sets the maximum number of tuples in flight per executor. Defaults to 1,000.
     pub fn in_flight(self, tuples: u32) -> Self {
         if let Execution::Async { in_flight, .. } = &mut self.bolt.component.execution {
             *in_flight = tuples;
@@ -393,7 +400,7 @@ impl AsyncBoltDeclarer<'_> {
         self
     }
 
-    /// What is emitted keeps the order of the inputs.
+    /// Emits results in input order.
     pub fn ordered(self) -> Self {
         if let Execution::Async { ordered, .. } = &mut self.bolt.component.execution {
             *ordered = true;
@@ -401,7 +408,7 @@ impl AsyncBoltDeclarer<'_> {
         self
     }
 
-    /// Takes a stream as code of the author's own says. `make` is called for each sender.
+    /// Subscribes with a [`CustomGrouping`]. `make` is called once per sender.
     pub fn custom<G: CustomGrouping + 'static>(
         self,
         stream: impl Into<Subscription>,

@@ -1,4 +1,4 @@
-//! A spout that is fed by other code of the same process.
+//! A bounded channel that feeds rows into a topology from other code in the same process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -8,23 +8,23 @@ use squall_engine::ledger::FailureKind;
 use squall_runtime::{Declarer, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use squall_types::{IntoRow, TaskId};
 
-/// A row can't be fed any more.
+/// The error returned when the feeder is closed or its topology has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("nobody takes rows from this feeder any more: it was closed, or its topology has ended")]
+#[error("the feeder is closed or its topology has stopped")]
 pub struct FeedError;
 
-/// A row can't be fed now. It is handed back.
+/// The error returned by [`Feeder::try_feed`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TryFeedError<R> {
-    /// The queue is full.
+    /// The queue is full. Contains the rejected row.
     #[error("the feeder's queue is full")]
     Full(R),
-    /// It was closed, or its topology has ended.
+    /// The feeder is closed or its topology has stopped.
     #[error(transparent)]
     Closed(#[from] FeedError),
 }
 
-/// Makes a feeder and the spout that emits what it is fed, with a queue of so many rows between them (1 at least).
+/// Creates a feeder and its spout, connected by a queue of `capacity` rows (at least 1).
 ///
 /// ```
 /// # use squall::{Runner, TopologyBuilder, Tuple};
@@ -47,27 +47,32 @@ pub enum TryFeedError<R> {
 /// # assert_eq!(feeder.acked(), 1);
 /// ```
 pub fn feeder<R: IntoRow + Send + 'static>(capacity: usize) -> (Feeder<R>, FeederSpout<R>) {
-    let queue =
-        Queue { rows: VecDeque::new(), closed: false, ended: false, fate: Fate::default(), wakers: BTreeMap::new() };
+    let queue = Queue {
+        rows: VecDeque::new(),
+        closed: false,
+        ended: false,
+        counts: Counts::default(),
+        wakers: BTreeMap::new(),
+    };
     let shared = Arc::new(Shared { queue: Mutex::new(queue), capacity: capacity.max(1), changed: Condvar::new() });
     (Feeder { hold: Arc::new(Hold(shared.clone())) }, FeederSpout { shared, task: None })
 }
 
-/// Feeds rows to a [`FeederSpout`], from any thread. Clones feed the same queue; when the last is dropped, it is closed.
+/// Sends rows to a [`FeederSpout`] from any thread. Clones share the queue, which closes when the last is dropped.
 pub struct Feeder<R> {
     hold: Arc<Hold<R>>,
 }
 
-/// Emits what its [`Feeder`] is fed, tracked. Clones, as a topology makes them for each task, share the queue.
+/// A spout that emits the rows of a [`Feeder`] as tracked tuples. Clones share the queue.
 pub struct FeederSpout<R> {
     shared: Arc<Shared<R>>,
-    /// Once it is open.
+    /// Set by `open`.
     task: Option<TaskId>,
 }
 
-/// What became of the rows.
+/// Row counts by outcome.
 #[derive(Clone, Copy, Debug, Default)]
-struct Fate {
+struct Counts {
     fed: u64,
     acked: u64,
     failed: u64,
@@ -76,20 +81,20 @@ struct Fate {
 struct Queue<R> {
     rows: VecDeque<R>,
     closed: bool,
-    /// The topology takes no more.
+    /// Whether the topology has stopped.
     ended: bool,
-    fate: Fate,
+    counts: Counts,
     wakers: BTreeMap<TaskId, SpoutWaker>,
 }
 
 struct Shared<R> {
     queue: Mutex<Queue<R>>,
     capacity: usize,
-    /// There is room, a row is settled, or nothing will follow.
+    /// Signalled when space frees up, a row is acked or failed, or the queue closes.
     changed: Condvar,
 }
 
-/// Closes the queue when the last feeder lets go of it.
+/// Closes the queue when the last feeder is dropped.
 struct Hold<R>(Arc<Shared<R>>);
 
 impl<R> Drop for Hold<R> {
@@ -111,8 +116,8 @@ impl<R> Shared<R> {
         self.changed.notify_all();
     }
 
-    fn settle(&self, count: impl FnOnce(&mut Fate)) {
-        count(&mut self.lock().fate);
+    fn settle(&self, count: impl FnOnce(&mut Counts)) {
+        count(&mut self.lock().counts);
         self.changed.notify_all();
     }
 }
@@ -124,7 +129,7 @@ impl<R> Queue<R> {
 
     fn put(&mut self, row: R) {
         self.rows.push_back(row);
-        self.fate.fed += 1;
+        self.counts.fed += 1;
         self.wake();
     }
 
@@ -133,7 +138,7 @@ impl<R> Queue<R> {
     }
 
     fn is_settled(&self) -> bool {
-        self.fate.acked + self.fate.failed == self.fate.fed
+        self.counts.acked + self.counts.failed == self.counts.fed
     }
 }
 
@@ -148,10 +153,10 @@ impl<R> Feeder<R> {
         &self.hold.0
     }
 
-    /// Feeds a row. Blocks while the queue is full.
+    /// Queues a row, blocking while the queue is full.
     ///
     /// # Errors
-    /// The feeder was closed, or the topology has ended.
+    /// Fails if the feeder is closed or the topology has stopped.
     pub fn feed(&self, row: R) -> std::result::Result<(), FeedError> {
         let shared = self.shared();
         let full = |queue: &mut Queue<R>| queue.is_open().is_ok() && queue.rows.len() >= shared.capacity;
@@ -161,10 +166,10 @@ impl<R> Feeder<R> {
         Ok(())
     }
 
-    /// Feeds a row if there is room.
+    /// Queues a row without blocking.
     ///
     /// # Errors
-    /// There is none, or the feeder was closed, or the topology has ended.
+    /// Fails if the queue is full, the feeder is closed or the topology has stopped.
     pub fn try_feed(&self, row: R) -> std::result::Result<(), TryFeedError<R>> {
         let mut queue = self.shared().lock();
         queue.is_open()?;
@@ -175,28 +180,29 @@ impl<R> Feeder<R> {
         Ok(())
     }
 
-    /// No row follows: once all that were fed are emitted and settled, the spout is done.
+    /// Closes the feeder. The spout finishes once every queued row is emitted and then acked or failed.
     pub fn close(&self) {
         self.shared().close();
     }
 
-    /// Rows fed.
+    /// Returns the number of rows fed.
     pub fn fed(&self) -> u64 {
-        self.shared().lock().fate.fed
+        self.shared().lock().counts.fed
     }
 
-    /// Rows acked. In an at-most-once topology nobody knows: 0.
+    /// Returns the number of rows acked. Always 0 with at-most-once delivery.
     pub fn acked(&self) -> u64 {
-        self.shared().lock().fate.acked
+        self.shared().lock().counts.acked
     }
 
-    /// Rows failed, whatever the reason. A [`Replay`](crate::Replay) around the spout counts those given up.
+    /// Returns the number of rows that failed. Inside a [`Replay`](crate::Replay), only abandoned rows count.
     pub fn failed(&self) -> u64 {
-        self.shared().lock().fate.failed
+        self.shared().lock().counts.failed
     }
 
-    /// Waits until every row fed so far is acked or failed, but no longer than this. Says whether they are. Rows lost with a
-    /// panicking spout are not.
+    /// Waits until every row fed so far is acked or failed. Returns `false` on timeout.
+    ///
+    /// Rows lost in a spout panic are never acked or failed.
     pub fn wait_settled(&self, timeout: Duration) -> bool {
         let (shared, until) = (self.shared(), Instant::now() + timeout);
         let mut queue = shared.lock();
@@ -247,11 +253,11 @@ impl<R: IntoRow + Send + 'static> Spout for FeederSpout<R> {
     }
 
     fn ack(&mut self, (): ()) {
-        self.shared.settle(|fate| fate.acked += 1);
+        self.shared.settle(|counts| counts.acked += 1);
     }
 
     fn fail(&mut self, (): (), _: FailureKind) {
-        self.shared.settle(|fate| fate.failed += 1);
+        self.shared.settle(|counts| counts.failed += 1);
     }
 
     fn close(&mut self) {
@@ -268,6 +274,6 @@ impl<R: IntoRow + Send + 'static> Spout for FeederSpout<R> {
 impl<R> std::fmt::Debug for Feeder<R> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let queue = self.shared().lock();
-        write!(f, "Feeder({} rows queued, {:?})", queue.rows.len(), queue.fate)
+        write!(f, "Feeder({} rows queued, {:?})", queue.rows.len(), queue.counts)
     }
 }

@@ -1,11 +1,18 @@
-//! The SDK of Squall, a distributed real-time stream processor: spouts, bolts, the topology builder, and what runs them.
+//! The SDK of Squall, a distributed real-time stream processor.
 //!
-//! A topology is declared with a [`TopologyBuilder`]; [`main`] makes a program of it. Spouts implement [`Spout`], bolts
-//! [`Bolt`] or, where they await, [`AsyncBolt`]; rows are structs that derive [`Tuple`](macro@Tuple).
+//! A *topology* is a graph of sources ([`Spout`]) and operators ([`Bolt`] or [`AsyncBolt`]) connected by streams.
+//! Declare one with a [`TopologyBuilder`] and pass it to [`main`], or embed it with a [`Runner`]. Test it with the
+//! [`testing`] module. A topology needs no other Squall crate.
 //!
-//! Invariants:
-//! - user code meets only what is exported here;
-//! - a builder's errors are all reported at once, when it is built.
+//! # Terms
+//!
+//! - A *tuple*, or *row*, is one record of a stream, usually a struct that derives [`Tuple`](macro@Tuple).
+//! - A *root* is a tracked spout tuple. Tuples derived from it are *anchored* to it and form its *tree*. The root is
+//!   acked when its whole tree is acked. It is *abandoned* if it fails and the spout does not replay it.
+//! - A *task* is one instance of a component. An *executor* is a group of tasks scheduled together.
+//! - A *slot* is a process that runs executors. In a slot, a *lane* runs one component's tasks on one core, together
+//!   with any bolts *chained* to it, which receive its batches without a queue.
+//! - A *key group* is a partition of the key space. Keyed state moves between tasks in key groups.
 
 mod builder;
 mod command;
@@ -34,7 +41,7 @@ pub use squall_types::{
     Str, StreamId, TaskId, Timestamp, ToValue, Tuple, Value, duration,
 };
 
-/// The guides' code, compiled.
+/// Compiles the guides' examples as doctests.
 #[cfg(doctest)]
 mod guides {
     #[doc = include_str!("../../../docs/getting-started.md")]

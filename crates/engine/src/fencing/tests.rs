@@ -1,3 +1,5 @@
+//! Tests peer fencing.
+
 use proptest::prelude::*;
 use squall_types::cluster::{Change, ExecutorId, Peer, Step};
 

@@ -1,3 +1,5 @@
+//! Tests key group assignment.
+
 use proptest::prelude::*;
 use squall_types::{Str, Value};
 

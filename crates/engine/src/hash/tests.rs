@@ -1,3 +1,5 @@
+//! Tests key hashing, including its stability across releases.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! Tests the executor changes between placements.
+
 use squall_types::StreamId;
 use squall_types::cluster::{AssignmentVersion, Change, Peer};
 use squall_types::topology::{Component, Fields, Grouping, Input, Kind, StreamDecl, Topology};

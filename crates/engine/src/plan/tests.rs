@@ -1,3 +1,5 @@
+//! Tests lane planning and chaining.
+
 use super::*;
 use squall_types::StreamId;
 use squall_types::cluster::{AssignmentVersion, Peer, SlotId};

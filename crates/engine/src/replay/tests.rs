@@ -1,3 +1,5 @@
+//! Tests the retry queue.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;

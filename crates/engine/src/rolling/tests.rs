@@ -1,3 +1,5 @@
+//! Tests sliding window counts and top-k rankings.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;

@@ -1,3 +1,5 @@
+//! Tests load balancing across receivers.
+
 use std::cell::Cell;
 
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Bolts that await.
+//! The [`AsyncBolt`] trait and its collector, for bolts that await I/O.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,71 +10,71 @@ use crate::lane::Emits;
 
 /// A bolt that awaits I/O, with a bounded number of tuples in flight per executor.
 ///
-/// Many calls of `execute` are under way at a time, on one thread, so state is behind `&self`. A tuple is acked when its
-/// call returns `Ok`, and its rows go out then; in the order of the inputs if the topology asks for that.
+/// Calls to `execute` run concurrently on one thread, so they take `&self`. When a call returns `Ok`, its tuple is
+/// acked and its output is sent. Output follows input order only if the bolt is declared `ordered`.
 pub trait AsyncBolt: Send + Sync + 'static {
-    /// Says what streams the bolt emits. Called once, on an instance made for that, when the topology is built.
+    /// Declares the bolt's output streams. Called once, on a temporary instance, when the topology is built.
     fn declare(&self, streams: &mut Declarer) {
         let _ = streams;
     }
 
-    /// Called before the first tuple.
+    /// Initializes the bolt before its first tuple.
     ///
     /// # Errors
-    /// The topology doesn't start.
+    /// An error prevents the topology from starting.
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> impl Future<Output = Result> + Send {
         let _ = context;
         std::future::ready(Ok(()))
     }
 
-    /// Does one tuple.
+    /// Processes one tuple.
     ///
     /// # Errors
-    /// The tuple fails, what it emitted is withdrawn, and the error is counted and shown.
+    /// An error fails the tuple. The runtime discards the call's output and reports the error.
     fn execute(&self, tuple: &OwnedTuple, out: &mut AsyncCollector) -> impl Future<Output = Result> + Send;
 
-    /// Called at the interval that the topology declares for this component, if it does.
+    /// Called at the component's tick interval, if one is set.
     ///
     /// # Errors
-    /// What was emitted is withdrawn, and the error is counted and shown.
+    /// On error, the runtime discards the call's output and reports the error.
     fn tick(&self, out: &mut AsyncCollector) -> impl Future<Output = Result> + Send {
         let _ = out;
         std::future::ready(Ok(()))
     }
 
-    /// The watermark over all inputs has risen, and every tuple that came before it has ended.
+    /// Called when the watermark across all inputs advances, after all earlier tuples have completed.
     ///
     /// # Errors
-    /// What was emitted is withdrawn, and the error is counted and shown.
+    /// On error, the runtime discards the call's output and reports the error.
     fn watermark(&self, watermark: Timestamp, out: &mut AsyncCollector) -> impl Future<Output = Result> + Send {
         let _ = (watermark, out);
         std::future::ready(Ok(()))
     }
 
-    /// Called once at an orderly end.
+    /// Called once on graceful shutdown.
     fn cleanup(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 }
 
-/// Takes what one call of [`AsyncBolt::execute`] emits, until the call returns.
+/// Buffers the output of one [`AsyncBolt`] call until the call returns.
 #[derive(Debug, Default)]
 pub struct AsyncCollector {
     pub(crate) emits: Emits,
 }
 
 impl AsyncCollector {
-    /// Emits a row on the default stream, anchored to the tuple.
+    /// Emits a row on the default stream, anchored to the input tuple.
     pub fn emit<R: IntoRow>(&mut self, row: R) {
         self.emits.push(super::StreamHandle::DEFAULT, None, row);
     }
 
-    /// Emits a row on another of the component's streams, anchored to the tuple.
+    /// Emits a row on the given stream, anchored to the input tuple.
     pub fn emit_on<R: IntoRow>(&mut self, stream: super::StreamHandle, row: R) {
         self.emits.push(stream, None, row);
     }
 
-    /// Emits a row on a direct stream to the task that is named, anchored to the tuple.
+    /// Emits a row to task `to` on a direct stream, anchored to the input tuple.
     pub fn emit_direct<R: IntoRow>(&mut self, stream: super::StreamHandle, to: TaskId, row: R) {
         self.emits.push(stream, Some(to), row);
     }
@@ -83,7 +83,7 @@ impl AsyncCollector {
 /// A boxed future that borrows.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// [`AsyncBolt`] behind a pointer.
+/// A dyn-compatible form of [`AsyncBolt`].
 pub(crate) trait DynAsyncBolt: Send + Sync {
     fn prepare<'a>(&'a mut self, context: &'a mut BoltContext<'_>) -> Boxed<'a, Result>;
     fn execute<'a>(&'a self, tuple: &'a OwnedTuple, out: &'a mut AsyncCollector) -> Boxed<'a, Result>;

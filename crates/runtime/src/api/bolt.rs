@@ -1,38 +1,39 @@
-//! Bolts that compute and return.
+//! The [`Bolt`] trait, for synchronous operators.
 
 use squall_types::{Timestamp, Tuple};
 
 use super::{BoltContext, Collector, Declarer, Result};
 
-/// A component that takes tuples and may emit new ones.
+/// A component that processes tuples and may emit new ones.
 ///
-/// Every tuple that `execute` returns `Ok` for is acked; `Err` fails it and withdraws what it emitted. What it emits is
-/// anchored to it. A bolt that wants to decide later takes a [`Token`](crate::Token) from [`Collector::keep`].
+/// Emitted rows are anchored to the input tuple. Returning `Ok` from `execute` acks the tuple; returning `Err` fails it
+/// and discards the call's output. To ack or fail later, get a [`Token`](crate::Token) from [`Collector::keep`].
 ///
-/// A bolt shares its core with others: `execute` computes and returns. One that blocks is declared as blocking in the
-/// topology and gets a thread; one that awaits is an [`AsyncBolt`](super::AsyncBolt).
+/// Bolts share cores, so `execute` must not block. Declare a bolt `blocking` in the topology to give it a thread, or
+/// implement [`AsyncBolt`](super::AsyncBolt) to await I/O.
 pub trait Bolt: Send + 'static {
-    /// Says what streams the bolt emits. Called once, on an instance made for that, when the topology is built.
+    /// Declares the bolt's output streams and keyed state. Called once, on a temporary instance, when the topology is
+    /// built.
     fn declare(&self, streams: &mut Declarer) {
         let _ = streams;
     }
 
-    /// Called before the first tuple, and again on a new instance after a panic.
+    /// Initializes the bolt before its first tuple. Also called on the new instance after a panic.
     ///
     /// # Errors
-    /// The topology doesn't start, or after a panic the restart is tried again later.
+    /// An error prevents the topology from starting. During a restart, the runtime retries later instead.
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let _ = context;
         Ok(())
     }
 
-    /// Does one tuple.
+    /// Processes one tuple.
     ///
     /// # Errors
-    /// The tuple fails, what it emitted is withdrawn, and the error is counted and shown.
+    /// An error fails the tuple. The runtime discards the call's output and reports the error.
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result;
 
-    /// Executes rows, one after another. Provided, and compiled for each bolt, so that `execute` is inlined into the loop.
+    /// Executes rows in sequence. As a provided method it is compiled per bolt type, so `execute` can be inlined.
     #[doc(hidden)]
     fn execute_rows(&mut self, rows: &mut crate::Work<'_>) {
         while let Some((tuple, out)) = rows.next_row() {
@@ -41,25 +42,26 @@ pub trait Bolt: Send + 'static {
         }
     }
 
-    /// Called at the interval that the topology declares for this component, if it does.
+    /// Called at the component's tick interval, if one is set.
     ///
     /// # Errors
-    /// What was emitted is withdrawn, and the error is counted and shown.
+    /// On error, the runtime discards the call's output and reports the error.
     fn tick(&mut self, out: &mut Collector<'_>) -> Result {
         let _ = out;
         Ok(())
     }
 
-    /// The watermark over all inputs has risen: no row with an earlier event time follows. [`Timestamp::MAX`] ends the
-    /// input. What is emitted here goes before the watermark that is passed on.
+    /// Called when the watermark across all inputs advances: no row with an earlier event time will follow.
+    ///
+    /// [`Timestamp::MAX`] marks the end of input. Rows emitted here are sent before the watermark is forwarded.
     ///
     /// # Errors
-    /// What was emitted is withdrawn, and the error is counted and shown.
+    /// On error, the runtime discards the call's output and reports the error.
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
         let _ = (watermark, out);
         Ok(())
     }
 
-    /// Called once at an orderly end.
+    /// Called once on graceful shutdown.
     fn cleanup(&mut self) {}
 }

@@ -1,4 +1,4 @@
-//! What a bolt emits with.
+//! The collector through which a bolt emits rows and accesses keyed state.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,7 +9,7 @@ use super::{EmitError, StreamHandle};
 use crate::lane::{NO_HEAD, Origin, Outputs, Run};
 use crate::token::Token;
 
-/// Takes what a bolt emits, anchored to the tuple that it is given, and gives it its keyed state.
+/// Collects a bolt's output, anchors it to the input tuple, and provides access to keyed state.
 pub struct Collector<'a> {
     pub(crate) outputs: &'a mut Outputs,
     pub(crate) state: &'a mut StateStore,
@@ -17,22 +17,22 @@ pub struct Collector<'a> {
     pub(crate) row: Row,
 }
 
-/// The tuple that a call works on.
+/// The input tuple of the current call.
 #[derive(Clone, Copy)]
 pub(crate) struct Row {
     pub head: u32,
     pub anchor: Anchor,
-    /// The XOR of the edges made below it.
+    /// The XOR of its children's edge IDs.
     pub sum: EdgeId,
     pub group: KeyGroup,
     pub source: u16,
     pub kept: bool,
-    /// The call has failed it, whatever it returns.
+    /// Whether the call failed the tuple explicitly.
     pub failed: bool,
 }
 
 impl Row {
-    /// No tuple: what a tick or a watermark emits is anchored to nothing.
+    /// Returns a placeholder for tick and watermark calls, whose output is unanchored.
     pub fn none(source: u16) -> Self {
         Self {
             head: NO_HEAD,
@@ -47,13 +47,13 @@ impl Row {
 }
 
 impl Collector<'_> {
-    /// Emits a row on the default stream (the first declared), anchored to the tuple.
+    /// Emits a row on the default stream (the first declared), anchored to the input tuple.
     #[inline]
     pub fn emit<R: IntoRow>(&mut self, row: R) {
         self.emit_on(StreamHandle::DEFAULT, row);
     }
 
-    /// Emits a row on another stream, anchored to the tuple.
+    /// Emits a row on the given stream, anchored to the input tuple.
     #[inline]
     pub fn emit_on<R: IntoRow>(&mut self, stream: StreamHandle, row: R) {
         self.append(stream, row);
@@ -65,13 +65,13 @@ impl Collector<'_> {
         outputs.append(stream, row, false, || origin(run, current))
     }
 
-    /// Emits a row on a direct stream to the task that is named, anchored to the tuple.
+    /// Emits a row to task `to` on a direct stream, anchored to the input tuple.
     pub fn emit_direct<R: IntoRow>(&mut self, stream: StreamHandle, to: TaskId, row: R) {
         let Self { outputs, run, row: current, .. } = self;
         outputs.append_to(stream, Some(to), row, &mut origin(run, current));
     }
 
-    /// Emits a row anchored to the tuple and to tuples that are kept: a join.
+    /// Emits a row anchored to both the input tuple and the kept tuples in `tokens`, as in a join.
     pub fn emit_joined<'t, R: IntoRow>(
         &mut self,
         stream: StreamHandle,
@@ -89,7 +89,7 @@ impl Collector<'_> {
         self.outputs.anchor_also(stream, index, anchors, &mut self.run.heads);
     }
 
-    /// Emits a row that is anchored to nothing: nobody hears of its fate.
+    /// Emits an unanchored row. Its failure does not fail any root.
     pub fn emit_unanchored<R: IntoRow>(&mut self, stream: StreamHandle, row: R) {
         let mut nobody = EdgeId::ZERO;
         self.outputs.append(stream, row, false, || Origin {
@@ -101,9 +101,9 @@ impl Collector<'_> {
         });
     }
 
-    /// Keeps the tuple: returning `Ok` doesn't ack it, the token does. Dropping the token fails the tuple.
+    /// Defers the input tuple's ack until the returned token is acked. Dropping the token fails the tuple.
     ///
-    /// A token is anchored below the tuple, so a second `keep` in one call gives a second token, and both must be acked.
+    /// Each call returns a new token, and all of them must be acked.
     pub fn keep(&mut self) -> Token {
         let mut anchors = Vec::new();
         let ids = &mut self.outputs.ids;
@@ -114,7 +114,7 @@ impl Collector<'_> {
             *sum ^= edge;
             anchors.push(Anchor { root, edge });
         }
-        // Of several tokens the first is counted as the tuple.
+        // Only the first token counts as the tuple in metrics.
         let counts = !std::mem::replace(&mut self.row.kept, true);
         if counts && !anchors.is_empty() {
             self.run.keep(self.row.source);
@@ -123,25 +123,25 @@ impl Collector<'_> {
         Token::new(anchors, run.returns.clone(), run.node, task, run.began_ns)
     }
 
-    /// Fails the tuple, whatever is returned.
+    /// Fails the input tuple, even if `execute` returns `Ok`.
     pub fn fail(&mut self) {
         self.row.failed = true;
     }
 
-    /// The keyed state of the current tuple's key group.
+    /// Returns the keyed state of the input tuple's key group.
     ///
     /// # Panics
-    /// There is no current tuple: in `tick` and `watermark` use [`state_groups`](Self::state_groups).
+    /// Panics if there is no input tuple. In `tick` and `watermark`, use [`state_groups`](Self::state_groups).
     #[inline]
     pub fn state<K: StateKey, V: Serialize + DeserializeOwned + Send + 'static>(
         &mut self,
         handle: &StateHandle<K, V>,
     ) -> &mut GroupMap<K, V> {
-        assert!(self.row.group.is_some(), "keyed state belongs to a tuple: in tick and watermark use state_groups");
+        assert!(self.row.group.is_some(), "keyed state needs an input tuple; in tick and watermark use state_groups");
         self.state.group(handle, self.row.group)
     }
 
-    /// The keyed state of all key groups that this task has seen, by ascending group.
+    /// Iterates over this task's keyed state in ascending key group order.
     pub fn state_groups<K: StateKey, V: Serialize + DeserializeOwned + Send + 'static>(
         &mut self,
         handle: &StateHandle<K, V>,
@@ -149,23 +149,23 @@ impl Collector<'_> {
         self.state.groups_mut(handle).map(|(_, group)| group)
     }
 
-    /// Takes keyed state apart from emitting, so that a row can be emitted for each entry: `(state, emitter)`.
+    /// Borrows the state and the emitter separately, so that a bolt can emit while iterating over its state.
     pub fn split(&mut self) -> (&mut StateStore, Emitter<'_>) {
         (self.state, Emitter { outputs: self.outputs, origin: origin(self.run, &mut self.row) })
     }
 
-    /// The time now. Under simulated time it moves only while everything waits.
+    /// Returns the current time. Simulated time advances only when all components are idle.
     pub fn now(&self) -> Timestamp {
         self.run.clock.now()
     }
 
-    /// Whether something was emitted that doesn't fit its stream.
+    /// Returns the error if an emitted row did not match its stream.
     pub fn error(&self) -> Option<&EmitError> {
         self.outputs.error.as_deref()
     }
 }
 
-/// Whom a row that is emitted now is anchored to.
+/// Returns the anchors for a row emitted by the current call.
 #[inline(always)]
 fn origin<'a>(run: &'a mut Run, row: &'a mut Row) -> Origin<'a> {
     Origin { head: row.head, root: row.anchor.root, sum: &mut row.sum, more: &mut run.more, source: row.source }
@@ -178,17 +178,17 @@ pub struct Emitter<'a> {
 }
 
 impl Emitter<'_> {
-    /// Emits a row on the default stream, anchored to the tuple.
+    /// Emits a row on the default stream, anchored to the input tuple.
     pub fn emit<R: IntoRow>(&mut self, row: R) {
         self.emit_on(StreamHandle::DEFAULT, row);
     }
 
-    /// Emits a row on another stream, anchored to the tuple.
+    /// Emits a row on the given stream, anchored to the input tuple.
     pub fn emit_on<R: IntoRow>(&mut self, stream: StreamHandle, row: R) {
         self.outputs.append(stream, row, false, || self.origin.again());
     }
 
-    /// Emits a row on a direct stream to the task that is named, anchored to the tuple.
+    /// Emits a row to task `to` on a direct stream, anchored to the input tuple.
     pub fn emit_direct<R: IntoRow>(&mut self, stream: StreamHandle, to: TaskId, row: R) {
         self.outputs.append_to(stream, Some(to), row, &mut self.origin);
     }

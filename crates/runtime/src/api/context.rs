@@ -1,4 +1,4 @@
-//! What a component learns about itself and where it runs.
+//! Contexts that give a starting task its identity, configuration, streams, metrics and state.
 
 use std::sync::Arc;
 use std::task::Wake;
@@ -13,34 +13,34 @@ use crate::clock::Clock;
 use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics};
 use crate::token::Notify;
 
-/// What is fixed for a task.
+/// The static description of a task.
 #[derive(Clone, Debug)]
 pub struct TaskInfo {
     /// The component.
     pub component: ComponentId,
     /// The task.
     pub task: TaskId,
-    /// The task's place among the component's tasks, from 0.
+    /// The task's zero-based index within its component.
     pub index: usize,
-    /// The component's tasks.
+    /// The component's task count.
     pub tasks: usize,
     /// Every component of the topology with its tasks.
     pub directory: Arc<[(ComponentId, Box<[TaskId]>)]>,
-    /// The component's settings over the topology's.
+    /// The topology's settings with the component's overrides applied.
     pub config: Arc<Config>,
-    /// What it emits.
+    /// The declared output streams.
     pub streams: Arc<[StreamDecl]>,
-    /// What it keeps by key.
+    /// The declared keyed state tables.
     pub keeps: Arc<Tables>,
     /// Whether its inputs are keyed, so that it may keep keyed state.
     pub keying: Arc<Keying>,
-    /// Whether the topology tracks roots, so that spouts hear of their rows' fate.
+    /// Whether the topology tracks roots and reports their outcome to spouts.
     pub tracked: bool,
-    /// By what others tell this process from earlier owners of its work.
+    /// The source of the task's fencing tokens.
     pub fencing: Fencing,
 }
 
-/// Something asked of the context that it can't give.
+/// An error from requesting a stream, a setting or keyed state from a context.
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
     /// The component declares no such stream.
@@ -48,9 +48,9 @@ pub enum ContextError {
     NoSuchStream {
         /// The component.
         component: ComponentId,
-        /// The stream asked for.
+        /// The requested stream.
         stream: String,
-        /// What there is.
+        /// The declared streams.
         declared: String,
     },
     /// A setting is missing.
@@ -61,50 +61,50 @@ pub enum ContextError {
         /// The setting.
         key: String,
     },
-    /// A setting has another type than was asked for.
-    #[error("setting {key:?} of {component} is not what it should be")]
+    /// A setting cannot be read as the requested type.
+    #[error("setting {key:?} of {component} is invalid")]
     BadSetting {
         /// The component.
         component: ComponentId,
         /// The setting.
         key: String,
-        /// What is wrong with it.
+        /// The deserialization error.
         #[source]
         source: serde_json::Error,
     },
-    /// An input isn't keyed alike.
+    /// The component cannot use keyed state, for example because its inputs are not keyed consistently.
     #[error("{component} can't keep keyed state {state:?}: {reason}")]
     NotKeyed {
         /// The component.
         component: ComponentId,
-        /// The state asked for.
+        /// The requested table.
         state: String,
-        /// Which input isn't keyed, and why that matters.
+        /// The reason keyed state is unavailable.
         reason: String,
     },
     /// The component declares no such state.
-    #[error("{component} doesn't declare keyed state {state:?}: `keeps::<K, V>({state:?})` belongs in its `declare`")]
+    #[error("{component} doesn't declare keyed state {state:?}: call `keeps::<K, V>({state:?})` in `declare`")]
     Undeclared {
         /// The component.
         component: ComponentId,
-        /// The state asked for.
+        /// The requested table.
         state: String,
     },
-    /// The state can't be had.
-    #[error("keyed state {state:?} of {component}")]
+    /// The state table could not be opened.
+    #[error("failed to open keyed state {state:?} of {component}")]
     State {
         /// The component.
         component: ComponentId,
-        /// The state asked for.
+        /// The requested table.
         state: String,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: StateError,
     },
 }
 
 impl ContextError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::NoSuchStream { .. } => Code::new(2201),
@@ -141,47 +141,47 @@ impl Logger {
 
 macro_rules! common {
     () => {
-        /// The component.
+        /// Returns the component ID.
         pub fn component(&self) -> &ComponentId {
             &self.info.component
         }
 
-        /// The task.
+        /// Returns the task ID.
         pub fn task(&self) -> TaskId {
             self.info.task
         }
 
-        /// The task's place among the component's tasks, from 0.
+        /// Returns the task's zero-based index within its component.
         pub fn task_index(&self) -> usize {
             self.info.index
         }
 
-        /// How many tasks the component has.
+        /// Returns the component's task count.
         pub fn tasks(&self) -> usize {
             self.info.tasks
         }
 
-        /// The tasks of a component of this topology, ascending; none if there is no such component. Receivers of a direct
-        /// stream are named by them.
+        /// Returns a component's task IDs in ascending order, or an empty slice if the component does not exist. Use
+        /// them to address rows on a direct stream.
         pub fn tasks_of(&self, component: &str) -> &[TaskId] {
             let found = self.info.directory.iter().find(|(id, _)| id.as_str() == component);
             found.map_or(&[], |(_, tasks)| tasks)
         }
 
-        /// Whether the topology tracks roots: at least once. Without, no spout hears of its rows' fate.
+        /// Returns `true` if delivery is at least once. Otherwise, spouts receive no acks or failures.
         pub fn is_tracked(&self) -> bool {
             self.info.tracked
         }
 
-        /// The settings: the component's over the topology's.
+        /// Returns the topology's settings with the component's overrides applied.
         pub fn config(&self) -> &Config {
             &self.info.config
         }
 
-        /// A setting, or `None` if there is none.
+        /// Returns a setting, or `None` if it is not set.
         ///
         /// # Errors
-        /// The setting has another type.
+        /// Fails if the value cannot be read as `T`.
         pub fn setting<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, ContextError> {
             let Some(value) = self.info.config.get(key) else { return Ok(None) };
             serde_json::from_value(value.clone()).map(Some).map_err(|source| ContextError::BadSetting {
@@ -191,10 +191,10 @@ macro_rules! common {
             })
         }
 
-        /// A setting that there must be.
+        /// Returns a required setting.
         ///
         /// # Errors
-        /// There is no such setting, or it has another type.
+        /// Fails if the setting is missing or cannot be read as `T`.
         pub fn required_setting<T: DeserializeOwned>(&self, key: &str) -> Result<T, ContextError> {
             self.setting(key)?.ok_or_else(|| ContextError::NoSuchSetting {
                 component: self.info.component.clone(),
@@ -202,10 +202,10 @@ macro_rules! common {
             })
         }
 
-        /// One of the component's declared streams, to emit on.
+        /// Returns a handle to the named output stream.
         ///
         /// # Errors
-        /// The component declares no such stream.
+        /// Fails if the component does not declare the stream.
         pub fn stream(&self, name: &str) -> Result<StreamHandle, ContextError> {
             let index = self.info.streams.iter().position(|stream| stream.id.as_str() == name);
             index.map(StreamHandle::new).ok_or_else(|| ContextError::NoSuchStream {
@@ -215,49 +215,50 @@ macro_rules! common {
             })
         }
 
-        /// The time. Components take it from here, so that tests can simulate it.
+        /// Returns the current time. Prefer this to the system clock, so that tests can simulate time.
         pub fn now(&self) -> Timestamp {
             self.clock.now()
         }
 
-        /// A clock to keep, for the time later on.
+        /// Returns a clock that the component can store and read later.
         pub fn clock(&self) -> Clock {
             *self.clock
         }
 
-        /// Gives the token by which a system outside can tell this process from earlier owners of its work. To keep: the token grows.
+        /// Returns the source of this task's fencing tokens, which let external systems reject stale writers. Store the
+        /// source rather than a token, because the token increases over time.
         pub fn fencing(&self) -> Fencing {
             self.info.fencing.clone()
         }
 
-        /// A counter of the component's own.
+        /// Returns the component's counter with this name, creating it if needed.
         pub fn counter(&self, name: &str) -> Counter {
             self.metrics.counter(name)
         }
 
-        /// A gauge of the component's own.
+        /// Returns the component's gauge with this name, creating it if needed.
         pub fn gauge(&self, name: &str) -> Gauge {
             self.metrics.gauge(name)
         }
 
-        /// A histogram of the component's own.
+        /// Returns the component's histogram with this name, creating it if needed.
         pub fn histogram(&self, name: &str) -> Histogram {
             self.metrics.histogram(name)
         }
 
-        /// A text of the component's own: what it has to say besides numbers. It comes to who watches, with the numbers.
+        /// Returns the component's text metric with this name, creating it if needed.
         pub fn text(&self, name: &str) -> Text {
             self.metrics.text(name)
         }
 
-        /// The component's log.
+        /// Returns a logger that tags messages with the component and task.
         pub fn logger(&self) -> Logger {
             Logger { component: self.info.component.clone(), task: self.info.task }
         }
     };
 }
 
-/// What a bolt is prepared with.
+/// The context passed to a bolt's `prepare`.
 pub struct BoltContext<'a> {
     pub(crate) info: &'a TaskInfo,
     pub(crate) clock: &'a Clock,
@@ -268,11 +269,11 @@ pub struct BoltContext<'a> {
 impl BoltContext<'_> {
     common!();
 
-    /// A typed map of keyed state, owned by the runtime: after a panic the task's new instance finds it as it was.
+    /// Returns a handle to a keyed state table. The runtime owns the table, so it survives a panic of the task.
     ///
     /// # Errors
-    /// The bolt doesn't [declare](super::Declarer::keeps) it, or with other types; an input isn't grouped by key like the others; or the bolt is
-    /// asynchronous.
+    /// Fails if the table is not [declared](super::Declarer::keeps) with these types,
+    /// the inputs are not keyed consistently, or the bolt is asynchronous.
     pub fn keyed_state<K: StateKey, V: StateValue>(&mut self, name: &str) -> Result<StateHandle<K, V>, ContextError> {
         let component = self.info.component.clone();
         let not_keyed =
@@ -281,7 +282,7 @@ impl BoltContext<'_> {
             return Err(not_keyed(reason.to_string()));
         }
         let Some(store) = &mut self.state else {
-            return Err(not_keyed("an asynchronous bolt works on several rows at a time".to_owned()));
+            return Err(not_keyed("an asynchronous bolt processes rows concurrently".to_owned()));
         };
         let (state, table) = (name.to_owned(), name.to_owned());
         match self.info.keeps.get(name) {
@@ -294,7 +295,7 @@ impl BoltContext<'_> {
     }
 }
 
-/// What a spout is opened with.
+/// The context passed to a spout's `open`.
 pub struct SpoutContext<'a> {
     pub(crate) info: &'a TaskInfo,
     pub(crate) clock: &'a Clock,
@@ -305,13 +306,13 @@ pub struct SpoutContext<'a> {
 impl SpoutContext<'_> {
     common!();
 
-    /// Wakes this spout from [`Next::Wait`](super::Next::Wait), from any thread.
+    /// Returns a handle that wakes this spout from [`Next::Wait`](super::Next::Wait), from any thread.
     pub fn waker(&self) -> SpoutWaker {
         self.waker.clone()
     }
 }
 
-/// Calls a waiting spout. A call that comes while the spout works is kept.
+/// Wakes a waiting spout. A wakeup that arrives while the spout is running is not lost.
 #[derive(Clone)]
 pub struct SpoutWaker {
     pub(crate) called: Arc<std::sync::atomic::AtomicBool>,
@@ -324,7 +325,7 @@ impl SpoutWaker {
         Self { called: Arc::default(), lane }
     }
 
-    /// There is something to emit.
+    /// Schedules a call to the spout's `next`.
     pub fn wake(&self) {
         self.called.store(true, std::sync::atomic::Ordering::Release);
         self.lane.notify();

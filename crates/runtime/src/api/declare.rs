@@ -1,10 +1,10 @@
-//! Declaring output streams, and what is kept by key.
+//! Declarations of a component's output streams and keyed state.
 
 use squall_engine::state::{self, StateKey, StateValue};
 use squall_types::topology::{Fields, StreamDecl, Tables};
 use squall_types::{IntoRow, StreamId};
 
-/// Takes the declaration of a component's output streams, and of what it keeps by key.
+/// Collects the declarations of a component's output streams and keyed state tables.
 #[derive(Debug, Default)]
 pub struct Declarer {
     streams: Vec<StreamDecl>,
@@ -12,7 +12,7 @@ pub struct Declarer {
 }
 
 impl Declarer {
-    /// Nothing declared.
+    /// Creates an empty declarer.
     pub fn new() -> Self {
         Self::default()
     }
@@ -22,7 +22,7 @@ impl Declarer {
         self.stream("default", R::fields().unwrap_or_default())
     }
 
-    /// Declares a further stream with the fields of a row type.
+    /// Declares a named stream with the fields of a row type.
     pub fn emits_on<R: IntoRow>(&mut self, stream: &str) -> &mut Self {
         self.stream(stream, R::fields().unwrap_or_default())
     }
@@ -32,7 +32,7 @@ impl Declarer {
         self.declare(stream, fields, false)
     }
 
-    /// Declares a stream whose rows name their receivers.
+    /// Declares a direct stream, on which the sender chooses each row's receiving task.
     pub fn direct_stream<S: AsRef<str>>(&mut self, stream: &str, fields: impl IntoIterator<Item = S>) -> &mut Self {
         self.declare(stream, fields, true)
     }
@@ -42,14 +42,16 @@ impl Declarer {
         self
     }
 
-    /// Declares a table of keyed state, which `prepare` asks for by this name. Written down with the topology, so that a new version that can't read
-    /// what this one keeps is refused before anything is touched.
+    /// Declares a keyed state table, which `prepare` then opens by name.
+    ///
+    /// The table's types are stored with the topology, so an upgrade that cannot read the existing state is rejected
+    /// before it changes anything.
     pub fn keeps<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
         self.keeps.insert(table.into(), state::entry::<K, V>());
         self
     }
 
-    /// What was declared: streams, and tables.
+    /// Returns the declared streams and tables.
     pub fn into_parts(self) -> (Vec<StreamDecl>, Tables) {
         (self.streams, self.keeps)
     }

@@ -1,10 +1,10 @@
-//! Streams to emit on, and what can be wrong with what is emitted.
+//! Output stream handles, and errors from emitting and routing rows.
 
 use std::sync::Arc;
 
 use squall_types::{Code, Schema};
 
-/// One of a component's output streams: from the context, by name.
+/// A handle to one of a component's output streams. Get one from the context's `stream` method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StreamHandle(u16);
 
@@ -21,7 +21,7 @@ impl StreamHandle {
     }
 }
 
-/// A row that doesn't fit the stream it was emitted on. It fails the call that emitted it.
+/// An emitted row does not match its stream. This fails the call that emitted it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum EmitError {
     /// The component declares no such stream.
@@ -35,35 +35,35 @@ pub enum EmitError {
     WrongWidth {
         /// The stream.
         stream: String,
-        /// Its fields.
+        /// The stream's fields.
         fields: String,
-        /// Values in the row.
+        /// The number of values in the row.
         values: usize,
     },
-    /// The row's type has other fields than the stream.
-    #[error("emitted a row of {found} on stream {stream:?}, which has the fields {fields}")]
+    /// The row type's fields differ from the stream's.
+    #[error("emitted a row with fields {found} on stream {stream:?}, which has the fields {fields}")]
     OtherFields {
         /// The stream.
         stream: String,
-        /// Its fields.
+        /// The stream's fields.
         fields: String,
-        /// The row's.
+        /// The row's fields.
         found: String,
     },
-    /// A direct stream needs a receiver for each row, and another can't take one.
+    /// The row has a receiver on a regular stream, or lacks one on a direct stream.
     #[error("stream {stream:?} is {}direct: use {}", if *direct { "" } else { "not " }, if *direct { "emit_direct" } else { "emit" })]
     Directness {
         /// The stream.
         stream: String,
-        /// Whether it is direct.
+        /// Whether the stream is direct.
         direct: bool,
     },
-    /// The named receiver doesn't take the stream.
-    #[error("task {task} doesn't take stream {stream:?}")]
+    /// The receiving task does not subscribe to the stream.
+    #[error("task {task} does not subscribe to stream {stream:?}")]
     NoSuchReceiver {
         /// The stream.
         stream: String,
-        /// The task named.
+        /// The receiving task.
         task: u16,
     },
 }
@@ -79,7 +79,7 @@ impl EmitError {
         Self::WrongWidth { stream: schema.stream().to_string(), fields: names(schema), values }
     }
 
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::NoSuchStream { .. } => Code::new(2101),
@@ -91,11 +91,11 @@ impl EmitError {
     }
 }
 
-/// A custom grouping that can't say where a row goes. The row's roots fail, if it is tracked; the call that emitted it has ended
-/// by then.
+/// A custom grouping failed to route a row. Routing happens after the emitting call returns, so the error fails the
+/// row's roots, if any, rather than the call.
 #[derive(Debug, thiserror::Error)]
 pub enum RouteError {
-    /// The grouping chose a task that isn't there.
+    /// The grouping chose an index that is out of range.
     #[error(
         "a custom grouping of stream {stream:?} chose index {index}, but its bolt has {tasks} task(s), from index 0"
     )]
@@ -104,7 +104,7 @@ pub enum RouteError {
         stream: String,
         /// The index chosen.
         index: usize,
-        /// How many tasks there are to choose from.
+        /// The number of receiving tasks.
         tasks: usize,
     },
     /// The grouping panicked.
@@ -112,13 +112,13 @@ pub enum RouteError {
     Panicked {
         /// The stream.
         stream: String,
-        /// What was said.
+        /// The panic message.
         panic: String,
     },
 }
 
 impl RouteError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::PastTheEnd { .. } | Self::Panicked { .. } => Code::new(2106),

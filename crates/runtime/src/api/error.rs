@@ -1,4 +1,4 @@
-//! What user code returns when a tuple can't be done.
+//! The error and result types of component methods.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
@@ -7,9 +7,9 @@ use squall_types::Code;
 
 use super::{ContextError, EmitError, RouteError};
 
-/// Any error, as a component returns it. `?` makes one of every error type, and of a plain message.
+/// The error type of component methods. `?` converts any error or string into it.
 ///
-/// Thin, so that what `execute` returns fits a register: a tuple that is done costs no look into memory.
+/// It is one pointer wide, so the result of `execute` fits in a register.
 pub struct Failure(Box<Inner>);
 
 struct Inner {
@@ -18,12 +18,12 @@ struct Inner {
 }
 
 impl Failure {
-    /// The error itself.
+    /// Returns the wrapped error.
     pub fn source(&self) -> &(dyn std::error::Error + Send + Sync + 'static) {
         &*self.0.source
     }
 
-    /// The error and its causes, outermost first, joined by `: `.
+    /// Formats the error and its causes, outermost first, joined by `: `.
     pub fn chain(&self) -> String {
         let mut text = self.0.source.to_string();
         let mut cause = self.0.source.source();
@@ -35,7 +35,7 @@ impl Failure {
         text
     }
 
-    /// The error's code, if it is one of Squall's own.
+    /// Returns the error code if the error comes from Squall.
     pub fn code(&self) -> Option<Code> {
         let error = self.source();
         let emit = || error.downcast_ref().map(EmitError::code);
@@ -44,12 +44,12 @@ impl Failure {
         emit().or_else(route).or_else(context)
     }
 
-    /// [`chain`](Self::chain), with the code in front if there is one: as operators see it.
+    /// Formats the error for operators: [`chain`](Self::chain), prefixed with the code if there is one.
     pub(crate) fn said(&self) -> String {
         self.code().map_or_else(|| self.chain(), |code| format!("{code}: {}", self.chain()))
     }
 
-    /// Where the error was made a failure, or the panic happened, if `RUST_BACKTRACE` asks for it.
+    /// Returns the backtrace of the panic or of the conversion to `Failure`, if `RUST_BACKTRACE` is enabled.
     pub fn backtrace(&self) -> Option<String> {
         if let Some(panic) = self.0.source.downcast_ref::<crate::panics::Panic>() {
             return panic.backtrace();
@@ -72,7 +72,7 @@ impl fmt::Debug for Failure {
     }
 }
 
-/// What a component's methods return.
+/// The result type of component methods.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn what_is_wrong_with_an_emit_is_said_with_its_code() {
         let error = EmitError::NoSuchReceiver { stream: "orders".to_owned(), task: 7 };
-        assert_eq!(Failure::from(error).said(), "SQ2105: task 7 doesn't take stream \"orders\"");
+        assert_eq!(Failure::from(error).said(), "SQ2105: task 7 does not subscribe to stream \"orders\"");
         assert_eq!(Failure::from("no such city").said(), "no such city");
     }
 

@@ -1,12 +1,13 @@
-//! By what systems outside tell the latest owner of a piece of work from earlier ones.
+//! Fencing tokens, which let external systems reject writes from a task's previous owner.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A number that only grows for the executors of a topology, wherever they run: a process that took work over has a greater one than the process
-/// that it took it from. A sink that can write on a condition (`if token is greater than the one stored`) shuts out a process that was cut off and
-/// doesn't know it yet.
+/// A monotonically increasing token: a process that takes over an executor has a greater token than its previous owner.
+///
+/// A sink with conditional writes can store the token and reject smaller ones. This blocks a partitioned process that
+/// has not yet learned of its replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken {
     version: u64,
@@ -14,24 +15,24 @@ pub struct FencingToken {
 }
 
 impl FencingToken {
-    /// As a number: greater for the later owner.
+    /// Returns the token as a number with the same ordering.
     pub const fn number(self) -> u128 {
         (self.version as u128) << 64 | self.incarnation as u128
     }
 }
 
-/// As `version.incarnation`, both with all their digits: texts are in the tokens' order.
+/// Formats the token as zero-padded `version.incarnation`, so that strings sort in token order.
 impl fmt::Display for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:020}.{:020}", self.version, self.incarnation)
     }
 }
 
-/// Gives a task's token at any time: it grows while components run. Cheap to clone.
+/// The source of a task's fencing token, which can increase while the task runs. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Fencing {
     process: Arc<Parts>,
-    /// The assignment by which the task came to the process while others went on, which that may not have been told yet.
+    /// The assignment version that migrated the task here. The process may not have received it yet.
     since: u64,
 }
 
@@ -42,7 +43,7 @@ struct Parts {
 }
 
 impl Fencing {
-    /// The token now. To be asked for with each write.
+    /// Returns the current token. Call this for every write.
     pub fn token(&self) -> FencingToken {
         let Parts { version, incarnation } = &*self.process;
         FencingToken {
@@ -51,17 +52,17 @@ impl Fencing {
         }
     }
 
-    /// That of a task which came by this assignment.
+    /// Returns the token source for a task migrated here by assignment `version`.
     pub(crate) fn since(&self, version: u64) -> Self {
         Self { process: self.process.clone(), since: version }
     }
 
-    /// Which life of its slot the process is, or when it was started if it runs alone.
+    /// Records the slot's incarnation, or the start time of a standalone process.
     pub(crate) fn is_life(&self, incarnation: u64) {
         self.process.incarnation.fetch_max(incarnation, Ordering::AcqRel);
     }
 
-    /// The newest assignment that the process knows, but for one by which it lets tasks go.
+    /// Records the latest assignment version. Not called for assignments that migrate tasks away.
     pub(crate) fn knows(&self, version: u64) {
         self.process.version.fetch_max(version, Ordering::AcqRel);
     }
@@ -80,7 +81,7 @@ mod tests {
 
     #[test]
     fn who_took_over_has_the_greater_token_in_every_form() {
-        // A restart in place; a move to a worker whose lives are numbered lower; both.
+        // A restart in place; a migration to a worker with lower incarnations; both.
         for (before, after) in [((3, 7), (3, 8)), ((3, 900), (4, 2)), ((9, 99), (10, 1))] {
             let (before, after) = (token(before.0, before.1), token(after.0, after.1));
             assert!(before < after && before.number() < after.number() && before.to_string() < after.to_string());

@@ -1,4 +1,4 @@
-//! What the author of a component writes against.
+//! The traits and types used to implement spouts and bolts.
 
 mod async_bolt;
 mod bolt;

@@ -1,4 +1,4 @@
-//! Spouts.
+//! The [`Spout`] trait, for sources of tuples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,80 +7,86 @@ use squall_engine::ledger::FailureKind;
 
 use super::{Declarer, Result, SpoutCollector, SpoutContext};
 
-/// What a spout says at the end of [`Spout::next`].
+/// Tells the runtime when to call [`Spout::next`] again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// There is more: call again as soon as there is room.
+    /// Call again as soon as there is capacity.
     More,
-    /// Nothing now: call again after this long, or earlier when the waker calls.
+    /// Call again after this duration, or earlier if the spout is woken.
     WaitFor(Duration),
-    /// Nothing now: call again when the [`SpoutWaker`](super::SpoutWaker) says so.
+    /// Call again when the [`SpoutWaker`](super::SpoutWaker) wakes the spout.
     Wait,
-    /// There will never be more.
+    /// The spout has no more rows.
     Done,
 }
 
-/// A component that makes tuples.
+/// A source of tuples.
 ///
-/// `next` is pulled: it emits up to [`SpoutCollector::room`] rows and returns. A row emitted with an id is tracked, and that
-/// id comes back in `ack` or `fail` exactly once; a row without one isn't. In an at-most-once topology nothing is tracked,
-/// and neither is called.
+/// The runtime polls `next`, which emits up to [`SpoutCollector::room`] rows and returns.
+///
+/// A row emitted with an ID is tracked: the runtime passes that ID to `ack` or `fail` exactly once. With at-most-once
+/// delivery, no row is tracked and neither method is called.
 pub trait Spout: Send + 'static {
-    /// What the spout knows a tracked row by. `()` if it tracks none.
+    /// The ID of a tracked row. Use `()` if the spout does not track rows.
     type Id: Send + 'static;
 
-    /// Says what streams the spout emits. Called once, on an instance made for that, when the topology is built.
+    /// Declares the spout's output streams. Called once, on a temporary instance, when the topology is built.
     fn declare(&self, streams: &mut Declarer);
 
-    /// Called before the first `next`, and again on a new instance after a panic.
+    /// Initializes the spout before the first `next`. Also called on the new instance after a panic.
     ///
     /// # Errors
-    /// The topology doesn't start, or after a panic the restart is tried again later.
+    /// An error prevents the topology from starting. During a restart, the runtime retries later instead.
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
         let _ = context;
         Ok(())
     }
 
-    /// Fills a batch. Doesn't block, unless the topology declares the spout as blocking.
+    /// Emits a batch of rows. Must not block unless the spout is declared `blocking`.
     ///
     /// # Errors
-    /// What this call emitted is withdrawn, the error is counted and shown, and `next` is called again after a pause.
+    /// On error, the runtime discards the call's output and reports the error. It calls `next` again after a delay.
     fn next(&mut self, out: &mut SpoutCollector<'_, Self::Id>) -> Result<Next>;
 
-    /// The tree of the row with this id is done.
+    /// Called when every tuple in the row's tree has been acked.
     fn ack(&mut self, id: Self::Id) {
         let _ = id;
     }
 
-    /// The tree of the row with this id will not be done.
+    /// Called when the row fails, times out or is lost.
     fn fail(&mut self, id: Self::Id, kind: FailureKind) {
         let _ = (id, kind);
     }
 
-    /// [`fail`](Self::fail) with what the error said, where that is known: what the runtime calls, for spouts that wrap others.
+    /// Like [`fail`](Self::fail), with the error message if known. The runtime calls this; wrapper spouts override it.
     #[doc(hidden)]
     fn fail_with(&mut self, id: Self::Id, kind: FailureKind, error: Option<Arc<str>>) {
         let _ = error;
         self.fail(id, kind);
     }
 
-    /// The topology runs, from now or again; also after a [`drain`](Self::drain) that came to nothing.
+    /// Called when the topology starts or resumes, including after a cancelled [`drain`](Self::drain).
     fn activate(&mut self) {}
 
-    /// The topology pauses: no `next` until `activate`.
+    /// Called when the topology pauses. `next` is not called again until `activate`.
     fn deactivate(&mut self) {}
 
-    /// The topology ends, or this task goes on elsewhere, and what was emitted has some time to finish: nothing new is wanted. Says whether
-    /// `next` is to be called on all the same, until it returns [`Next::Done`]: by a spout that emits failed rows again, and still keeps some.
+    /// Called before the topology stops or this task migrates. The spout must stop emitting new rows while in-flight
+    /// rows finish.
+    ///
+    /// Return `true` if there are still rows to replay. The runtime then keeps calling `next` until it returns
+    /// [`Next::Done`].
     fn drain(&mut self) -> bool {
         false
     }
 
-    /// Called once at an orderly end.
+    /// Called once on graceful shutdown.
     fn close(&mut self) {}
 
-    /// For a spout that emits failed rows again: how many it has given up so far. `None`, unless it says otherwise: it doesn't
-    /// replay, so every root that fails is given up. A program whose roots were given up ends with another exit code.
+    /// Returns the number of failed rows that the spout has stopped retrying. Override this if the spout replays rows.
+    ///
+    /// With the default, `None`, every failed root counts as abandoned. A local run with abandoned roots exits with
+    /// code 1.
     fn given_up(&self) -> Option<u64> {
         None
     }

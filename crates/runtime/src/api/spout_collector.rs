@@ -1,4 +1,4 @@
-//! What a spout emits with.
+//! The collector through which a spout emits rows and watermarks.
 
 use squall_engine::ledger::Ledger;
 use squall_types::{Anchor, EdgeId, IntoRow, RootId, TaskId, Timestamp};
@@ -7,7 +7,7 @@ use super::{EmitError, StreamHandle};
 use crate::clock::Clock;
 use crate::lane::{BATCH_BYTES, Emits, Heads, NO_HEAD, Origin, Outputs};
 
-/// Takes what a spout emits.
+/// Collects the rows and watermarks that a spout emits.
 pub struct SpoutCollector<'a, Id> {
     pub(crate) sink: Sink<'a, Id>,
     pub(crate) clock: &'a Clock,
@@ -15,11 +15,11 @@ pub struct SpoutCollector<'a, Id> {
     pub(crate) watermark: &'a mut Option<Timestamp>,
 }
 
-/// Where a spout's rows go.
+/// The destination of a spout's rows.
 pub(crate) enum Sink<'a, Id> {
-    /// Straight into its lane.
+    /// The lane's output buffers.
     Lane(LaneSink<'a, Id>),
-    /// To its lane, from a thread of its own.
+    /// A buffer that the spout's own thread later passes to the lane.
     Thread(&'a mut Vec<Option<Id>>, &'a mut Emits),
 }
 
@@ -35,8 +35,9 @@ pub(crate) struct LaneSink<'a, Id> {
 }
 
 impl<Id> SpoutCollector<'_, Id> {
-    /// How many rows there is room for, none once their bytes fill a batch. More may be emitted in one call; the next waits
-    /// until all have gone.
+    /// Returns how many more rows fit in the current batch, or 0 once the batch reaches its size limit in bytes.
+    ///
+    /// This is a soft limit. If the spout emits more, the next call to `next` waits until all rows have been sent.
     #[inline]
     pub fn room(&self) -> usize {
         let full = match &self.sink {
@@ -46,41 +47,41 @@ impl<Id> SpoutCollector<'_, Id> {
         if full { 0 } else { self.room }
     }
 
-    /// Emits a row on the default stream, untracked: nobody hears of its fate.
+    /// Emits an untracked row on the default stream.
     #[inline]
     pub fn emit<R: IntoRow>(&mut self, row: R) {
         self.emit_row(StreamHandle::DEFAULT, row, None);
     }
 
-    /// Emits a row on another stream, untracked.
+    /// Emits an untracked row on the given stream.
     #[inline]
     pub fn emit_on<R: IntoRow>(&mut self, stream: StreamHandle, row: R) {
         self.emit_row(stream, row, None);
     }
 
-    /// Emits a row on the default stream, tracked: `id` comes back in `ack` or `fail`.
+    /// Emits a tracked row on the default stream. The runtime later passes `id` to `ack` or `fail`.
     #[inline]
     pub fn emit_with<R: IntoRow>(&mut self, id: Id, row: R) {
         self.emit_row(StreamHandle::DEFAULT, row, Some(id));
     }
 
-    /// Emits a row on another stream, tracked.
+    /// Emits a tracked row on the given stream.
     #[inline]
     pub fn emit_on_with<R: IntoRow>(&mut self, stream: StreamHandle, id: Id, row: R) {
         self.emit_row(stream, row, Some(id));
     }
 
-    /// Emits a row on a direct stream to the task that is named, untracked.
+    /// Emits an untracked row to task `to` on a direct stream.
     pub fn emit_direct<R: IntoRow>(&mut self, stream: StreamHandle, to: TaskId, row: R) {
         self.emit_row_to(stream, Some(to), row, None);
     }
 
-    /// Emits a row on a direct stream to the task that is named, tracked.
+    /// Emits a tracked row to task `to` on a direct stream.
     pub fn emit_direct_with<R: IntoRow>(&mut self, stream: StreamHandle, to: TaskId, id: Id, row: R) {
         self.emit_row_to(stream, Some(to), row, Some(id));
     }
 
-    /// The general form: to a named task or not, tracked or not.
+    /// Emits a row with an optional receiver and an optional tracking ID.
     pub(crate) fn emit_row_to<R: IntoRow>(&mut self, stream: StreamHandle, to: Option<TaskId>, row: R, id: Option<Id>) {
         self.room = self.room.saturating_sub(1);
         match &mut self.sink {
@@ -112,17 +113,17 @@ impl<Id> SpoutCollector<'_, Id> {
         }
     }
 
-    /// Says that no row with an earlier event time follows. Takes effect behind what this call emits.
+    /// Promises that no row with an earlier event time will follow. The watermark is sent after all rows of this call.
     pub fn watermark(&mut self, to: Timestamp) {
         *self.watermark = (*self.watermark).max(Some(to));
     }
 
-    /// The time now. Under simulated time it moves only while everything waits.
+    /// Returns the current time. Simulated time advances only when all components are idle.
     pub fn now(&self) -> Timestamp {
         self.clock.now()
     }
 
-    /// Whether something was emitted that doesn't fit its stream.
+    /// Returns the error if an emitted row did not match its stream.
     pub fn error(&self) -> Option<&EmitError> {
         match &self.sink {
             Sink::Lane(lane) => lane.outputs.error.as_deref(),
@@ -156,7 +157,7 @@ impl<Id> LaneSink<'_, Id> {
             ledger.open(Some(id), sum, self.now_ns);
             return;
         }
-        // The root stays open until the chain is done with the row; one that nobody takes is done when the batch is.
+        // The root stays open until the chain has processed the row. Without subscribers, it completes with the batch.
         let edge = self.outputs.ids.next();
         ledger.open(Some(id), edge, self.now_ns);
         self.heads.anchors.push(Anchor { root, edge: edge ^ sum });

@@ -1,4 +1,4 @@
-//! A bolt alone.
+//! Drives a single bolt task for the test kit.
 
 use std::sync::Arc;
 

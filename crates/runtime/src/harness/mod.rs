@@ -1,6 +1,6 @@
-//! One component alone, driven call by call: what the test kit's harnesses stand on.
+//! Drivers that run one component a call at a time, used by the test kit's harnesses.
 //!
-//! A bolt runs in a chain of its own with a real ledger above it, a spout with a real collector; only the lanes are missing.
+//! A bolt runs in a real chain with a real ledger, and a spout with a real collector. There are no lanes.
 
 mod bolt;
 mod spout;

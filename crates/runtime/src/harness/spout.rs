@@ -1,4 +1,4 @@
-//! A spout alone.
+//! Drives a single spout task for the test kit.
 
 use std::sync::Arc;
 

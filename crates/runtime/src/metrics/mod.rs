@@ -1,6 +1,7 @@
-//! What a task counts and times, and what users count of their own.
+//! Built-in task metrics and user-defined metrics.
 //!
-//! Counts are exact. Latencies are HDR histograms with two digits, in nanoseconds, from one clock reading a run.
+//! Counts are exact. Latencies are HDR histograms in nanoseconds with two significant digits. The clock is read once
+//! per *run*, an uninterrupted sequence of calls to a component.
 
 mod snapshot;
 mod user;
@@ -17,10 +18,10 @@ pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserSnapshot};
 pub struct Latency(Option<Box<hdrhistogram::Histogram<u64>>>);
 
 impl Latency {
-    /// Significant digits: at three a histogram takes 221 KB, and there are three a task.
+    /// Significant digits. With three, each of a task's three histograms would take 221 KB.
     const DIGITS: u8 = 2;
 
-    /// Records a latency of `count` rows.
+    /// Records a latency of `ns` nanoseconds for `count` rows.
     pub fn record(&mut self, ns: u64, count: u64) {
         let histogram = self.0.get_or_insert_with(|| {
             Box::new(hdrhistogram::Histogram::new(Self::DIGITS).expect("two digits are a legal precision"))
@@ -29,7 +30,7 @@ impl Latency {
         let _ = histogram.record_n(ns, count);
     }
 
-    /// Adds another one's values.
+    /// Adds the values of another histogram.
     pub fn merge(&mut self, other: &Self) {
         let Some(theirs) = &other.0 else { return };
         match &mut self.0 {
@@ -40,7 +41,7 @@ impl Latency {
         }
     }
 
-    /// How the values are spread.
+    /// Returns the values as a bucketed histogram.
     pub fn spread(&self) -> Spread {
         let mut spread = Spread::default();
         for value in self.histogram().into_iter().flat_map(|histogram| histogram.iter_recorded()) {
@@ -49,28 +50,28 @@ impl Latency {
         spread
     }
 
-    /// The histogram, once there is a value.
+    /// Returns the HDR histogram, or `None` if no value was recorded.
     pub fn histogram(&self) -> Option<&hdrhistogram::Histogram<u64>> {
         self.0.as_deref()
     }
 }
 
-/// Errors of a task: how many, and the last.
+/// A task's error counts and its most recent error.
 #[derive(Clone, Debug, Default)]
 pub struct Errors {
     /// Calls that returned an error.
     pub failures: u64,
     /// Calls that panicked.
     pub panics: u64,
-    /// Of both, calls for a tick or a watermark: what they would have emitted belongs to no root, so no root tells of them.
+    /// Failures and panics in tick or watermark calls. These fail no root, so delivery statistics do not show them.
     pub outside: u64,
-    /// What the last one said.
+    /// The message of the most recent error.
     pub last: Option<String>,
-    /// Where the last one came from, where that is known.
+    /// The backtrace of the most recent error, if captured.
     pub backtrace: Option<String>,
 }
 
-/// One task's figures.
+/// The built-in metrics of one task.
 #[derive(Clone, Debug, Default)]
 pub struct TaskMetrics {
     /// Rows given to `execute`; for a spout, calls of `next`.
@@ -87,56 +88,56 @@ pub struct TaskMetrics {
     pub timed_out: u64,
     /// For a spout: roots lost with a task.
     pub lost: u64,
-    /// For a spout: roots that failed, timed out or were lost and aren't emitted again: all of them, unless the spout replays.
+    /// For a spout: abandoned roots, which failed, timed out or were lost and will not be replayed.
     pub given_up: u64,
     /// For a spout: roots pending.
     pub pending: u64,
-    /// For a spout: since when the oldest root is pending, in nanoseconds of the process's clock.
+    /// For a spout: the emission time of the oldest pending root, in nanoseconds on the process clock.
     pub oldest_pending_ns: Option<u64>,
     /// Time in `execute`, in nanoseconds.
     pub busy_ns: u64,
-    /// Starts after a panic.
+    /// Restarts after a panic.
     pub restarts: u64,
-    /// Time in `execute`, a row.
+    /// Time in `execute` per row.
     pub execute: Latency,
-    /// From the hand-over of a row's batch to its ack: waiting and execution.
+    /// Time from sending a row's batch to acking the row, including queueing.
     pub process: Latency,
-    /// For a spout: from emitting a root to its ack.
+    /// For a spout: time from emitting a root to its ack.
     pub complete: Latency,
-    /// Errors.
+    /// Error counts and the most recent error.
     pub errors: Errors,
 }
 
-/// The figures of the tasks of one component in one lane: written by the lane once a run, read by whoever asks.
+/// The metrics of one component's tasks in one lane. The lane updates them once per run; any thread can read them.
 #[derive(Debug, Default)]
 pub struct NodeMetrics {
     tasks: Mutex<Vec<TaskMetrics>>,
-    /// Rows that have come, by input.
+    /// Rows received, by input.
     taken: Box<[std::sync::atomic::AtomicU64]>,
     blocked_ns: std::sync::atomic::AtomicU64,
-    /// When the run under way began, or 0.
+    /// The start time of the current run, or 0.
     running_since_ns: std::sync::atomic::AtomicU64,
-    /// The longest run that has ended and wasn't looked at yet, of those worth a look.
+    /// The duration of the longest slow run that has not been reported yet.
     held_ns: std::sync::atomic::AtomicU64,
-    /// When the asynchronous call under way that began first did, less what it couldn't go on for, or 0.
+    /// The start time of the oldest in-flight async call, adjusted for time it could not be polled, or 0.
     call_since_ns: std::sync::atomic::AtomicU64,
-    /// When the call under way on a blocking spout's own thread began, or 0.
+    /// The start time of the current call on a blocking spout's thread, or 0.
     thread_since_ns: std::sync::atomic::AtomicU64,
 }
 
 impl NodeMetrics {
-    /// Figures for so many tasks.
+    /// Creates metrics for `tasks` tasks.
     pub fn new(tasks: usize) -> Arc<Self> {
         Arc::new(Self { tasks: Mutex::new(vec![TaskMetrics::default(); tasks]), ..Self::default() })
     }
 
-    /// The same for a component with so many inputs that come through its lane's inbox.
+    /// Creates metrics for `tasks` tasks that receive `inputs` inputs through the lane's inbox.
     pub fn with_inputs(tasks: usize, inputs: usize) -> Arc<Self> {
         let taken = (0..inputs).map(|_| std::sync::atomic::AtomicU64::default()).collect();
         Arc::new(Self { tasks: Mutex::new(vec![TaskMetrics::default(); tasks]), taken, ..Self::default() })
     }
 
-    /// Says that so many rows have come by an input.
+    /// Records rows received on an input.
     #[inline]
     pub fn take_rows(&self, input: u16, rows: u32) {
         if let Some(taken) = self.taken.get(usize::from(input)) {
@@ -144,36 +145,36 @@ impl NodeMetrics {
         }
     }
 
-    /// Rows that have come, by input; nothing for a component whose rows come through no inbox.
+    /// Returns the rows received per input. Empty if the component has no inbox.
     pub fn taken(&self) -> impl Iterator<Item = u64> {
         self.taken.iter().map(|taken| taken.load(std::sync::atomic::Ordering::Relaxed))
     }
 
-    /// All tasks' figures.
+    /// Locks and returns the per-task metrics.
     pub fn tasks(&self) -> MutexGuard<'_, Vec<TaskMetrics>> {
         // Only plain sums happen under the lock.
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds to the time that the lane has waited for a receiver with room.
+    /// Adds to the time the lane was blocked by backpressure.
     pub fn add_blocked_ns(&self, ns: u64) {
         self.blocked_ns.fetch_add(ns, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// How long the lane has waited for receivers, in nanoseconds.
+    /// Returns the time the lane was blocked by backpressure, in nanoseconds.
     pub fn blocked_ns(&self) -> u64 {
         self.blocked_ns.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Says that a run begins.
+    /// Records the start of a run.
     pub fn run_begins(&self, now_ns: u64) {
         self.running_since_ns.store(now_ns, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Says that the run under way has ended. A long one is kept until it is looked at.
+    /// Records the end of the current run, and remembers its duration if it was slow.
     #[inline]
     pub fn run_ends(&self, now_ns: u64) {
-        /// A stretch of rows takes a hundredth of this.
+        /// About 100 times the duration of a normal run.
         const WORTH_A_LOOK_NS: u64 = 10_000_000;
         let Some(since_ns) = self.running_since() else { return };
         self.running_since_ns.store(0, std::sync::atomic::Ordering::Relaxed);
@@ -183,38 +184,38 @@ impl NodeMetrics {
         }
     }
 
-    /// The longest run since this was last asked, the one under way included; 0 if none was worth a look.
+    /// Returns the duration of the current run or of the longest slow run since the last call, whichever is greater.
     pub fn take_held_ns(&self, now_ns: u64) -> u64 {
         let ended = self.held_ns.swap(0, std::sync::atomic::Ordering::Relaxed);
         ended.max(self.running_since().map_or(0, |since| now_ns.saturating_sub(since)))
     }
 
-    /// Says that a call begins on a blocking spout's own thread, or ends with 0.
+    /// Records the start time of a call on a blocking spout's thread. Pass 0 when the call ends.
     pub fn set_thread_since(&self, ns: u64) {
         self.thread_since_ns.store(ns, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// When the call under way on a blocking spout's own thread began, in nanoseconds of the process's clock.
+    /// Returns the start time of the current call on a blocking spout's thread, in nanoseconds on the process clock.
     pub fn thread_since(&self) -> Option<u64> {
         Some(self.thread_since_ns.load(std::sync::atomic::Ordering::Relaxed)).filter(|ns| *ns != 0)
     }
 
-    /// Says when the asynchronous call under way that began first did; 0: there is none.
+    /// Records the start time of the oldest in-flight async call. Pass 0 if there is none.
     pub fn set_call_since(&self, ns: u64) {
         self.call_since_ns.store(ns, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// When the asynchronous call under way that began first did, in nanoseconds of the process's clock.
+    /// Returns the start time of the oldest in-flight async call, in nanoseconds on the process clock.
     pub fn call_since(&self) -> Option<u64> {
         Some(self.call_since_ns.load(std::sync::atomic::Ordering::Relaxed)).filter(|ns| *ns != 0)
     }
 
-    /// Whether the user's code is being run.
+    /// Returns whether user code is running.
     pub fn is_running(&self) -> bool {
         self.thread_since().is_some() || self.running_since().is_some()
     }
 
-    /// When the run under way began, in nanoseconds of the process's clock; `None` between runs.
+    /// Returns the start time of the current run in nanoseconds on the process clock, or `None` between runs.
     pub fn running_since(&self) -> Option<u64> {
         Some(self.running_since_ns.load(std::sync::atomic::Ordering::Relaxed)).filter(|ns| *ns != 0)
     }

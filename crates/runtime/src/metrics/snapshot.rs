@@ -1,97 +1,97 @@
-//! Figures as they were at one moment.
+//! Point-in-time copies of a slot's metrics.
 
 use squall_types::{ComponentId, StreamId, TaskId};
 
 use super::{Latency, TaskMetrics, UserSnapshot};
 
-/// A whole slot's figures.
+/// The metrics of a slot at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// When, in nanoseconds of the process's clock.
+    /// The time of the snapshot, in nanoseconds on the process clock.
     pub at_ns: u64,
-    /// By component, in declared order.
+    /// The components, in declaration order.
     pub components: Vec<ComponentSnapshot>,
 }
 
-/// One component's figures.
+/// The metrics of one component.
 #[derive(Clone, Debug)]
 pub struct ComponentSnapshot {
-    /// Its name.
+    /// The component ID.
     pub id: ComponentId,
-    /// Whether it is a spout.
+    /// Whether the component is a spout.
     pub is_spout: bool,
-    /// All tasks together, those included that have left the slot.
+    /// The totals over all tasks, including tasks that have left the slot.
     pub total: TaskMetrics,
-    /// Each task of the lanes that there are.
+    /// The tasks of the current lanes.
     pub tasks: Vec<TaskSnapshot>,
-    /// Each lane that there is.
+    /// The current lanes.
     pub lanes: Vec<LaneSnapshot>,
-    /// Each stream that it takes.
+    /// The input streams.
     pub inputs: Vec<InputSnapshot>,
-    /// How long others have waited for room in its lanes, in nanoseconds, added up.
+    /// The total time senders were blocked on this component's inboxes, in nanoseconds.
     pub senders_blocked_ns: u64,
-    /// How long its lanes have waited for room elsewhere, in nanoseconds, added up.
+    /// The total time this component's lanes were blocked by backpressure, in nanoseconds.
     pub blocked_ns: u64,
-    /// The user's own.
+    /// The user-defined metrics.
     pub user: UserSnapshot,
 }
 
-/// One task's figures.
+/// The metrics of one task.
 #[derive(Clone, Debug)]
 pub struct TaskSnapshot {
     /// The task.
     pub task: TaskId,
-    /// Its figures.
+    /// The task's metrics.
     pub metrics: TaskMetrics,
 }
 
-/// A stream that a component takes.
+/// The metrics of one input stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InputSnapshot {
-    /// Who emits it.
+    /// The upstream component.
     pub from: ComponentId,
-    /// Which of its streams.
+    /// The stream ID.
     pub stream: StreamId,
-    /// Rows of it that have come.
+    /// The number of rows received.
     pub taken: u64,
 }
 
-/// A lane's queue.
+/// The queue metrics of one lane.
 #[derive(Clone, Debug)]
 pub struct LaneSnapshot {
     /// The component's tasks in the lane.
     pub tasks: Vec<TaskId>,
-    /// Its batches are handed over within the lane: it has no queue of its own.
+    /// Whether the component is chained, and therefore has no queue of its own.
     pub chained: bool,
     /// Rows queued or being worked on.
     pub queued_rows: u32,
-    /// How many may be.
+    /// The queue's capacity in rows.
     pub bound_rows: u32,
-    /// How long others have waited for room here, in nanoseconds, added up.
+    /// The total time senders were blocked on this queue, in nanoseconds.
     pub senders_blocked_ns: u64,
-    /// How long the lane has waited for room elsewhere, in nanoseconds.
+    /// The time this lane was blocked by backpressure, in nanoseconds.
     pub blocked_ns: u64,
 }
 
-/// A latency's figures, in nanoseconds.
+/// Summary statistics of a latency histogram, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct LatencySnapshot {
-    /// Values.
+    /// The number of values.
     pub count: u64,
-    /// Their mean.
+    /// The mean.
     pub mean: f64,
-    /// Their median.
+    /// The median.
     pub p50: u64,
-    /// 99 in 100 are at most this.
+    /// The 99th percentile.
     pub p99: u64,
-    /// 999 in 1,000 are at most this.
+    /// The 99.9th percentile.
     pub p999: u64,
-    /// The largest.
+    /// The maximum.
     pub max: u64,
 }
 
 impl LatencySnapshot {
-    /// The figures of a latency.
+    /// Summarizes a histogram.
     pub fn of(latency: &Latency) -> Self {
         let Some(histogram) = latency.histogram() else { return Self::default() };
         Self {
@@ -106,7 +106,7 @@ impl LatencySnapshot {
 }
 
 impl TaskMetrics {
-    /// Adds another task's figures.
+    /// Adds another task's metrics.
     pub fn add(&mut self, other: &Self) {
         self.executed += other.executed;
         self.emitted += other.emitted;
@@ -134,7 +134,7 @@ impl TaskMetrics {
 }
 
 impl ComponentSnapshot {
-    /// The share of the time between two snapshots that the component's tasks were busy, 1 for one task all the time.
+    /// Returns the fraction of time the component's tasks were busy between two snapshots, averaged over the tasks.
     pub fn capacity_since(&self, earlier: &Self, between_ns: u64) -> f64 {
         let busy = self.total.busy_ns.saturating_sub(earlier.total.busy_ns);
         busy as f64 / (between_ns.max(1) as f64 * self.tasks.len().max(1) as f64)
@@ -142,12 +142,12 @@ impl ComponentSnapshot {
 }
 
 impl Snapshot {
-    /// The figures of a component.
+    /// Returns a component's metrics, if it exists.
     pub fn component(&self, id: &str) -> Option<&ComponentSnapshot> {
         self.components.iter().find(|component| component.id.as_str() == id)
     }
 
-    /// All spouts together.
+    /// Returns the totals over all spouts.
     pub fn spouts(&self) -> TaskMetrics {
         let mut sum = TaskMetrics::default();
         self.components.iter().filter(|component| component.is_spout).for_each(|spout| sum.add(&spout.total));

@@ -1,4 +1,4 @@
-//! Counters, gauges, histograms and texts of the user's own.
+//! User-defined counters, gauges, histograms and text metrics.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -8,7 +8,7 @@ use squall_types::Spread;
 
 use super::{Latency, LatencySnapshot};
 
-/// A number that only grows.
+/// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
 pub struct Counter(Arc<AtomicU64>);
 
@@ -23,7 +23,7 @@ impl Counter {
         self.0.fetch_add(n, Relaxed);
     }
 
-    /// The count.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
     }
@@ -34,18 +34,18 @@ impl Counter {
 pub struct Gauge(Arc<AtomicI64>);
 
 impl Gauge {
-    /// Sets it.
+    /// Sets the value.
     pub fn set(&self, value: i64) {
         self.0.store(value, Relaxed);
     }
 
-    /// Its value.
+    /// Returns the current value.
     pub fn get(&self) -> i64 {
         self.0.load(Relaxed)
     }
 }
 
-/// A distribution of whole numbers, with two digits.
+/// A histogram of integers with a precision of two significant digits.
 #[derive(Clone, Debug, Default)]
 pub struct Histogram(Arc<Mutex<Latency>>);
 
@@ -69,22 +69,22 @@ impl Histogram {
     }
 }
 
-/// A short text: what was set last. For what is no number, such as what a component found last.
+/// A metric that holds a short string, such as a component's latest result.
 #[derive(Clone, Debug, Default)]
 pub struct Text(Arc<Mutex<String>>);
 
 impl Text {
-    /// The longest that is kept, in bytes.
+    /// The maximum length in bytes.
     pub const LONGEST: usize = 16 << 10;
 
-    /// Sets it. What is longer than [`LONGEST`](Self::LONGEST) is cut.
+    /// Sets the value, truncating it to [`LONGEST`](Self::LONGEST) bytes.
     pub fn set(&self, text: &str) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.clear();
         kept.push_str(&text[..text.floor_char_boundary(Self::LONGEST)]);
     }
 
-    /// The text.
+    /// Returns the current value.
     pub fn get(&self) -> String {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -98,11 +98,11 @@ struct Registry {
     texts: BTreeMap<String, Text>,
 }
 
-/// A component's own metrics, shared by its tasks: the same name is the same metric.
+/// A component's user-defined metrics, shared by its tasks and identified by name.
 #[derive(Clone, Debug, Default)]
 pub struct UserMetrics(Arc<Mutex<Registry>>);
 
-/// What users' metrics show.
+/// The values of user-defined metrics at one point in time.
 #[derive(Clone, Debug, Default)]
 pub struct UserSnapshot {
     /// Counters by name.
@@ -111,9 +111,9 @@ pub struct UserSnapshot {
     pub gauges: BTreeMap<String, i64>,
     /// Histograms by name.
     pub histograms: BTreeMap<String, LatencySnapshot>,
-    /// How the histograms' values are spread, by name.
+    /// Histogram buckets by name.
     pub spreads: BTreeMap<String, Spread>,
-    /// Texts by name; only those that were set.
+    /// Non-empty text metrics by name.
     pub texts: BTreeMap<String, String>,
 }
 
@@ -122,27 +122,27 @@ impl UserMetrics {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The counter with this name.
+    /// Returns the named counter, creating it if needed.
     pub fn counter(&self, name: &str) -> Counter {
         self.with(|r| r.counters.entry(name.to_owned()).or_default().clone())
     }
 
-    /// The gauge with this name.
+    /// Returns the named gauge, creating it if needed.
     pub fn gauge(&self, name: &str) -> Gauge {
         self.with(|r| r.gauges.entry(name.to_owned()).or_default().clone())
     }
 
-    /// The histogram with this name.
+    /// Returns the named histogram, creating it if needed.
     pub fn histogram(&self, name: &str) -> Histogram {
         self.with(|r| r.histograms.entry(name.to_owned()).or_default().clone())
     }
 
-    /// The text with this name.
+    /// Returns the named text metric, creating it if needed.
     pub fn text(&self, name: &str) -> Text {
         self.with(|r| r.texts.entry(name.to_owned()).or_default().clone())
     }
 
-    /// What they show now.
+    /// Returns the current values.
     pub fn snapshot(&self) -> UserSnapshot {
         self.with(|r| UserSnapshot {
             counters: r.counters.iter().map(|(name, counter)| (name.clone(), counter.get())).collect(),

@@ -1,4 +1,4 @@
-//! The command line of a topology's program.
+//! Parses the command line of a topology binary.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -10,95 +10,95 @@ use squall_types::topology::Delivery;
 use super::settings::{Count, Setting};
 
 const EXIT_CODES: &str = "\
-Ctrl-C and SIGTERM drain: spouts stop, and what is in flight has until --drain-timeout to finish. A second one ends at once. \
-The last line on stderr says what was acked, failed and left.
+Ctrl-C or SIGTERM drains the topology: spouts stop, and in-flight tuples have until --drain-timeout to finish.
+A second signal exits immediately. The last line on stderr is a delivery summary.
 
 Exit codes:
-  0  it ended by itself or was drained; nothing was left, and no root failed for good
-  1  it couldn't start; or roots failed and weren't emitted again; or roots, rows or hung components were left behind
-  2  the command line is wrong";
+  0  the topology finished or drained completely, and no tuple was abandoned
+  1  startup failed, tuples were abandoned, a tick or watermark call failed, or the drain was incomplete
+  2  invalid command line";
 
-/// What a topology's program is told.
+/// The command-line options of a topology binary.
 #[derive(Debug, Parser)]
 #[command(after_help = EXIT_CODES, disable_version_flag = true)]
 pub struct Args {
-    /// Prints the topology as JSON, with what is chained on these cores, and ends
+    /// Print the topology as JSON, including which inputs are chained, and exit
     #[arg(long)]
     pub describe: bool,
-    /// Executors of a component
+    /// Set a component's executor count
     #[arg(long, value_name = "COMPONENT=N")]
     pub parallelism: Vec<Count>,
-    /// Tasks of a component
+    /// Set a component's task count
     #[arg(long, value_name = "COMPONENT=N")]
     pub tasks: Vec<Count>,
-    /// A setting of all components, or of one as COMPONENT.KEY; what isn't JSON is text
+    /// Set a configuration value for all components or for one; VALUE is JSON, or else a string
     #[arg(long, value_name = "[COMPONENT.]KEY=VALUE")]
     pub set: Vec<Setting>,
-    /// Cores to run on; all of the machine unless given
+    /// Run on N cores [default: all]
     #[arg(long, value_name = "N")]
     pub cores: Option<NonZeroUsize>,
-    /// What the topology promises for each spout tuple, in place of what it declares
-    #[arg(long, value_enum, value_name = "PROMISE")]
-    pub delivery: Option<Promise>,
-    /// Drains after so long
+    /// Override the topology's delivery guarantee
+    #[arg(long, value_enum, value_name = "GUARANTEE")]
+    pub delivery: Option<DeliveryArg>,
+    /// Drain and exit after this duration
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub run_for: Option<Duration>,
-    /// How long a drain may take
+    /// Limit the time to wait for in-flight tuples when draining
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     pub drain_timeout: Duration,
-    /// Shows a table of all components on stderr, this often, and once at the end
+    /// Print component metrics to stderr at this interval and on exit
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub metrics_every: Option<Duration>,
-    /// The least severe messages to log
+    /// Set the log level
     #[arg(long, value_enum, default_value_t = Level::Info)]
     pub log: Level,
 }
 
-/// A delivery mode, as it is written here.
+/// The values of `--delivery`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Promise {
-    /// Nothing is tracked.
+pub enum DeliveryArg {
+    /// Do not track tuples.
     AtMostOnce,
-    /// Every tracked tuple is acked or failed.
+    /// Ack or fail every tracked tuple.
     AtLeastOnce,
 }
 
-impl From<Promise> for Delivery {
-    fn from(promise: Promise) -> Self {
-        match promise {
-            Promise::AtMostOnce => Self::AtMostOnce,
-            Promise::AtLeastOnce => Self::AtLeastOnce,
+impl From<DeliveryArg> for Delivery {
+    fn from(delivery: DeliveryArg) -> Self {
+        match delivery {
+            DeliveryArg::AtMostOnce => Self::AtMostOnce,
+            DeliveryArg::AtLeastOnce => Self::AtLeastOnce,
         }
     }
 }
 
-/// A level of the log.
+/// The values of `--log`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Level {
-    /// Nothing.
+    /// Disable logging.
     Off,
-    /// What failed.
+    /// Log errors only.
     Error,
-    /// What needs attention.
+    /// Also log warnings.
     Warn,
-    /// What happens.
+    /// Also log progress.
     Info,
-    /// What is done for it.
+    /// Also log debugging details.
     Debug,
-    /// All there is.
+    /// Log everything.
     Trace,
 }
 
 impl Args {
-    /// Reads a command line, the program's name first.
+    /// Parses a command line whose first item is the program name.
     ///
     /// # Errors
-    /// It is wrong, or asks for help: clap tells the two apart.
+    /// Fails if the arguments are invalid or request help.
     pub fn read<S: Into<std::ffi::OsString> + Clone>(
         topology: &str,
         line: impl IntoIterator<Item = S>,
     ) -> Result<Self, clap::Error> {
-        let command = Self::command().about(format!("Runs the topology {topology:?} on this machine."));
+        let command = Self::command().about(format!("Run the topology {topology:?} on this machine"));
         Self::from_arg_matches(&command.try_get_matches_from(line)?)
     }
 }
@@ -142,7 +142,7 @@ mod tests {
     fn garbage_is_named_with_what_would_be_right() {
         for (line, hint) in [
             ("--parallelism split", "COMPONENT=N"),
-            ("--parallelism split=many", "\"many\" is no count"),
+            ("--parallelism split=many", "\"many\" is not a valid count"),
             ("--tasks =3", "COMPONENT=N"),
             ("--set nothing", "KEY=VALUE"),
             ("--set .k=1", "KEY=VALUE"),

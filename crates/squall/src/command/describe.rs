@@ -1,17 +1,19 @@
-//! A program's topology as JSON.
+//! Serializes a program's topology as JSON for `--describe`.
 
 use serde_json::json;
 use squall_runtime::{Program, Slot};
 use squall_types::topology::Checked;
 
-/// The topology as JSON, as [`Checked::describe`] gives it, so that it can be submitted. Each input says besides, in `chained`, whether it is
-/// chained when the topology runs on this many cores; `chain` is only whether its author lets it be.
+/// Returns the topology as JSON, in the submission format of [`Checked::describe`].
+///
+/// Each input has an extra `chained` key, which is `true` if the input is chained when running on `cores` cores. The
+/// `chain` key only records whether chaining is allowed.
 pub fn describe(program: &Program, cores: usize) -> serde_json::Value {
     let topology: &Checked = program.topology();
     let mut description = topology.describe();
     let chained = Slot::chained(program, cores);
     for (index, component) in topology.components().iter().enumerate() {
-        // What is chained has one input.
+        // A chained component has exactly one input.
         for number in 0..component.inputs.len() {
             description["components"][index]["inputs"][number]["chained"] = json!(chained.contains(&component.id));
         }

@@ -1,12 +1,12 @@
-//! A topology's program: its command line, and what it says.
+//! The entry point of a topology binary: runs the topology locally, describes it, or serves as a worker's slot.
 
 mod args;
 mod describe;
+mod diagnostics;
 mod settings;
 #[cfg(unix)]
 mod slot;
 mod table;
-mod talk;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -17,20 +17,25 @@ use tracing_subscriber::filter::LevelFilter;
 pub use describe::describe;
 
 use self::args::{Args, Level};
+use self::diagnostics::{CommandError, write_stderr};
+pub(crate) use self::diagnostics::{RunProblem, errors, outside};
 use self::table::Table;
-use self::talk::{CommandError, say};
-pub(crate) use self::talk::{Remainder, errors, outside};
 use crate::TopologyBuilder;
 use crate::run::{Outcome, Runner};
 
-/// Makes a program of a topology: what `fn main` calls.
+/// Runs a topology as a command-line program. Call this from `fn main` and return its exit code.
 ///
-/// Run by hand it runs the topology on this machine, until it ends by itself or Ctrl-C drains it; `--describe` prints it as JSON,
-/// and `--help` lists the rest. What it returns is the process's exit code: 0 if the topology ended or was drained with nothing
-/// left and no root given up, 1 if it couldn't start, something was left behind, or roots failed for good, 2 if the command line is wrong. Where components hang past the
-/// drain, the process is ended from here.
+/// By default, the topology runs locally until it finishes or Ctrl-C drains it. `--describe` prints it as JSON, and
+/// `--help` lists the other options. The exit code is:
 ///
-/// A worker's daemon starts it with `SQUALL_SLOT` in its environment; then it is a slot of that worker, and runs what it is told to.
+/// - 0 if the topology finished or drained completely, and no root was abandoned;
+/// - 1 if it failed to start, did not drain completely, abandoned roots, or a tick or watermark call failed;
+/// - 2 if the command line is invalid.
+///
+/// If a component is still hung after the drain, this function exits the process instead of returning.
+///
+/// A worker starts the binary with `SQUALL_SLOT` set. The process then acts as a slot and runs the executors assigned
+/// to it.
 pub fn main(topology: TopologyBuilder) -> ExitCode {
     #[cfg(unix)]
     if let Some(folder) = slot::folder() {
@@ -41,13 +46,13 @@ pub fn main(topology: TopologyBuilder) -> ExitCode {
         Args::read(&name, std::env::args_os()).map_err(CommandError::Usage).and_then(|args| act(topology, &args));
     match done {
         Ok(code) => code,
-        // Help was asked for: it goes to stdout and is no error.
+        // Requested help goes to stdout and is not an error.
         Err(CommandError::Usage(help)) if !help.use_stderr() => match help.print() {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
         },
         Err(error) => {
-            say(&error.report());
+            write_stderr(&error.report());
             error.exit_code()
         }
     }
@@ -70,11 +75,11 @@ fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandEr
         runner = runner.run_for(time);
     }
     if let Some(every) = args.metrics_every {
-        runner = runner.every(every, |progress| say(&table.next(progress.snapshot)));
+        runner = runner.every(every, |progress| write_stderr(&table.next(progress.snapshot)));
     }
     let outcome = runner.run()?;
     if args.metrics_every.is_some() {
-        say(&table.next(&outcome.last));
+        write_stderr(&table.next(&outcome.last));
     }
     Ok(end(&outcome))
 }
@@ -98,16 +103,16 @@ fn filter(level: Level) -> LevelFilter {
 
 fn log(level: LevelFilter) {
     let format = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).with_max_level(level);
-    // What the log says of itself would go to stderr as well, and end the program where that is full.
+    // The subscriber reports its own errors on stderr too, which panics if stderr is not writable.
     let format = format.log_internal_errors(false);
-    // A program that has set up its own log keeps it.
+    // Keep any subscriber that the program has already installed.
     let _ = tracing::subscriber::set_global_default(format.finish());
 }
 
-/// Says how it ended, the books last.
+/// Prints the errors and the run summary, and returns the exit code.
 fn end(outcome: &Outcome) -> ExitCode {
-    say(&outcome.report());
-    say(&format!("{outcome}\n"));
+    write_stderr(&outcome.report());
+    write_stderr(&format!("{outcome}\n"));
     let code = ExitCode::from(u8::from(!outcome.is_success()));
     if !outcome.books.hung.is_empty() {
         leave();
@@ -115,7 +120,7 @@ fn end(outcome: &Outcome) -> ExitCode {
     code
 }
 
-/// Ends the process though components are at work: what the caller's `main` would still do might wait for them.
+/// Exits the process immediately, because the rest of the caller's `main` might wait for a hung component.
 #[expect(clippy::exit, reason = "a hung thread can't be ended in any other way")]
 fn leave() -> ! {
     std::process::exit(1)

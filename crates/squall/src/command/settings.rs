@@ -1,4 +1,4 @@
-//! What the command line changes of a topology.
+//! Parses command-line overrides and applies them to a topology.
 
 use std::str::FromStr;
 
@@ -15,24 +15,24 @@ pub struct Count {
     count: u32,
 }
 
-/// A setting: `KEY=VALUE`, or `COMPONENT.KEY=VALUE`. Which of the two the topology's components tell.
+/// A `KEY=VALUE` or `COMPONENT.KEY=VALUE` override, resolved later against the topology's component IDs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Setting {
     key: String,
     value: Value,
 }
 
-/// An option's value isn't of its form.
+/// A malformed option value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// It is no `COMPONENT=N`.
-    #[error("write COMPONENT=N, as in split=4")]
+    /// The value does not match `COMPONENT=N`.
+    #[error("expected COMPONENT=N, for example split=4")]
     Count,
-    /// What stands for the number is none.
-    #[error("{0:?} is no count; write COMPONENT=N, as in split=4")]
+    /// `N` is not a valid count.
+    #[error("{0:?} is not a valid count; expected COMPONENT=N, for example split=4")]
     Number(String),
-    /// It is no `KEY=VALUE`.
-    #[error("write KEY=VALUE or COMPONENT.KEY=VALUE, as in path=/tmp/in or split.limit=10")]
+    /// The value does not match `KEY=VALUE`.
+    #[error("expected KEY=VALUE or COMPONENT.KEY=VALUE, for example path=/tmp/in or split.limit=10")]
     Setting,
 }
 
@@ -66,7 +66,7 @@ impl FromStr for Setting {
 }
 
 impl Setting {
-    /// The component it is for, and its key there. Component ids may have dots, so the longest that the topology has counts.
+    /// Splits the key into component and setting name. IDs may contain dots, so the longest matching ID wins.
     fn place<'k>(&'k self, topology: &TopologyBuilder) -> (Option<&'k str>, &'k str) {
         let components = &topology.topology().components;
         let splits = || self.key.rmatch_indices('.').map(|(at, _)| (&self.key[..at], &self.key[at + 1..]));
@@ -78,10 +78,10 @@ impl Setting {
     }
 }
 
-/// Changes the topology as the command line says.
+/// Applies the command-line overrides to the topology.
 ///
 /// # Errors
-/// A change is for a component that the topology doesn't have.
+/// Fails if an override names an unknown component.
 pub fn apply(args: &Args, topology: &mut TopologyBuilder) -> Result<(), NoSuchComponent> {
     for Count { component, count } in &args.parallelism {
         topology.set_parallelism(component, *count)?;
@@ -93,8 +93,8 @@ pub fn apply(args: &Args, topology: &mut TopologyBuilder) -> Result<(), NoSuchCo
         let (component, key) = setting.place(topology);
         topology.set_config(component, key, setting.value.clone())?;
     }
-    if let Some(promise) = args.delivery {
-        topology.delivery(promise.into());
+    if let Some(delivery) = args.delivery {
+        topology.delivery(delivery.into());
     }
     Ok(())
 }

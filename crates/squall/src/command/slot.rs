@@ -1,4 +1,4 @@
-//! A topology's program as a slot of a worker.
+//! Runs a topology binary as a slot process managed by a worker.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -7,32 +7,35 @@ use std::process::ExitCode;
 use squall_runtime::host::{self, Ended, HostError, Misfit};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::talk::{report, say};
+use super::diagnostics::{report, write_stderr};
 use crate::TopologyBuilder;
 
-/// The slot's folder, if a worker's daemon started this process.
+/// Returns the slot's directory if a worker started this process.
 pub fn folder() -> Option<PathBuf> {
     std::env::var_os("SQUALL_SLOT").map(PathBuf::from)
 }
 
-/// Runs the topology in it until the daemon asks it to end.
+/// Runs the slot until the worker stops it.
 pub fn run(topology: TopologyBuilder, folder: &Path) -> ExitCode {
     super::log(LevelFilter::INFO);
     match serve(topology, folder) {
         Ok(Ended::Whole) => ExitCode::SUCCESS,
         Ok(Ended::Hung) => super::leave(),
         Err(error) => {
-            say(&report(error.code(), &error, error.next_step()));
+            write_stderr(&report(error.code(), &error, error.next_step()));
             ExitCode::FAILURE
         }
     }
 }
 
 fn serve(topology: TopologyBuilder, folder: &Path) -> Result<Ended, HostError> {
-    // A topology is begun once in the life of a process.
+    // A process starts its topology only once.
     let topology = RefCell::new(Some(topology));
     host::run(folder, &move |described| {
-        let code = topology.borrow_mut().take().ok_or_else(|| Misfit("it was begun before".to_owned()))?;
+        let code = topology
+            .borrow_mut()
+            .take()
+            .ok_or_else(|| Misfit("the topology was already started in this process".to_owned()))?;
         code.described(described)
     })
 }

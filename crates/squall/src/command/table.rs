@@ -1,4 +1,4 @@
-//! The components' figures as a table.
+//! Formats component metrics as a table for `--metrics-every`.
 
 use std::fmt::Write as _;
 
@@ -6,24 +6,25 @@ use squall_runtime::metrics::{ComponentSnapshot, Latency, LatencySnapshot, Snaps
 
 use crate::run::Grouped;
 
-/// The widest line: blocks of columns go one below the other where there are more.
+/// The maximum line width. Columns that do not fit continue in another block below.
 const WIDTH: usize = 100;
 
-/// Writes tables, one after another. Counts, times and latencies are since the start, latencies as p50/p99; capacity is since the
-/// last table. Columns in which there is nothing to tell are left out.
+/// Formats successive metrics snapshots, omitting empty columns.
+///
+/// Counts, times and latencies (p50/p99) are cumulative. Capacity covers the time since the previous table.
 #[derive(Debug, Default)]
 pub struct Table {
     before: Option<Snapshot>,
 }
 
-/// A column: its heading, and a cell a component.
+/// A heading and one cell per component.
 struct Column {
     heading: &'static str,
     cells: Vec<String>,
 }
 
 impl Table {
-    /// The table of these figures.
+    /// Formats a snapshot and stores it as the baseline for the next table.
     pub fn next(&mut self, now: &Snapshot) -> String {
         let between_ns = now.at_ns - self.before.as_ref().map_or(0, |before| before.at_ns);
         let mut columns = counts(now);
@@ -40,7 +41,7 @@ impl Table {
     }
 }
 
-/// The counts. Those of what should not happen are shown once it has.
+/// Returns the counter columns. Pending and failure counters appear only when nonzero.
 fn counts(now: &Snapshot) -> Vec<Column> {
     type Of = fn(&ComponentSnapshot) -> u64;
     let figures: [(&'static str, bool, Of); 10] = [
@@ -64,7 +65,7 @@ fn counts(now: &Snapshot) -> Vec<Column> {
         .collect()
 }
 
-/// Latencies, queues, and how long a component has waited for receivers with room.
+/// Returns the latency, queue and backpressure columns.
 fn times(now: &Snapshot) -> Vec<Column> {
     let blocked = |component: &ComponentSnapshot| match component.blocked_ns {
         0 => "-".to_owned(),
@@ -84,7 +85,7 @@ fn times(now: &Snapshot) -> Vec<Column> {
     columns.into_iter().filter(|column| column.cells.iter().any(|cell| cell != "-")).collect()
 }
 
-/// How full the component's inboxes are. A spout has none for rows, and a chained bolt none of its own.
+/// Formats inbox utilization. Spouts and chained bolts have no inbox for rows.
 fn queue(component: &ComponentSnapshot) -> String {
     let lanes = || component.lanes.iter().filter(|lane| !lane.chained);
     let sum =
@@ -101,7 +102,7 @@ fn latency(latency: &Latency) -> String {
     if figures.count == 0 { "-".to_owned() } else { format!("{}/{}", time(figures.p50), time(figures.p99)) }
 }
 
-/// A time with two digits at least and its unit.
+/// Formats a duration in the largest unit that fits.
 fn time(ns: u64) -> String {
     const UNITS: [(f64, &str); 3] = [(1e9, "s"), (1e6, "ms"), (1e3, "us")];
     let ns = ns as f64;
@@ -115,7 +116,7 @@ fn time(ns: u64) -> String {
     )
 }
 
-/// The columns beside the first, which is to the left of each block, with so many characters a line at most.
+/// Splits `columns` into blocks at most `width` characters wide, and repeats `first` on the left of each.
 fn blocks(first: &Column, columns: Vec<Column>, width: usize) -> String {
     let mut text = String::new();
     let mut block: Vec<Column> = Vec::new();
@@ -136,9 +137,10 @@ fn blocks(first: &Column, columns: Vec<Column>, width: usize) -> String {
 
 fn write_block(first: &Column, others: &[Column], text: &mut String) {
     for line in 0..=first.cells.len() {
-        write!(text, "{:<width$}", first.line(line), width = first.width()).expect("a string takes all text");
+        write!(text, "{:<width$}", first.line(line), width = first.width()).expect("writing to a string cannot fail");
         for column in others {
-            write!(text, "  {:>width$}", column.line(line), width = column.width()).expect("a string takes all text");
+            write!(text, "  {:>width$}", column.line(line), width = column.width())
+                .expect("writing to a string cannot fail");
         }
         text.push('\n');
     }

@@ -1,4 +1,4 @@
-//! The loop that watches a running topology.
+//! Supervises a local run: starts the slot, reports progress and drains it.
 
 use std::future::Future;
 use std::pin::pin;
@@ -15,7 +15,7 @@ impl Runner<'_> {
     pub(super) async fn control(self) -> Result<Outcome, RunError> {
         let mut stops = Stops::listen(self.signals, self.stopper).map_err(RunError::NoSignals)?;
         let topology = self.program.topology().topology();
-        tracing::info!(topology = %topology.name, cores = self.options.cores, "running; a signal drains it");
+        tracing::info!(topology = %topology.name, cores = self.options.cores, "running; press Ctrl-C to drain");
         let slot = tokio::select! {
             biased;
             started = Slot::start(&self.program, &self.options) => started?,
@@ -23,14 +23,14 @@ impl Runner<'_> {
         };
         let mut watch = Watch::new(slot.monitor(), topology.delivery, self.display);
         let cause = watch.during(run(&slot, &mut stops, self.run_for)).await;
-        tracing::info!(?cause, timeout = ?self.drain_timeout, "draining; a second signal ends at once");
+        tracing::info!(?cause, timeout = ?self.drain_timeout, "draining; press Ctrl-C again to exit immediately");
         watch.draining = Some(Instant::now());
         let drained = watch.during(drain(slot, &mut stops, self.drain_timeout)).await;
         Ok(watch.outcome(cause, drained))
     }
 }
 
-/// Lets the slot run until something ends it.
+/// Waits until the topology finishes, is stopped or reaches its time limit.
 async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause {
     let time_up = async {
         match run_for {
@@ -46,7 +46,7 @@ async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause
     }
 }
 
-/// Drains the slot; `None` if it was told to end at once.
+/// Drains the slot. Returns `None` if a stop request interrupts the drain.
 async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<Books> {
     tokio::select! {
         biased;
@@ -55,7 +55,7 @@ async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<Books
     }
 }
 
-/// Shows the figures while other things are waited for.
+/// Reports progress periodically while awaiting another future.
 struct Watch<'a> {
     monitor: Monitor,
     delivery: Delivery,

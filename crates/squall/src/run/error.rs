@@ -1,27 +1,27 @@
-//! Why a run didn't begin.
+//! Errors that prevent a local run from starting.
 
 use squall_runtime::StartError;
 use squall_types::Code;
 
-/// Why a topology couldn't be run.
+/// The error returned by [`Runner::run`](super::Runner::run).
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The topology doesn't start.
+    /// The topology failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The thread that watches can't wait for anything.
-    #[error("the system gives no means to wait for timers and signals")]
+    /// The supervising thread's async runtime could not be created.
+    #[error("failed to create the async runtime")]
     NoRuntime(#[source] std::io::Error),
-    /// Signals can't be listened for.
-    #[error("the system doesn't let this process listen for Ctrl-C and SIGTERM")]
+    /// The signal handlers could not be installed.
+    #[error("failed to install handlers for Ctrl-C and SIGTERM")]
     NoSignals(#[source] std::io::Error),
-    /// It was told to stop while components were still being prepared.
+    /// The run was stopped while components were being prepared.
     #[error("stopped before all components were prepared; nothing was emitted")]
     Interrupted,
 }
 
 impl RunError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::Start(error) => error.code(),
@@ -30,14 +30,12 @@ impl RunError {
         }
     }
 
-    /// What to do about it.
+    /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         match self {
             Self::Start(error) => error.next_step(),
             Self::NoRuntime(_) | Self::NoSignals(_) => "raise the limit of open files for this user",
-            Self::Interrupted => {
-                "start it again; if it was stopped because it hung, look at what prepare and open wait for"
-            }
+            Self::Interrupted => "run it again; if startup hangs, check for blocking calls in prepare and open",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Running a topology in this process, from its start to its books.
+//! Runs a topology in the current process and reports its outcome.
 
 mod control;
 mod error;
@@ -15,25 +15,26 @@ pub(crate) use outcome::Grouped;
 pub use outcome::{Cause, Outcome};
 pub use stops::Stopper;
 
-/// The figures of a running topology, as its display is given them.
+/// The progress of a running topology, passed to the [`Runner::every`] callback.
 #[derive(Debug)]
 pub struct Progress<'a> {
-    /// All figures.
+    /// The current metrics.
     pub snapshot: &'a Snapshot,
-    /// How long it has been running.
+    /// The time since the topology started.
     pub running_for: Duration,
-    /// Spouts have stopped, and what is in flight finishes.
+    /// Whether spouts have stopped and in-flight tuples are finishing.
     pub draining: bool,
 }
 
 type Show<'a> = Box<dyn FnMut(&Progress<'_>) + Send + 'a>;
 
-/// Runs a program on this machine until it ends by itself, its time is up, or it is told to stop: by Ctrl-C, SIGTERM, or a
-/// [`Stopper`]. Then it is drained: spouts stop, and what is in flight has until the drain's timeout to finish. Told a second
-/// time, it ends at once.
+/// Runs a program locally until it finishes, reaches its time limit, or is stopped by Ctrl-C, SIGTERM or a [`Stopper`].
 ///
-/// The thread that calls [`run`](Self::run) does nothing but watch, so signals, deadlines and the display work whatever a
-/// component does.
+/// The runner then drains the topology: spouts stop, and in-flight tuples have until the drain timeout to finish. A
+/// second stop request ends the run immediately.
+///
+/// The thread that calls [`run`](Self::run) only supervises, so a hung component cannot block signals, deadlines or
+/// progress reports.
 #[must_use = "a runner does nothing until `run` is called"]
 pub struct Runner<'a> {
     program: Program,
@@ -46,10 +47,10 @@ pub struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    /// How long a drain may take unless [`drain_timeout`](Self::drain_timeout) says otherwise.
+    /// The default for [`drain_timeout`](Self::drain_timeout).
     pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Runs this program.
+    /// Creates a runner with default options.
     pub fn new(program: Program) -> Self {
         Self {
             program,
@@ -62,47 +63,47 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// How the slot is run: cores, bounds.
+    /// Sets runtime options, such as the core count and queue limits.
     pub fn options(mut self, options: Options) -> Self {
         self.options = options;
         self
     }
 
-    /// How long what is in flight may take to finish once spouts have stopped.
+    /// Sets how long in-flight tuples may take to finish after spouts stop.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.drain_timeout = timeout;
         self
     }
 
-    /// Drains the topology after so long.
+    /// Drains the topology after it has run for `time`.
     pub fn run_for(mut self, time: Duration) -> Self {
         self.run_for = Some(time);
         self
     }
 
-    /// Leaves Ctrl-C and SIGTERM to the caller.
+    /// Disables the runner's handling of Ctrl-C and SIGTERM.
     pub fn without_signals(mut self) -> Self {
         self.signals = false;
         self
     }
 
-    /// Calls `show` with the figures every so often, also while the topology drains. The last figures are in the [`Outcome`].
+    /// Calls `show` at the given interval, including during the drain. The final metrics are in the [`Outcome`].
     ///
-    /// `show` runs on the thread that watches: while it does, nothing else is seen.
+    /// `show` runs on the supervising thread, so signals and deadlines wait until it returns.
     pub fn every(mut self, every: Duration, show: impl FnMut(&Progress<'_>) + Send + 'a) -> Self {
         self.display = Some((every, Box::new(show)));
         self
     }
 
-    /// Something that stops the run, from any thread.
+    /// Returns a handle that stops the run from any thread.
     pub fn stopper(&self) -> Stopper {
         self.stopper.clone()
     }
 
-    /// Runs the program to its end. Blocks; within a tokio runtime it must have a thread of its own.
+    /// Runs the program and blocks until it ends. From async code, call this on a dedicated thread.
     ///
     /// # Errors
-    /// It couldn't be started, or was stopped before it had. However it ends after that is an [`Outcome`].
+    /// Fails if the topology cannot start or is stopped during startup. Later failures are reported in the [`Outcome`].
     pub fn run(self) -> Result<Outcome, RunError> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(RunError::NoRuntime)?;

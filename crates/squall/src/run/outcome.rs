@@ -1,4 +1,4 @@
-//! How a run ended.
+//! The result of a local run and its one-line summary.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,50 +8,50 @@ use squall_runtime::Books;
 use squall_runtime::metrics::Snapshot;
 use squall_types::topology::Delivery;
 
-use crate::command::{Remainder, errors, outside};
+use crate::command::{RunProblem, errors, outside};
 
-/// Why a run ended.
+/// The reason a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// Every spout was done, and all that was in flight with it.
+    /// Every spout finished and no tuples remained in flight.
     Finished,
-    /// It had run for as long as it was to.
+    /// The run reached its time limit.
     TimeUp,
-    /// It was told to stop: by a signal, or by a [`Stopper`](super::Stopper).
+    /// A signal or a [`Stopper`](super::Stopper) stopped the run.
     Stopped,
 }
 
-/// How a run ended, with its last figures. Displayed as one line: what was acked, failed and left.
+/// The result of a run. Its `Display` implementation prints a one-line delivery summary.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// What became of all roots.
+    /// The delivery statistics of all spouts.
     pub books: Books,
-    /// All figures, after the drain.
+    /// The final metrics, taken after the drain.
     pub last: Snapshot,
-    /// Why it ended.
+    /// The reason the run ended.
     pub cause: Cause,
-    /// From its start to its end.
+    /// The duration of the run, including the drain.
     pub ran_for: Duration,
-    /// How long the drain took.
+    /// The duration of the drain.
     pub drained_in: Duration,
-    /// What was promised for each spout tuple: at most once the books know nothing of acks.
+    /// The delivery guarantee. At-most-once runs count no acks.
     pub delivery: Delivery,
 }
 
 impl Outcome {
-    /// Whether nothing was left behind: no root is pending, no row in flight, no component at work.
+    /// Returns `true` if no root is pending, no row is in flight and no component is hung.
     pub fn is_whole(&self) -> bool {
         self.books.is_whole()
     }
 
-    /// All that there is to say of what went wrong, to be shown before the last line: each component's errors, and what was given
-    /// up or left behind, with its cause and next step. Empty if nothing did.
+    /// Formats each component's errors and any abandoned or unfinished work, with suggested fixes. Returns an empty
+    /// string if there were no problems.
     pub fn report(&self) -> String {
         let errors = self.last.components.iter().filter_map(errors);
-        errors.chain(Remainder::of(&self.books, &self.last).iter().map(Remainder::report)).collect()
+        errors.chain(RunProblem::of(&self.books, &self.last).iter().map(RunProblem::report)).collect()
     }
 
-    /// Whether all went well: nothing was left behind, no root that failed was given up, and no tick or watermark failed.
+    /// Returns `true` if the topology drained completely, no root was abandoned and no tick or watermark call failed.
     pub fn is_success(&self) -> bool {
         self.is_whole() && self.books.given_up == 0 && outside(&self.last) == 0
     }
@@ -70,7 +70,7 @@ impl fmt::Display for Outcome {
             let failed = bolts.map(|bolt| bolt.total.failed).sum();
             return write!(
                 f,
-                "{how} {:.1} s, at most once, so no acks: {} emitted, {} failed in bolts",
+                "{how} {:.1} s (at most once, acks disabled): {} emitted, {} failed in bolts",
                 time.as_secs_f64(),
                 Grouped(books.emitted),
                 Grouped(failed),
@@ -90,7 +90,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// A number with commas between its thousands.
+/// Displays a number with thousands separators.
 pub(crate) struct Grouped(pub u64);
 
 impl fmt::Display for Grouped {
@@ -156,7 +156,7 @@ mod tests {
             });
         }
         let outcome = Outcome { last, delivery: Delivery::AtMostOnce, ..outcome(Cause::Finished, books) };
-        let line = "ended after 3.2 s, at most once, so no acks: 12,345 emitted, 1,002 failed in bolts";
+        let line = "ended after 3.2 s (at most once, acks disabled): 12,345 emitted, 1,002 failed in bolts";
         assert_eq!(outcome.to_string(), line);
     }
 

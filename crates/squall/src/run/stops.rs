@@ -1,36 +1,37 @@
-//! What can stop a run: signals, and a handle.
+//! Receives stop requests from signals and [`Stopper`] handles.
 
 use std::io;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-/// Stops a run from any thread, as Ctrl-C does: once to drain it, once more to end it at once.
+/// A handle that stops a run from any thread. As with Ctrl-C, the first request drains the topology and the second ends
+/// it immediately.
 #[derive(Clone, Debug, Default)]
 pub struct Stopper {
     called: Arc<Notify>,
 }
 
 impl Stopper {
-    /// Stops the run. Before the run has begun, this is kept.
+    /// Requests a stop. A request made before the run starts is remembered.
     pub fn stop(&self) {
         self.called.notify_one();
     }
 }
 
-/// Everything that can stop a run.
+/// The sources of stop requests.
 pub(super) struct Stops {
     signals: Option<Signals>,
     stopper: Stopper,
 }
 
 impl Stops {
-    /// From here on signals come here, if they are asked for, instead of ending the process.
+    /// Starts listening. If `signals` is set, Ctrl-C and SIGTERM no longer terminate the process.
     pub fn listen(signals: bool, stopper: Stopper) -> io::Result<Self> {
         Ok(Self { signals: signals.then(Signals::listen).transpose()?, stopper })
     }
 
-    /// Returns when the run is told to stop.
+    /// Waits for the next stop request.
     pub async fn next(&mut self) {
         let signal = async {
             match &mut self.signals {

@@ -1,4 +1,4 @@
-//! One bolt alone.
+//! A harness for unit testing a single bolt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,54 +18,54 @@ use super::EPOCH;
 use super::rows::{Capture, Rows, values};
 use super::time::StoppedTime;
 
-/// Key groups, as a topology has them unless it says otherwise.
+/// A topology's default number of key groups.
 const GROUPS: u16 = 1_024;
-/// The bolt's task; 1 is the one that its rows come from.
+/// The bolt's task ID. Input rows come from task 1.
 const TASK: TaskId = TaskId::new(2);
 
-/// What became of a row that a bolt was given.
+/// The outcome of a row passed to a bolt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowFate {
-    /// It was acked, and so was everything the bolt held for it.
+    /// The row and all its tokens were acked.
     Acked,
-    /// It failed; with what was said, if anything.
+    /// The row failed. Contains the error message, if any.
     Failed(Option<String>),
-    /// The bolt keeps it.
+    /// The bolt still holds a token for the row.
     Kept,
 }
 
-/// A row's number, to ask for its fate later.
+/// Identifies an input row, so that a test can query its outcome later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowNumber(u64);
 
-/// What a bolt did with a row.
+/// The result of passing one row to a bolt.
 #[derive(Clone, Debug)]
 pub struct Executed {
-    /// The row.
+    /// The input row's number.
     pub number: RowNumber,
-    /// What the bolt emitted.
+    /// The rows that the bolt emitted.
     pub rows: Rows,
-    /// What became of the row so far.
+    /// The row's outcome when the call returned.
     pub fate: RowFate,
 }
 
 impl Executed {
-    /// What the bolt emitted on its only stream, as structs that derive `Tuple`.
+    /// Reads the emitted rows as `T`. Intended for bolts with a single output stream.
     ///
     /// # Panics
-    /// A row isn't one of those.
+    /// Panics if a row cannot be read as `T`.
     #[track_caller]
     pub fn read<'a, T: FromTuple<'a>>(&'a self) -> Vec<T> {
         self.rows.read()
     }
 }
 
-/// What a bolt did at a tick or a watermark.
+/// The result of a tick, a watermark or a restart.
 #[derive(Clone, Debug)]
 pub struct Reacted {
-    /// What the bolt emitted.
+    /// The rows that the bolt emitted.
     pub rows: Rows,
-    /// What it said, if it failed or panicked.
+    /// The error message, if the call failed or panicked.
     pub failure: Option<String>,
 }
 
@@ -74,9 +74,10 @@ struct InputStream {
     key: Vec<u16>,
 }
 
-/// A bolt alone: given rows, ticks, watermarks and time one by one, on the code that runs it in a topology.
+/// Tests a single bolt one call at a time, with the production runtime and a manual clock.
 ///
-/// It is prepared at the first call, or by [`prepare`](Self::prepare) where that is what is tested. What is set, is set before.
+/// Configure inputs and settings first. The harness prepares the bolt on first use; call [`prepare`](Self::prepare)
+/// directly to test preparation errors.
 ///
 /// ```
 /// use squall::testing::{BoltHarness, RowFate};
@@ -109,11 +110,12 @@ pub struct BoltHarness {
     capture: Arc<Capture>,
     time: StoppedTime,
     running: Option<BoltDriver>,
-    fates: BTreeMap<u64, RowFate>,
+    outcomes: BTreeMap<u64, RowFate>,
 }
 
 impl BoltHarness {
-    /// A bolt that `make` makes, and makes again after a panic. It needs an [`input`](Self::input).
+    /// Creates a harness. `make` creates the bolt, and recreates it after a panic. Add an [`input`](Self::input) before
+    /// executing rows.
     pub fn new<B: Bolt>(make: impl Fn() -> B + Send + Sync + 'static) -> Self {
         Self {
             make: Arc::new(move || Box::new(make())),
@@ -122,17 +124,17 @@ impl BoltHarness {
             capture: Arc::new(Capture::new(EPOCH)),
             time: StoppedTime::new(EPOCH),
             running: None,
-            fates: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
         }
     }
 
-    /// Takes a stream with these fields, as the default stream of a component called `input`.
+    /// Adds an input with these fields, as the default stream of a component named `input`.
     #[must_use]
     pub fn input<N: AsRef<str>>(self, fields: impl IntoIterator<Item = N>) -> Self {
         self.input_from("input", StreamId::default_stream().as_str(), fields)
     }
 
-    /// Takes a stream of a component, with these fields.
+    /// Adds an input with these fields from the given component and stream.
     #[must_use]
     pub fn input_from<N: AsRef<str>>(
         mut self,
@@ -145,14 +147,14 @@ impl BoltHarness {
         self
     }
 
-    /// Keys the input added last by these fields, as a fields grouping does, so that the bolt can keep keyed state.
+    /// Applies a fields grouping to the most recently added input, so that the bolt can use keyed state.
     ///
     /// # Panics
-    /// There is no input, or it has no such field.
+    /// Panics if there is no input or a key field does not exist.
     #[must_use]
     #[track_caller]
     pub fn keyed<N: AsRef<str>>(mut self, key: impl IntoIterator<Item = N>) -> Self {
-        let input = self.inputs.last_mut().expect("an input is added before it is keyed");
+        let input = self.inputs.last_mut().expect("call `input` before `keyed`");
         let position = |name: N| {
             let position = input.schema.fields().position(name.as_ref());
             let position = position.unwrap_or_else(|| panic!("the input has no field {:?}", name.as_ref()));
@@ -162,7 +164,7 @@ impl BoltHarness {
         self
     }
 
-    /// A setting, as the topology would give it.
+    /// Sets a configuration value for the bolt.
     #[must_use]
     pub fn config(mut self, key: &str, value: impl Into<serde_json::Value>) -> Self {
         self.config.insert(key.to_owned(), value.into());
@@ -206,7 +208,7 @@ impl BoltHarness {
     /// Prepares the bolt.
     ///
     /// # Errors
-    /// What its `prepare` said.
+    /// Returns the error from the bolt's `prepare`.
     pub fn prepare(&mut self) -> Result<(), Failure> {
         let schemas = self.inputs.iter().map(|input| input.schema.clone()).collect();
         let make = self.make.clone();
@@ -222,25 +224,25 @@ impl BoltHarness {
         if self.running.is_none()
             && let Err(failure) = self.prepare()
         {
-            panic!("the bolt can't be prepared: {failure:?}");
+            panic!("failed to prepare the bolt: {failure:?}");
         }
         let driver = self.running.as_mut().expect("it was just prepared");
         self.time.inside(|| work(driver))
     }
 
-    /// Gives the bolt a row of its first input.
+    /// Executes a row from the first input.
     ///
     /// # Panics
-    /// The row doesn't fit the input, there is none, or the bolt can't be prepared.
+    /// Panics if there is no input, the row has the wrong number of values, or `prepare` fails.
     #[track_caller]
     pub fn execute(&mut self, row: impl IntoRow) -> Executed {
         self.give(0, values(row))
     }
 
-    /// Gives the bolt a row of the input from this component and stream.
+    /// Executes a row from the given component and stream.
     ///
     /// # Panics
-    /// There is no such input, the row doesn't fit it, or the bolt can't be prepared.
+    /// Panics if the input does not exist, the row has the wrong number of values, or `prepare` fails.
     #[track_caller]
     pub fn execute_from(&mut self, component: &str, stream: &str, row: impl IntoRow) -> Executed {
         let is = |schema: &Schema| schema.component().as_str() == component && schema.stream().as_str() == stream;
@@ -265,98 +267,98 @@ impl BoltHarness {
         };
         let before = self.errors();
         let number = RowNumber(self.drive(|bolt| bolt.execute(input, group, values)));
-        self.take_fates(before);
+        self.take_outcomes(before);
         Executed { number, rows: self.capture.take().rows, fate: self.fate(number) }
     }
 
-    /// Calls that failed so far.
+    /// Returns the number of failed calls.
     fn errors(&self) -> u64 {
         self.running.as_ref().map_or(0, |bolt| bolt.metrics().errors.failures + bolt.metrics().errors.panics)
     }
 
-    /// What the last call said if it failed, given the failures before it.
-    fn said_since(&self, before: u64) -> Option<String> {
+    /// Returns the last error message if the error count has grown past `before`.
+    fn error_since(&self, before: u64) -> Option<String> {
         let last = self.running.as_ref().and_then(|bolt| bolt.metrics().errors.last);
         last.filter(|_| self.errors() > before)
     }
 
-    fn take_fates(&mut self, errors_before: u64) {
-        let said = self.said_since(errors_before);
+    fn take_outcomes(&mut self, errors_before: u64) {
+        let error = self.error_since(errors_before);
         for (row, outcome) in self.running.iter_mut().flat_map(BoltDriver::take_settled) {
             let fate = match outcome {
                 Outcome::Acked => RowFate::Acked,
-                Outcome::Failed(_) => RowFate::Failed(said.clone()),
+                Outcome::Failed(_) => RowFate::Failed(error.clone()),
             };
-            self.fates.insert(row, fate);
+            self.outcomes.insert(row, fate);
         }
     }
 
-    /// What became of a row so far: tokens that came back since are taken into account.
+    /// Returns a row's current outcome, taking into account tokens acked or failed since it was executed.
     pub fn fate(&mut self, row: RowNumber) -> RowFate {
         let errors = self.errors();
         self.drive(BoltDriver::settle);
-        self.take_fates(errors);
-        self.fates.get(&row.0).cloned().unwrap_or(RowFate::Kept)
+        self.take_outcomes(errors);
+        self.outcomes.get(&row.0).cloned().unwrap_or(RowFate::Kept)
     }
 
     #[track_caller]
     fn react(&mut self, call: impl FnOnce(&mut BoltDriver)) -> Reacted {
         let before = self.errors();
         self.drive(call);
-        self.take_fates(self.errors());
-        Reacted { rows: self.capture.take().rows, failure: self.said_since(before) }
+        self.take_outcomes(self.errors());
+        Reacted { rows: self.capture.take().rows, failure: self.error_since(before) }
     }
 
-    /// Gives the bolt a tick.
+    /// Calls the bolt's `tick`.
     ///
     /// # Panics
-    /// The bolt can't be prepared.
+    /// Panics if `prepare` fails.
     #[track_caller]
     pub fn tick(&mut self) -> Reacted {
         self.react(BoltDriver::tick)
     }
 
-    /// Tells the bolt that the watermark has risen; [`Timestamp::MAX`] ends the input.
+    /// Advances the watermark. [`Timestamp::MAX`] marks the end of input.
     ///
     /// # Panics
-    /// The bolt can't be prepared.
+    /// Panics if `prepare` fails.
     #[track_caller]
     pub fn watermark(&mut self, to: Timestamp) -> Reacted {
         self.react(|bolt| bolt.watermark(to))
     }
 
-    /// Stops the bolt as if it had panicked between two rows, and starts it anew: what it kept fails, keyed state stays.
+    /// Restarts the bolt as if it had panicked between two rows. Its kept tuples fail and its keyed state survives.
     ///
     /// # Panics
-    /// The bolt can't be prepared.
+    /// Panics if `prepare` fails.
     #[track_caller]
     pub fn kill(&mut self) -> Reacted {
         self.react(BoltDriver::kill)
     }
 
-    /// Ends the bolt in an orderly way.
+    /// Shuts the bolt down gracefully.
     ///
     /// # Panics
-    /// The bolt can't be prepared.
+    /// Panics if `prepare` fails.
     #[track_caller]
     pub fn cleanup(&mut self) {
         self.drive(BoltDriver::cleanup);
     }
 
-    /// Moves the clock. It doesn't move by itself.
+    /// Advances the clock, which is otherwise paused.
     pub fn advance(&mut self, by: Duration) {
         self.time.advance(by);
     }
 
-    /// The time that the bolt sees.
+    /// Returns the simulated time.
     pub fn now(&self) -> Timestamp {
         self.time.inside(|| self.time.clock.now())
     }
 
-    /// All entries of the bolt's keyed state of this name.
+    /// Returns a copy of the named keyed state table.
     ///
     /// # Panics
-    /// The state has other types, or the bolt can't be prepared.
+    /// Panics if the table has different types or `prepare` fails.
     #[track_caller]
     pub fn state<K: StateKey + Ord, V: serde::Serialize + serde::de::DeserializeOwned + Clone + Send + 'static>(
         &mut self,
@@ -373,7 +375,7 @@ impl BoltHarness {
         })
     }
 
-    /// The bolt's own counters, gauges and histograms.
+    /// Returns the bolt's user-defined metrics.
     pub fn metrics(&self) -> UserSnapshot {
         self.running.as_ref().map(BoltDriver::user_metrics).unwrap_or_default()
     }

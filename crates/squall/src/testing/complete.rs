@@ -1,4 +1,4 @@
-//! Running a topology to its end.
+//! Runs a topology to completion in simulated time and captures its output.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -17,7 +17,7 @@ use super::rows::{Capture, Rows};
 use super::{EPOCH, Faults, simulate};
 use crate::TopologyBuilder;
 
-/// How a topology is completed.
+/// Options for [`complete_topology`].
 #[derive(Clone, Debug)]
 pub struct CompleteOptions {
     mocks: Vec<(ComponentId, Mock)>,
@@ -42,12 +42,12 @@ impl Default for CompleteOptions {
 }
 
 impl CompleteOptions {
-    /// Every spout as it is, no faults, seed 0.
+    /// Creates options with no mocks, no faults and seed 0.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Puts given rows in the place of a spout.
+    /// Replaces a spout with a mock that emits `rows`.
     #[must_use]
     pub fn mock(mut self, spout: &str, rows: impl Into<Mock>) -> Self {
         self.mocks.push((spout.into(), rows.into()));
@@ -61,28 +61,28 @@ impl CompleteOptions {
         self
     }
 
-    /// What edge ids and hash maps are seeded with. The same seed gives the same rows in the same order.
+    /// Sets the seed for edge IDs and hash maps. The same seed produces the same rows in the same order.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
     }
 
-    /// What the clock shows at the start; [`EPOCH`] unless set.
+    /// Sets the clock's start time. Defaults to [`EPOCH`].
     #[must_use]
     pub fn epoch(mut self, epoch: Timestamp) -> Self {
         self.epoch = epoch;
         self
     }
 
-    /// How long, in simulated time, the topology goes on once all is done: for bolts that emit on a tick.
+    /// Keeps the topology running for this much simulated time after it finishes, for bolts that emit on ticks.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// The most simulated time that it may take; a day unless set.
+    /// Limits the run's simulated duration. Defaults to one day.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
@@ -90,29 +90,29 @@ impl CompleteOptions {
     }
 }
 
-/// How a root ended.
+/// The final outcome of a root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Everything made of it was acked.
+    /// Every tuple in the root's tree was acked.
     Acked,
-    /// It failed, and wasn't emitted again.
+    /// The root failed and was not replayed.
     Failed(FailureKind),
-    /// The topology is at most once: nobody knows.
+    /// The outcome is unknown because delivery is at most once.
     Untracked,
 }
 
-/// A root and its end.
+/// A spout tuple and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Root {
-    /// The mock row, from 0; `None` for a spout that wasn't mocked.
+    /// The zero-based index of the mock row, or `None` if the spout was not mocked.
     pub row: Option<usize>,
-    /// How it ended.
+    /// The final outcome.
     pub fate: Fate,
-    /// How often it was emitted; more than once only with [`Mock::replay`].
+    /// The number of times the row was emitted. Exceeds 1 only with [`Mock::replay`].
     pub attempts: u32,
 }
 
-/// A topology that has run to its end, and all that it did.
+/// The output, root outcomes and metrics of a completed topology.
 #[derive(Clone, Debug)]
 pub struct Completed {
     rows: BTreeMap<(ComponentId, StreamId), Rows>,
@@ -123,64 +123,65 @@ pub struct Completed {
 }
 
 impl Completed {
-    /// What a component emitted on a stream, in order.
+    /// Returns the rows that a component emitted on a stream, in order.
     ///
     /// # Panics
-    /// There is no such component, or it declares no such stream.
+    /// Panics if the component or stream does not exist.
     #[track_caller]
     pub fn rows(&self, component: &str, stream: &str) -> &Rows {
         self.rows.get(&(component.into(), stream.into())).unwrap_or_else(|| {
             let known: Vec<_> = self.rows.keys().map(|(component, stream)| format!("{component}/{stream}")).collect();
-            panic!("nothing is called {component}/{stream}; there are {}", known.join(", "))
+            panic!("unknown stream {component}/{stream}; available streams: {}", known.join(", "))
         })
     }
 
-    /// What a component emitted on its default stream, as structs that derive `Tuple`.
+    /// Reads the rows of a component's default stream as `T`.
     ///
     /// # Panics
-    /// There is no such component, it declares no default stream, or its rows aren't those.
+    /// Panics if the component or its default stream does not exist, or a row cannot be read as `T`.
     #[track_caller]
     pub fn read<'a, T: FromTuple<'a>>(&'a self, component: &str) -> Vec<T> {
         self.rows(component, StreamId::default_stream().as_str()).read()
     }
 
-    /// What every stream got, in the order of the names.
+    /// Iterates over all streams and their rows, sorted by component and stream name.
     pub fn streams(&self) -> impl Iterator<Item = (&ComponentId, &StreamId, &Rows)> {
         self.rows.iter().map(|((component, stream), rows)| (component, stream, rows))
     }
 
-    /// The roots of a spout: in the order of a mock's rows, else of their emission, task by task. A spout that wasn't mocked
-    /// has none in an at-most-once topology.
+    /// Returns a spout's roots: in row order for a mock, otherwise by task and then in emission order.
+    ///
+    /// With at-most-once delivery, only mocked spouts have roots.
     ///
     /// # Panics
-    /// There is no such spout.
+    /// Panics if the spout does not exist.
     #[track_caller]
     pub fn roots(&self, spout: &str) -> &[Root] {
         self.roots.get(&ComponentId::from(spout)).unwrap_or_else(|| {
             let known: Vec<_> = self.roots.keys().map(ComponentId::as_str).collect();
-            panic!("no spout is called {spout}; there are {}", known.join(", "))
+            panic!("unknown spout {spout}; available spouts: {}", known.join(", "))
         })
     }
 
-    /// All components' figures at the end.
+    /// Returns the final metrics of all components.
     pub fn metrics(&self) -> &Snapshot {
         &self.metrics
     }
 
-    /// What became of the tracked roots, over all spouts. Each emission of a replayed row counts.
+    /// Returns the delivery statistics of all spouts. Each attempt of a replayed row counts separately.
     pub fn books(&self) -> &Books {
         &self.books
     }
 
-    /// How much simulated time it took.
+    /// Returns the run's simulated duration.
     pub fn elapsed(&self) -> Duration {
         self.elapsed
     }
 
-    /// Asserts that every root of every spout was acked in the end.
+    /// Asserts that every root was eventually acked.
     ///
     /// # Panics
-    /// One wasn't; the message names it.
+    /// Panics on the first root that was not acked.
     #[track_caller]
     pub fn assert_all_acked(&self) {
         for (spout, roots) in &self.roots {
@@ -191,12 +192,12 @@ impl Completed {
     }
 }
 
-/// Runs a topology under simulated time until every spout is done and every tracked root has been acked or has failed.
+/// Runs a topology in simulated time until every spout is done and every root is acked or failed.
 ///
-/// Spouts that aren't mocked must be finite. See the [module's guide](crate::testing).
+/// Spouts that are not mocked must be finite. See the [module documentation](crate::testing) for examples.
 ///
 /// # Errors
-/// The topology is wrong, a mock doesn't fit it, a component can't be prepared, or the limit of simulated time has passed.
+/// Fails if the topology or a mock is invalid, a component fails to start, or the time limit is reached.
 pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions) -> Result<Completed, CompleteError> {
     let mocks = put_mocks(&mut builder, &options)?;
     options.faults.inject(&mut builder, true)?;
@@ -231,7 +232,7 @@ pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions)
     Ok(Completed { rows, roots, metrics, books, elapsed })
 }
 
-/// A task's roots in the order in which they were emitted; those emitted together, in that in which they ended.
+/// Returns a task's roots in emission order, breaking ties by completion order.
 fn as_roots(settled: &[(u64, Outcome)]) -> Vec<Root> {
     let mut settled = settled.to_vec();
     settled.sort_by_key(|(emitted_ns, _)| *emitted_ns);
@@ -261,7 +262,7 @@ fn put_mocks(
     Ok(mocks)
 }
 
-/// Rows that don't fit would be refused one by one, again and again.
+/// Validates mock rows before the run, which would otherwise reject them repeatedly.
 fn check(spout: &Component, mock: &Mock) -> Result<(), CompleteError> {
     for (row, MockRow { stream, to, values }) in mock.rows.iter().enumerate() {
         let declared = spout.streams.iter().find(|declared| declared.id == *stream);

@@ -1,4 +1,4 @@
-//! Why a topology can't be completed.
+//! Errors returned by the test kit.
 
 use std::time::Duration;
 
@@ -6,40 +6,42 @@ use squall_runtime::StartError;
 use squall_types::topology::{Invalid, NoSuchComponent};
 use squall_types::{Code, ComponentId, StreamId};
 
-/// Why a topology can't be completed, or faults can't be injected.
+/// An error from running a topology under test or injecting faults into it.
 #[derive(Debug, thiserror::Error)]
 pub enum CompleteError {
-    /// The topology is wrong.
+    /// The topology is invalid.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The test names a component that isn't there.
+    /// The test names an unknown component.
     #[error(transparent)]
     NoSuchComponent(#[from] NoSuchComponent),
-    /// A component can't be prepared.
+    /// The topology failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// A mock takes the place of a bolt.
+    /// A mock targets a bolt.
     #[error("{component} is a bolt: only a spout can be mocked")]
     NotASpout {
         /// The component.
         component: ComponentId,
     },
-    /// A fault is for the calls of a spout.
+    /// A per-tuple fault targets a spout.
     #[error("{component} is a spout: only a bolt's tuples can be failed, delayed or made to panic")]
     NotABolt {
         /// The component.
         component: ComponentId,
     },
     /// A mock row is on a stream that the spout doesn't declare.
-    #[error("row {row} of the mock for {component} is on stream {stream:?}, which isn't declared; there are {known}")]
+    #[error(
+        "row {row} of the mock for {component} is on stream {stream:?}, which is undeclared; declared streams: {known}"
+    )]
     MockStream {
         /// The spout.
         component: ComponentId,
-        /// The row, from 0.
+        /// The zero-based row index.
         row: usize,
-        /// The stream that it names.
+        /// The row's stream.
         stream: StreamId,
-        /// What there is.
+        /// The declared streams.
         known: String,
     },
     /// A mock row has more or fewer values than its stream has fields.
@@ -47,16 +49,16 @@ pub enum CompleteError {
     MockRow {
         /// The spout.
         component: ComponentId,
-        /// The row, from 0.
+        /// The zero-based row index.
         row: usize,
-        /// Its stream.
+        /// The row's stream.
         stream: StreamId,
-        /// Its values.
+        /// The number of values in the row.
         values: usize,
         /// The stream's fields.
         fields: String,
     },
-    /// A mock row names a receiver where its stream takes none, or none where it must.
+    /// A mock row has a receiver on a regular stream, or lacks one on a direct stream.
     #[error(
         "row {row} of the mock for {component} names {} receiver, but stream {stream:?} is {}direct",
         if *direct { "no" } else { "a" },
@@ -65,25 +67,25 @@ pub enum CompleteError {
     MockDirect {
         /// The spout.
         component: ComponentId,
-        /// The row, from 0.
+        /// The zero-based row index.
         row: usize,
-        /// Its stream.
+        /// The row's stream.
         stream: StreamId,
-        /// Whether it is direct.
+        /// Whether the stream is direct.
         direct: bool,
     },
-    /// The topology didn't come to its end.
-    #[error("after {limit:?} of simulated time the topology still runs, with {pending} roots pending")]
+    /// The topology did not finish within the time limit.
+    #[error("after {limit:?} of simulated time the topology is still running, with {pending} roots pending")]
     Unfinished {
-        /// The limit.
+        /// The limit, in simulated time.
         limit: Duration,
-        /// Roots pending then.
+        /// The number of roots still pending.
         pending: u64,
     },
 }
 
 impl CompleteError {
-    /// The error's stable code; `None` for a topology that is wrong, whose problems have one each.
+    /// Returns the stable error code, or `None` for an invalid topology, where each problem has its own code.
     pub fn code(&self) -> Option<Code> {
         match self {
             Self::Invalid(_) => None,

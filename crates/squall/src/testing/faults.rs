@@ -1,4 +1,4 @@
-//! Faults on purpose, by a seed.
+//! Injects seeded failures, delays, panics and task restarts into a topology.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,11 +20,11 @@ enum Rule {
     Delay(f64, Duration),
 }
 
-/// What goes wrong with a topology's bolts, drawn from a seed.
+/// A seeded plan of faults to inject into a topology.
 ///
-/// Under simulated time (in [`CompleteOptions::faults`](super::CompleteOptions::faults)) the same seed gives the same faults. For
-/// a topology that really runs, [`inject_into`](Self::inject_into) the builder, and let [`kill_tasks`](Self::kill_tasks) run
-/// beside the slot; which row is hit then depends on how the rows come.
+/// In simulated time ([`CompleteOptions::faults`](super::CompleteOptions::faults)), the same seed produces the same
+/// faults. For a real-time run, call [`inject_into`](Self::inject_into) and run [`kill_tasks`](Self::kill_tasks)
+/// concurrently with the slot. The affected rows then depend on arrival order.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     seed: u64,
@@ -33,7 +33,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// No faults yet, to be drawn from this seed.
+    /// Creates an empty plan with the given seed.
     pub fn new(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
@@ -44,19 +44,19 @@ impl Faults {
         self.rule(bolt, Rule::Fail(probability))
     }
 
-    /// Panics with this probability, instead of executing a tuple: the tuple fails and the task starts anew.
+    /// Makes a bolt panic with this probability instead of executing a tuple. The tuple fails and the task restarts.
     #[must_use]
     pub fn panic(self, bolt: &str, probability: f64) -> Self {
         self.rule(bolt, Rule::Panic(probability))
     }
 
-    /// Delays a bolt's tuples with this probability. A bolt that computes holds its core for that time, as a slow one does.
+    /// Delays a bolt's tuples with this probability. A synchronous bolt occupies its core during the delay.
     #[must_use]
     pub fn delay(self, bolt: &str, probability: f64, delay: Duration) -> Self {
         self.rule(bolt, Rule::Delay(probability, delay))
     }
 
-    /// Kills one of a component's tasks, which the seed chooses, so long after the start: see [`Slot::kill_task`].
+    /// Kills one of a component's tasks, chosen by the seed, at time `at` after the start. See [`Slot::kill_task`].
     #[must_use]
     pub fn kill_task(mut self, component: &str, at: Duration) -> Self {
         self.kills.push((component.into(), at));
@@ -68,10 +68,10 @@ impl Faults {
         self
     }
 
-    /// Puts the faults into the bolts of a topology that will really run: a delay holds the bolt's thread.
+    /// Injects the faults into a topology that will run in real time. Delays block the bolt's thread.
     ///
     /// # Errors
-    /// A component isn't there, or is a spout.
+    /// Fails if a component does not exist or a per-tuple fault targets a spout.
     pub fn inject_into(&self, builder: &mut TopologyBuilder) -> Result<(), CompleteError> {
         self.inject(builder, false)
     }
@@ -90,7 +90,7 @@ impl Faults {
         Ok(())
     }
 
-    /// Kills tasks of a running slot at their times. Returns once the last is killed.
+    /// Kills tasks of a running slot at their scheduled times. Returns after the last kill.
     pub async fn kill_tasks(&self, slot: &Slot) {
         let mut kills: Vec<_> = self.kills.iter().collect();
         kills.sort_by_key(|(_, at)| *at);
@@ -106,7 +106,7 @@ impl Faults {
     }
 }
 
-/// Numbers between 0 and 1, from a seed and a component's name.
+/// Generates random numbers in `[0, 1)` from a seed and a component ID.
 struct Draws(EdgeIds);
 
 impl Draws {
@@ -115,12 +115,12 @@ impl Draws {
     }
 
     fn draw(&mut self) -> f64 {
-        // The 53 bits that a float has.
+        // An `f64` has 53 bits of precision.
         (self.0.next().to_bits() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 
-/// The draws are shared by all tasks and outlive them: a task that starts anew doesn't draw its panic again.
+/// Creates an injector whose generator is shared by all tasks, so a restarted task does not repeat the same panic.
 fn injector(rules: Vec<Rule>, draws: Draws) -> Injector {
     let draws = Mutex::new(draws);
     Arc::new(move || {

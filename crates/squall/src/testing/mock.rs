@@ -1,4 +1,4 @@
-//! A spout that emits rows given beforehand.
+//! A mock spout that emits a scripted sequence of rows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,15 +22,15 @@ enum Step {
 #[derive(Clone, Debug)]
 pub(super) struct MockRow {
     pub stream: StreamId,
-    /// The receiver that is named for it.
+    /// The receiving task, on a direct stream.
     pub to: Option<TaskId>,
     pub values: Vec<Value>,
 }
 
-/// What takes a spout's place: rows to emit in this order, with pauses of simulated time and watermarks between them.
+/// A script that replaces a spout: a sequence of rows, pauses and watermarks.
 ///
-/// Rows are emitted tracked, if the topology tracks. If the spout has several tasks, the rows are dealt to them one by one;
-/// pauses and watermarks hold for all.
+/// Rows are tracked if the topology uses at-least-once delivery. They are distributed round-robin across the spout's
+/// tasks. Pauses and watermarks apply to every task.
 ///
 /// ```
 /// use std::time::Duration;
@@ -48,29 +48,29 @@ pub struct Mock {
 }
 
 impl Mock {
-    /// A spout that emits nothing.
+    /// Creates an empty mock.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A spout that emits these rows on its default stream.
+    /// Creates a mock that emits `rows` on the default stream.
     pub fn rows<R: IntoRow>(rows: impl IntoIterator<Item = R>) -> Self {
         rows.into_iter().fold(Self::new(), Self::row)
     }
 
-    /// Then a row on the default stream.
+    /// Appends a row on the default stream.
     #[must_use]
     pub fn row(self, row: impl IntoRow) -> Self {
         self.row_on(StreamId::default_stream().as_str(), row)
     }
 
-    /// Then a row on another stream.
+    /// Appends a row on the named stream.
     #[must_use]
     pub fn row_on(self, stream: &str, row: impl IntoRow) -> Self {
         self.add(stream, None, row)
     }
 
-    /// Then a row on a direct stream, to this task. Tasks are numbered from 1 over the whole topology, in declared order.
+    /// Appends a row for task `to` on a direct stream. Task IDs count from 1 across the topology, in declaration order.
     #[must_use]
     pub fn row_to(self, stream: &str, to: TaskId, row: impl IntoRow) -> Self {
         self.add(stream, Some(to), row)
@@ -82,41 +82,42 @@ impl Mock {
         self
     }
 
-    /// Then a pause in simulated time.
+    /// Appends a pause in simulated time.
     #[must_use]
     pub fn wait(mut self, pause: Duration) -> Self {
         self.steps.push(Step::Wait(pause));
         self
     }
 
-    /// Then a watermark: no row with an earlier event time follows.
+    /// Appends a watermark, which promises that no row with an earlier event time follows.
     #[must_use]
     pub fn watermark(mut self, to: Timestamp) -> Self {
         self.steps.push(Step::Watermark(to));
         self
     }
 
-    /// A pause in simulated time after every row.
+    /// Sets a pause in simulated time after every row.
     #[must_use]
     pub fn every(mut self, pause: Duration) -> Self {
         self.every = pause;
         self
     }
 
-    /// Whether rows that fail are emitted again until they are acked. The input ends only then, so a bolt must not hold
-    /// tuples until the end of the input.
+    /// Sets whether failed rows are replayed until they are acked.
+    ///
+    /// With replay, the input ends only after every row is acked, so bolts must not hold tuples until the end of input.
     #[must_use]
     pub fn replay(mut self, replay: bool) -> Self {
         self.replay = replay;
         self
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the mock has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -128,7 +129,7 @@ impl<R: IntoRow, I: IntoIterator<Item = R>> From<I> for Mock {
     }
 }
 
-/// What became of a row so far.
+/// The delivery state of a row.
 #[derive(Clone, Debug, Default)]
 struct RowState {
     attempts: u32,
@@ -141,7 +142,7 @@ struct TaskSteps {
     steps: VecDeque<Step>,
     again: VecDeque<usize>,
     in_flight: BTreeSet<usize>,
-    /// When the pause under way ends.
+    /// The end of the current pause.
     resume_at: Option<Timestamp>,
 }
 
@@ -149,7 +150,7 @@ struct TaskSteps {
 struct State {
     mock: Mock,
     rows: Vec<RowState>,
-    /// Dealt when the first task opens.
+    /// Filled when the first task opens.
     tasks: Vec<TaskSteps>,
 }
 
@@ -179,7 +180,7 @@ impl State {
     }
 }
 
-/// What the instances of a mocked spout share, and what outlives them.
+/// State shared by all instances of a mocked spout. It survives restarts.
 #[derive(Clone, Debug)]
 pub(super) struct Shared {
     state: Arc<Mutex<State>>,
@@ -200,7 +201,7 @@ impl Shared {
         MockSpout { shared: self.clone(), task: 0, streams: BTreeMap::new(), waker: None }
     }
 
-    /// The fate of every row that was emitted, in the order of the rows.
+    /// Returns the outcome of every emitted row, in row order.
     pub(super) fn roots(&self) -> Vec<Root> {
         let state = self.lock();
         let rows = state.rows.iter().enumerate();
@@ -232,7 +233,7 @@ impl Spout for MockSpout {
         if state.tasks.is_empty() {
             state.deal(context.tasks());
         }
-        // What an instance before this one had in flight is lost with it.
+        // The previous instance's in-flight rows are lost.
         for row in std::mem::take(&mut state.tasks[self.task].in_flight) {
             state.failed(self.task, row, FailureKind::Lost);
         }
@@ -253,7 +254,7 @@ impl Spout for MockSpout {
                     Some(Step::Row(row)) => row,
                     Some(Step::Watermark(to)) => {
                         out.watermark(to);
-                        // It takes effect behind the rows of this call, so that the next rows are for the next.
+                        // A watermark follows all rows of its call, so later rows must wait for the next call.
                         return Ok(Next::More);
                     }
                     Some(Step::Wait(pause)) => {
@@ -272,7 +273,7 @@ impl Spout for MockSpout {
             } else {
                 rows[row].fate = Some(Fate::Untracked);
             }
-            // Where nothing is tracked the id says nothing.
+            // The ID is ignored with at-most-once delivery.
             match to {
                 Some(to) => out.emit_direct_with(stream, *to, row, values.clone()),
                 None => out.emit_on_with(stream, row, values.clone()),

@@ -1,9 +1,9 @@
-//! The test kit: topologies, bolts and spouts as pure functions.
+//! Deterministic tests for topologies, bolts and spouts.
 //!
-//! # A whole topology
+//! # Testing a topology
 //!
-//! [`complete_topology`] runs a topology until every spout is done and every tuple has been acked or has failed. A spout's place
-//! is taken by the rows of a [`Mock`]; what comes back holds the rows of every stream and the fate of every root.
+//! [`complete_topology`] runs a topology until every spout is done and every tuple is acked or failed. A [`Mock`]
+//! replaces a spout with fixed rows. The result contains the rows of every stream and the outcome of every root.
 //!
 //! ```
 //! use squall::testing::{CompleteOptions, assert_same_rows, complete_topology};
@@ -24,7 +24,7 @@
 //!     }
 //!
 //!     fn next(&mut self, out: &mut SpoutCollector<'_, u64>) -> Result<Next> {
-//!         // Reads a socket, for ever: nothing for a test.
+//!         // Reads a socket and never finishes, so the test mocks it.
 //! #       let _ = out;
 //!         Ok(Next::Wait)
 //!     }
@@ -44,7 +44,7 @@
 //!     }
 //! }
 //!
-//! // The function that makes the topology is the one that the program calls, too.
+//! // The test and the binary build the topology with the same function.
 //! fn topology() -> TopologyBuilder {
 //!     let mut topology = TopologyBuilder::new("words");
 //!     topology.spout("sentences", || Sentences);
@@ -61,15 +61,16 @@
 //! # Ok::<(), squall::testing::CompleteError>(())
 //! ```
 //!
-//! Rows of several tasks come in no promised order, so [`assert_same_rows`] compares them as a multiset and lists what differs.
-//! A spout that isn't mocked runs as it is; it must come to [`Next::Done`](crate::Next::Done). [`Completed::metrics`] has each
-//! component's figures, [`Completed::books`] the sums over all roots.
+//! Rows from different tasks have no guaranteed order, so [`assert_same_rows`] compares them as multisets. A spout that
+//! is not mocked runs unchanged and must eventually return [`Next::Done`](crate::Next::Done). Use
+//! [`Completed::metrics`] for component metrics.
+//! [`Completed::books`] returns the totals over all roots.
 //!
-//! # Time
+//! # Simulated time
 //!
-//! A completed topology runs on one thread, under simulated time: when all components wait, the clock jumps to whatever is due
-//! next, a tick, a [`Mock::wait`], a [`Next::WaitFor`](crate::Next::WaitFor), a sleep of an asynchronous bolt, a timeout. Work
-//! itself takes no time. So a window of 60 s, or a retry after an hour, is tested in milliseconds:
+//! The topology runs on one thread with a simulated clock. When all components are idle, the clock jumps to the next
+//! timer: a tick, a [`Mock::wait`], a [`Next::WaitFor`](crate::Next::WaitFor), an async sleep or a timeout. Processing
+//! takes no simulated time, so a test of a 60 s window or an hourly retry runs in milliseconds:
 //!
 //! ```
 //! # use squall::testing::{CompleteOptions, Mock, complete_topology};
@@ -86,7 +87,7 @@
 //! #     }
 //! # }
 //!
-//! /// Emits each minute how many clicks there were.
+//! /// Emits the click count once a minute.
 //! #[derive(Default)]
 //! struct PerMinute {
 //!     clicks: i64,
@@ -121,20 +122,19 @@
 //! # Ok::<(), squall::testing::CompleteError>(())
 //! ```
 //!
-//! For this to hold, components take the time from where Squall gives it: `now()` of a context or a collector, or the clock of a
-//! context. Asynchronous bolts may also use `tokio::time`. `std::time::Instant` and `SystemTime` show the machine's time.
-//! Blocking components run inline, so one that really blocks blocks the test: mock it. A spout that always has more is called
-//! once a millisecond. [`simulate`] gives any other test such time.
+//! Components must read the time from their context, its clock or their collector. Async bolts may also use
+//! `tokio::time`. `std::time::Instant` and `SystemTime` are not simulated. Blocking components run inline and would
+//! block the test, so mock them. A spout that always has more rows is called once per millisecond. Use [`simulate`] to
+//! run other tests in simulated time.
 //!
-//! The same [`seed`](CompleteOptions::seed) gives the same rows in the same order from the same tasks, however often it is run; a
-//! test that fails under one can be run again under that one. Components spoil this with randomness of their own: the order of
-//! a `std` hash map, or a `tokio::select!` that isn't `biased`.
+//! The same [`seed`](CompleteOptions::seed) always produces the same rows, in the same order, from the same tasks. This
+//! makes failures reproducible unless a component adds its own randomness, such as `HashMap` iteration order or a
+//! `tokio::select!` without `biased`.
 //!
-//! # One bolt, one spout
+//! # Testing a single component
 //!
-//! A [`BoltHarness`] gives a bolt rows, ticks, watermarks and time one by one, on the code that runs it in a topology; it shows
-//! what was emitted, whether the row was acked, failed (and why) or kept, and the keyed state. A [`SpoutHarness`] calls a spout
-//! and shows rows, ids and watermark.
+//! A [`BoltHarness`] passes rows, ticks and watermarks to a bolt one at a time. It exposes the emitted rows, each input
+//! row's outcome and the keyed state. A [`SpoutHarness`] calls a spout and returns its rows, IDs and watermark.
 //!
 //! ```
 //! use squall::testing::{BoltHarness, RowFate};
@@ -165,16 +165,16 @@
 //! let mut bolt = BoltHarness::new(Count::default).input(["word"]).keyed(["word"]);
 //! assert_eq!(bolt.execute(("cow",)).fate, RowFate::Acked);
 //! assert_eq!(bolt.execute((7,)).fate, RowFate::Failed(Some("field \"word\" is of type int, not string".to_owned())));
-//! // A task that dies keeps its keyed state.
+//! // Keyed state survives a task restart.
 //! bolt.kill();
 //! bolt.execute(("cow",));
 //! assert_eq!(bolt.state::<String, i64>("counts")["cow"], 2);
 //! ```
 //!
-//! # Faults
+//! # Injecting faults
 //!
-//! [`Faults`] fail, delay and panic at a bolt's tuples with given probabilities, and kill tasks at given times, all from a seed.
-//! A mock that [replays](Mock::replay) what failed shows that a topology comes through:
+//! [`Faults`] injects failures, delays and panics with given probabilities, and kills tasks at given times, all driven
+//! by a seed. Combine it with a mock that [replays](Mock::replay) failed rows to check that a topology recovers:
 //!
 //! ```
 //! # use squall::testing::{CompleteOptions, Faults, Mock, complete_topology};
@@ -216,7 +216,7 @@
 //! # Ok::<(), squall::testing::CompleteError>(())
 //! ```
 //!
-//! The same faults can be [injected](Faults::inject_into) into a topology that really runs.
+//! The same faults can be [injected](Faults::inject_into) into a topology that runs in real time.
 
 mod bolt_harness;
 mod complete;

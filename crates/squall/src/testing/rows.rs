@@ -1,4 +1,4 @@
-//! Rows as they were emitted, and comparing them.
+//! Captures emitted rows and compares them with expected rows.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,40 +21,40 @@ pub struct CapturedRow {
 }
 
 impl CapturedRow {
-    /// The component that emitted it.
+    /// Returns the component that emitted the row.
     pub fn component(&self) -> &ComponentId {
         self.schema.component()
     }
 
-    /// The stream that it was emitted on.
+    /// Returns the row's stream.
     pub fn stream(&self) -> &StreamId {
         self.schema.stream()
     }
 
-    /// The task that emitted it.
+    /// Returns the task that emitted the row.
     pub fn task(&self) -> TaskId {
         self.task
     }
 
-    /// Its values, in the order of the stream's fields.
+    /// Returns the values in field order.
     pub fn values(&self) -> &[Value] {
         &self.values
     }
 
-    /// When it was emitted, in simulated time.
+    /// Returns the simulated time at which the row was emitted.
     pub fn at(&self) -> Timestamp {
         self.at
     }
 
-    /// The row as a bolt would see it.
+    /// Returns the row as the tuple that a bolt would receive.
     pub fn tuple(&self) -> Tuple<'_> {
         Tuple::new(&self.values, &self.schema, self.task, KeyGroup::NONE)
     }
 
-    /// The row as a struct that derives `Tuple`.
+    /// Reads the row as a struct that derives `Tuple`.
     ///
     /// # Panics
-    /// The row isn't one of those.
+    /// Panics if the row cannot be read as `T`.
     #[track_caller]
     pub fn read<'a, T: FromTuple<'a>>(&'a self) -> T {
         self.tuple().read().unwrap_or_else(|error| panic!("{self:?} can't be read: {error}"))
@@ -68,7 +68,7 @@ impl fmt::Debug for CapturedRow {
     }
 }
 
-/// Equal if component, stream, task, values and time are.
+/// Compares component, stream, task, values and time.
 impl PartialEq for CapturedRow {
     fn eq(&self, other: &Self) -> bool {
         let whence = |row: &Self| (row.component().clone(), row.stream().clone(), row.task, row.at);
@@ -91,16 +91,16 @@ impl IntoRow for &CapturedRow {
 pub struct Rows(Vec<CapturedRow>);
 
 impl Rows {
-    /// Each row as a struct that derives `Tuple`.
+    /// Reads each row as a struct that derives `Tuple`.
     ///
     /// # Panics
-    /// A row isn't one of those.
+    /// Panics if a row cannot be read as `T`.
     #[track_caller]
     pub fn read<'a, T: FromTuple<'a>>(&'a self) -> Vec<T> {
         self.0.iter().map(CapturedRow::read).collect()
     }
 
-    /// The rows of one stream.
+    /// Returns the rows of the named stream.
     pub fn on(&self, stream: &str) -> Self {
         Self(self.0.iter().filter(|row| row.stream().as_str() == stream).cloned().collect())
     }
@@ -123,18 +123,18 @@ impl<'a> IntoIterator for &'a Rows {
     }
 }
 
-/// The tap that copies.
+/// A tap that records emitted rows and root outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Capture {
     epoch: Timestamp,
     seen: Mutex<Seen>,
 }
 
-/// What a tap has seen.
+/// The data recorded by a [`Capture`].
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub rows: Rows,
-    /// Roots by spout task, in the order in which they ended: when they were emitted, and how they ended.
+    /// The emission time and outcome of each root, by spout task, in completion order.
     pub settled: BTreeMap<TaskId, Vec<(u64, Outcome)>>,
 }
 
@@ -151,7 +151,7 @@ impl Capture {
         std::mem::take(&mut self.lock())
     }
 
-    /// The rows of all streams, each stream's in order.
+    /// Groups rows by stream, preserving their order.
     pub(super) fn by_stream(rows: Rows) -> BTreeMap<(ComponentId, StreamId), Rows> {
         let mut streams = BTreeMap::<_, Rows>::new();
         for row in rows.0 {
@@ -178,16 +178,16 @@ pub(super) fn values(row: impl IntoRow) -> Vec<Value> {
     values
 }
 
-/// Asserts that two lots of rows are the same, in whatever order: each row as often here as there.
+/// Asserts that two collections contain the same rows the same number of times, in any order.
 ///
-/// Either side can be captured rows, structs that derive `Tuple`, or Rust tuples.
+/// Either side can hold captured rows, structs that derive `Tuple`, or Rust tuples.
 ///
 /// ```
 /// squall::testing::assert_same_rows([("the", 2), ("cow", 1)], [("cow", 1), ("the", 2)]);
 /// ```
 ///
 /// # Panics
-/// They are not the same; the message lists what is missing and what is too many.
+/// Panics with a list of missing and unexpected rows if the collections differ.
 #[track_caller]
 pub fn assert_same_rows<A: IntoRow, B: IntoRow>(
     actual: impl IntoIterator<Item = A>,
@@ -206,7 +206,7 @@ pub fn assert_same_rows<A: IntoRow, B: IntoRow>(
     let lines: Vec<String> =
         surplus.iter().filter(|(_, more)| **more != 0).map(|(row, more)| line(row, *more)).collect();
     if !lines.is_empty() {
-        panic!("the rows differ ({had} rows, {wanted} expected; - is missing, + is too many):\n{}", lines.join("\n"));
+        panic!("the rows differ ({had} rows, {wanted} expected; - is missing, + is unexpected):\n{}", lines.join("\n"));
     }
 }
 

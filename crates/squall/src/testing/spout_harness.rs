@@ -1,4 +1,4 @@
-//! One spout alone.
+//! A harness for unit testing a single spout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::EPOCH;
 use super::rows::{Capture, CapturedRow, Rows};
 use super::time::StoppedTime;
 
-/// A spout alone: called, acked and failed one by one, with time that moves only by [`advance`](Self::advance).
+/// Tests a single spout one call at a time. The clock moves only on [`advance`](Self::advance).
 ///
 /// ```
 /// use squall::testing::SpoutHarness;
@@ -57,21 +57,21 @@ pub struct SpoutHarness<S: Spout> {
     time: StoppedTime,
 }
 
-/// What a call of a spout's `next` did.
+/// The result of one call to a spout's `next`.
 #[derive(Debug)]
 pub struct SpoutCall<Id> {
-    /// The rows that it emitted.
+    /// The emitted rows.
     pub rows: Rows,
-    /// Their ids, in the same order; `None` for a row that isn't tracked.
+    /// The ID of each row, or `None` for an untracked row.
     pub ids: Vec<Option<Id>>,
-    /// The watermark that it gave.
+    /// The emitted watermark, if any.
     pub watermark: Option<Timestamp>,
-    /// What it returned.
+    /// The return value of `next`.
     pub next: Next,
 }
 
 impl<Id> SpoutCall<Id> {
-    /// The rows with their ids.
+    /// Iterates over the rows with their IDs.
     pub fn iter(&self) -> impl Iterator<Item = (Option<&Id>, &CapturedRow)> {
         self.ids.iter().map(Option::as_ref).zip(&self.rows)
     }
@@ -81,15 +81,15 @@ impl<S: Spout> SpoutHarness<S> {
     /// Opens and activates a spout.
     ///
     /// # Errors
-    /// What its `open` said.
+    /// Returns the error from the spout's `open`.
     pub fn open(spout: S) -> Result<Self> {
         Self::open_with(spout, Config::new())
     }
 
-    /// Opens and activates a spout, with settings as the topology would give them.
+    /// Opens and activates a spout with the given configuration.
     ///
     /// # Errors
-    /// What its `open` said.
+    /// Returns the error from the spout's `open`.
     pub fn open_with(spout: S, config: Config) -> Result<Self> {
         let mut streams = Declarer::new();
         spout.declare(&mut streams);
@@ -113,18 +113,18 @@ impl<S: Spout> SpoutHarness<S> {
         Ok(Self { driver, capture, time })
     }
 
-    /// Calls `next` once, with room for 256 rows, as a lane does.
+    /// Calls `next` once with a capacity of 256 rows, as the runtime does.
     ///
     /// # Errors
-    /// What `next` said, or that a row doesn't fit its stream: what the call emitted is withdrawn then.
+    /// Fails if `next` fails or a row does not match its stream. The call's output is discarded.
     pub fn call(&mut self) -> Result<SpoutCall<S::Id>, Failure> {
         self.call_with_room(256)
     }
 
-    /// Calls `next` once, with room for so many rows.
+    /// Calls `next` once with the given capacity in rows.
     ///
     /// # Errors
-    /// What `next` said, or that a row doesn't fit its stream: what the call emitted is withdrawn then.
+    /// Fails if `next` fails or a row does not match its stream. The call's output is discarded.
     pub fn call_with_room(&mut self, room: usize) -> Result<SpoutCall<S::Id>, Failure> {
         let Self { driver, capture, time } = self;
         let called = time.inside(|| driver.next(room));
@@ -132,13 +132,13 @@ impl<S: Spout> SpoutHarness<S> {
         called.map(|called| SpoutCall { rows, ids: called.ids, watermark: called.watermark, next: called.next })
     }
 
-    /// Tells the spout that the row of this id is done.
+    /// Acks the row with this ID.
     pub fn ack(&mut self, id: S::Id) {
         let driver = &mut self.driver;
         self.time.inside(|| driver.ack(id));
     }
 
-    /// Tells the spout that the row of this id will not be done.
+    /// Fails the row with this ID.
     pub fn fail(&mut self, id: S::Id, kind: FailureKind) {
         let driver = &mut self.driver;
         self.time.inside(|| driver.fail(id, kind));
@@ -149,37 +149,37 @@ impl<S: Spout> SpoutHarness<S> {
         self.driver.deactivate();
     }
 
-    /// Lets the spout go on.
+    /// Resumes the spout.
     pub fn activate(&mut self) {
         self.driver.activate();
     }
 
-    /// Ends the spout in an orderly way.
+    /// Closes the spout.
     pub fn close(&mut self) {
         self.driver.close();
     }
 
-    /// Whether the spout's waker was called since this was last asked.
+    /// Returns whether the spout's waker was called since the previous check.
     pub fn was_woken(&mut self) -> bool {
         self.driver.take_call()
     }
 
-    /// Moves the clock. It doesn't move by itself.
+    /// Advances the clock, which is otherwise paused.
     pub fn advance(&mut self, by: Duration) {
         self.time.advance(by);
     }
 
-    /// The time that the spout sees.
+    /// Returns the simulated time.
     pub fn now(&self) -> Timestamp {
         self.time.inside(|| self.time.clock.now())
     }
 
-    /// The spout itself.
+    /// Returns the spout under test.
     pub fn spout(&mut self) -> &mut S {
         self.driver.spout()
     }
 
-    /// The spout's own counters, gauges and histograms.
+    /// Returns the spout's user-defined metrics.
     pub fn metrics(&self) -> UserSnapshot {
         self.driver.user_metrics()
     }

@@ -1,4 +1,4 @@
-//! Simulated time.
+//! Simulates time for tests with a paused tokio runtime.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use squall_runtime::Clock;
 use squall_types::Timestamp;
 use tokio::runtime::{Builder, Runtime};
 
-/// What the clock shows when a simulation begins, unless set: 2026-01-01T00:00:00Z.
+/// The default start time of a simulation: 2026-01-01T00:00:00Z.
 pub const EPOCH: Timestamp = Timestamp::from_millis(1_767_225_600_000);
 
 fn paused() -> Runtime {
@@ -15,11 +15,10 @@ fn paused() -> Runtime {
     built.expect("a runtime without I/O takes nothing from the system")
 }
 
-/// Runs `work` under simulated time, on a thread of its own: whenever everything in it waits, the clock moves at once to the
-/// next thing that is due. Panics in `work` go on in the caller.
+/// Runs `work` on a dedicated thread in simulated time: whenever all tasks are idle, the clock jumps to the next timer.
 ///
-/// Here a [`Slot`](crate::Slot) can be driven by hand: start it with `one_thread`, a seed and an epoch in its
-/// [`Options`](crate::Options). Can be called from an asynchronous test too.
+/// Panics in `work` propagate to the caller, which may be an async test. To drive a [`Slot`](crate::Slot) directly, set
+/// `one_thread`, `seed` and `epoch` in its [`Options`](crate::Options).
 ///
 /// ```
 /// use std::time::Duration;
@@ -38,7 +37,7 @@ pub fn simulate<T: Send, F: Future<Output = T>>(work: impl FnOnce() -> F + Send)
     })
 }
 
-/// Time that moves only when it is told to.
+/// A clock that is advanced manually.
 pub(super) struct StoppedTime {
     /// Taken when dropped.
     runtime: Option<Runtime>,
@@ -55,7 +54,7 @@ impl StoppedTime {
         Self { runtime: Some(runtime), clock }
     }
 
-    /// Does something while the clock is the one that stands still.
+    /// Runs `work` in the context of the paused runtime.
     pub(super) fn inside<T>(&self, work: impl FnOnce() -> T) -> T {
         let _inside = self.runtime.as_ref().map(Runtime::enter);
         work()

@@ -1,4 +1,4 @@
-//! Backtraces of errors and panics: kept if `RUST_BACKTRACE` asks for them, which a process reads once. So the test runs itself.
+//! Tests backtrace capture. A process reads `RUST_BACKTRACE` only once, so the test runs itself as a subprocess.
 
 use std::process::Command;
 

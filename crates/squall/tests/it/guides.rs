@@ -1,4 +1,4 @@
-//! What the guides say is what there is.
+//! Checks that the guides match the code and that their links resolve.
 
 use std::path::Path;
 

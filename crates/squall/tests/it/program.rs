@@ -1,4 +1,4 @@
-//! A topology's program, as an operator meets it: its output, its exit codes, and signals.
+//! Tests a topology binary's output, exit codes and signal handling.
 
 #![cfg(unix)]
 
@@ -126,7 +126,7 @@ fn what_is_missing_of_a_watermark_is_said_though_every_tuple_was_acked() {
     let output = run("--set numbers.limit=1000 --set work.panic_at_end=true");
     let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("error[SQ3008]: 1 call(s) for ticks or watermarks failed"), "{stderr}");
+    assert!(stderr.contains("error[SQ3008]: 1 tick or watermark call(s) failed"), "{stderr}");
     assert_eq!(books(last_line(stderr), ["emitted", "acked", "failed"]), [1_000, 1_000, 0]);
     let logged = stderr.lines().find(|line| line.contains("will panic at the end of the input"));
     assert!(logged.is_some_and(|line| line.contains("component=work") && line.contains("task=2")), "{stderr}");
@@ -145,7 +145,7 @@ fn failures_are_told_apart_in_the_books() {
     let output = run("--log off --set numbers.limit=1000 --set work.fail_every=100");
     let stderr = text(&output.stderr);
     assert_eq!(books(last_line(stderr), ["emitted", "acked", "failed"]), [1_000, 990, 10]);
-    assert!(stderr.contains("error[SQ3007]: 10 root(s) failed, timed out or were lost, and were not emitted again\n"));
+    assert!(stderr.contains("error[SQ3007]: 10 root(s) failed, timed out or were lost, and were not replayed\n"));
     assert_eq!(output.status.code(), Some(1), "roots that failed for good are no success");
 }
 
@@ -161,7 +161,7 @@ fn the_first_error_of_a_task_and_each_thousandth_are_logged_and_all_are_counted_
     }
     assert_eq!(warnings.len(), 3, "{stderr}");
     let errors = stderr.lines().find(|line| line.starts_with("work: "));
-    assert_eq!(errors, Some("work: 2,050 failures, 0 panics, the last: told to fail"), "{stderr}");
+    assert_eq!(errors, Some("work: 2,050 failures, 0 panics, last error: told to fail"), "{stderr}");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn its_time_being_up_drains_it_too() {
     let output = run(&format!("{ENDLESS} --for 50ms --delivery at-most-once"));
     let line = last_line(text(&output.stderr));
     assert_eq!(output.status.code(), Some(0), "{line}");
-    let how = line.starts_with("drained in ") && line.contains(" s, at most once, so no acks: ");
+    let how = line.starts_with("drained in ") && line.contains(" s (at most once, acks disabled): ");
     assert!(how && line.ends_with(" emitted, 0 failed in bolts") && !line.contains("acked"), "{line}");
 }
 
@@ -224,7 +224,7 @@ fn a_panic_fails_its_tuple_alone_and_is_said_with_its_place() {
     let output = run("--set numbers.limit=1000 --set work.panic_at=500");
     let stderr = text(&output.stderr);
     assert_eq!(books(last_line(stderr), ["emitted", "acked", "failed"]), [1_000, 999, 1]);
-    assert!(stderr.contains("work: 0 failures, 1 panics, the last: panicked: told to panic (at "), "{stderr}");
+    assert!(stderr.contains("work: 0 failures, 1 panics, last error: panicked: told to panic (at "), "{stderr}");
     assert_eq!(output.status.code(), Some(1));
 }
 
@@ -238,7 +238,7 @@ fn a_hung_execute_stops_neither_the_table_nor_the_drains_deadline_and_is_named()
     let (code, said) = running.end();
     assert!(stopped.elapsed() < Duration::from_secs(5), "{:?}", stopped.elapsed());
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("error[SQ3006]: still at work when the drain ended: \"work\""), "{said}");
+    assert!(said.contains("error[SQ3006]: components still running after the drain: \"work\""), "{said}");
     let line = last_line(&said);
     assert!(line.starts_with("not drained after ") && books(line, ["emitted", "acked", "left"])[2] > 0, "{said}");
 }
@@ -278,7 +278,7 @@ fn a_wrong_command_line_is_explained_with_the_nearest_name() {
     for (line, code, hint) in [
         ("--parallelism wrok=2", "SQ1041", "did you mean \"work\"?"),
         ("--set number.limit=2", "SQ1041", "did you mean \"numbers\"?"),
-        ("--parallelism work", "SQ3001", "write COMPONENT=N"),
+        ("--parallelism work", "SQ3001", "expected COMPONENT=N"),
         ("--for tomorrow", "SQ3001", "as in 30s or 1500ms"),
         ("--drain-timout 1s", "SQ3001", "--drain-timeout"),
     ] {

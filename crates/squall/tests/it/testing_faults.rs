@@ -1,4 +1,4 @@
-//! Faults on purpose, and the books under them.
+//! Tests fault injection and the resulting delivery statistics.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One bolt or one spout alone.
+//! Tests the bolt and spout harnesses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

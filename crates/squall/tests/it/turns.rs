@@ -1,4 +1,4 @@
-//! Who gets what, and when, at low rates: rows take turns, and spout tasks that are done hold nobody up.
+//! Tests low-rate streams: rows rotate across tasks, and finished spout tasks do not block progress.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the program says on stderr.
+//! Formats errors and end-of-run diagnostics for stderr.
 
 use std::fmt::{self, Write as _};
 use std::process::ExitCode;
@@ -10,31 +10,31 @@ use squall_types::topology::{Invalid, NoSuchComponent};
 use crate::run::{Grouped, RunError};
 use crate::{Books, Runner};
 
-/// The exit code of a wrong command line.
+/// The exit code for an invalid command line.
 pub const USAGE: u8 = 2;
 
-/// Why the program does nothing, or ends otherwise than it should.
+/// An error that ends the program.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// The command line can't be read.
+    /// The command line is invalid.
     #[error("{}", .0.to_string().trim_end())]
     Usage(clap::Error),
-    /// An option is for a component that isn't there.
+    /// An option names an unknown component.
     #[error(transparent)]
     NoSuchComponent(#[from] NoSuchComponent),
-    /// The topology can't be run as it is.
+    /// The topology is invalid.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// It couldn't be started.
+    /// The topology failed to start.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// The description can't be written.
-    #[error("the description can't be written to stdout")]
+    /// Writing the description failed.
+    #[error("failed to write the description to stdout")]
     NoOutput(#[source] std::io::Error),
 }
 
 impl CommandError {
-    /// What the process ends with.
+    /// Returns the process exit code.
     pub fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) | Self::NoSuchComponent(_) => ExitCode::from(USAGE),
@@ -42,10 +42,10 @@ impl CommandError {
         }
     }
 
-    /// All that has to be said of it.
+    /// Formats the error with its code and a suggested fix.
     pub fn report(&self) -> String {
         match self {
-            // clap has its own way to say what would be right.
+            // clap's message already includes a hint.
             Self::Usage(error) => {
                 let text = error.to_string();
                 let what = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
@@ -56,44 +56,42 @@ impl CommandError {
                 invalid.problems().map(|problem| report(problem.code(), problem, problem.next_step())).collect()
             }
             Self::Run(error) => report(error.code(), error, error.next_step()),
-            Self::NoOutput(_) => {
-                report(Code::new(3004), self, "look at where stdout leads to: a full disk, a closed pipe")
-            }
+            Self::NoOutput(_) => report(Code::new(3004), self, "check stdout for a full disk or a closed pipe"),
         }
     }
 }
 
-/// Something in the books that isn't as it should be. Displayed as what happened.
+/// A problem that makes a finished run unsuccessful.
 #[derive(Debug, thiserror::Error)]
-pub enum Remainder {
-    /// Something was still in flight.
+pub enum RunProblem {
+    /// Tuples were still in flight.
     #[error("{}", in_flight(*left))]
     InFlight {
-        /// Roots.
+        /// The number of roots.
         left: u64,
     },
-    /// Roots failed, and no spout emits them again.
-    #[error("{given_up} root(s) failed, timed out or were lost, and were not emitted again")]
+    /// Roots failed and were not replayed.
+    #[error("{given_up} root(s) failed, timed out or were lost, and were not replayed")]
     GivenUp {
-        /// Roots.
+        /// The number of roots.
         given_up: u64,
     },
     /// Ticks or watermarks failed in bolts.
-    #[error("{calls} call(s) for ticks or watermarks failed: what they would have emitted is missing")]
+    #[error("{calls} tick or watermark call(s) failed; their output is missing")]
     Outside {
-        /// How many.
+        /// The number of failed calls.
         calls: u64,
     },
-    /// Threads couldn't be ended.
-    #[error("still at work when the drain ended: {components}")]
+    /// Component threads did not stop.
+    #[error("components still running after the drain: {components}")]
     Hung {
-        /// Which components, with commas between.
+        /// The component IDs, separated by commas.
         components: String,
     },
 }
 
-impl Remainder {
-    /// What is left of a run.
+impl RunProblem {
+    /// Returns the problems of a finished run.
     pub fn of(books: &Books, last: &Snapshot) -> Vec<Self> {
         let calls = outside(last);
         let in_flight = (books.cut_short || books.left > 0).then_some(Self::InFlight { left: books.left });
@@ -104,13 +102,13 @@ impl Remainder {
         given_up.into_iter().chain(outside).chain(in_flight).chain(hung).collect()
     }
 
-    /// All that has to be said of it.
+    /// Formats the error with its code and a suggested fix.
     pub fn report(&self) -> String {
         match self {
             Self::InFlight { .. } => {
                 let next = format!(
-                    "give the drain more time than {:?}, with --drain-timeout where the program has it; a source that can repeat \
-                     emits them again",
+                    "increase the drain timeout (default {:?}) with --drain-timeout, if available; a replayable \
+                     source emits the dropped rows on the next run",
                     Runner::DRAIN_TIMEOUT
                 );
                 report(Code::new(3005), self, &next)
@@ -118,23 +116,21 @@ impl Remainder {
             Self::GivenUp { .. } => report(
                 Code::new(3007),
                 self,
-                "look at the components' errors above; squall::Replay, around the spout, emits what fails again, as often as its policy says",
+                "check the component errors above; wrap the spout in squall::Replay to retry failed tuples",
             ),
             Self::Outside { .. } => report(
                 Code::new(3008),
                 self,
-                "look at the components' errors above; a tick or a watermark that may fail keeps what it has to say for the next one",
+                "check the component errors above; store unsent results in keyed state and retry on the next call",
             ),
-            Self::Hung { .. } => report(
-                Code::new(3006),
-                self,
-                "look at what its execute or next waits for; give calls that can block a time limit",
-            ),
+            Self::Hung { .. } => {
+                report(Code::new(3006), self, "find where the component's execute or next blocks, and add a timeout")
+            }
         }
     }
 }
 
-/// Calls for ticks and watermarks that failed.
+/// Counts failed tick and watermark calls.
 pub fn outside(last: &Snapshot) -> u64 {
     last.components.iter().map(|component| component.total.errors.outside).sum()
 }
@@ -146,14 +142,14 @@ fn in_flight(left: u64) -> String {
     }
 }
 
-/// A component's errors on one line: how many, and the last, with its backtrace below if there is one. `None` if it had none.
+/// Formats a component's error counts, last error and backtrace. Returns `None` if it had no errors.
 pub fn errors(component: &ComponentSnapshot) -> Option<String> {
     let errors = &component.total.errors;
     let last = errors.last.as_deref()?;
-    // A message may have lines of its own, and the books are found by theirs.
+    // Join multi-line messages so that the output can be parsed line by line.
     let last = last.lines().collect::<Vec<_>>().join(" ");
     let mut text = format!(
-        "{}: {} failures, {} panics, the last: {last}\n",
+        "{}: {} failures, {} panics, last error: {last}\n",
         component.id,
         Grouped(errors.failures),
         Grouped(errors.panics)
@@ -164,12 +160,12 @@ pub fn errors(component: &ComponentSnapshot) -> Option<String> {
     Some(text)
 }
 
-/// Talks on stderr. Where nobody can hear it, the topology runs all the same.
-pub fn say(text: &str) {
+/// Writes to stderr. Ignores write errors so that they do not stop the topology.
+pub fn write_stderr(text: &str) {
     let _ = std::io::Write::write_all(&mut std::io::stderr().lock(), text.as_bytes());
 }
 
-/// An error with its causes, and what to do next.
+/// Formats an error with its code, its causes and a suggested fix.
 pub fn report(code: Code, error: &dyn std::error::Error, next: &str) -> String {
     let mut text = format!("error[{code}]: {error}\n");
     let mut cause = error.source();
@@ -182,7 +178,7 @@ pub fn report(code: Code, error: &dyn std::error::Error, next: &str) -> String {
 }
 
 fn push(text: &mut String, what: fmt::Arguments<'_>) {
-    text.write_fmt(what).expect("a string takes all text");
+    text.write_fmt(what).expect("writing to a string cannot fail");
 }
 
 #[cfg(test)]
@@ -231,23 +227,26 @@ mod tests {
             last: Some("left: 1\nright: 2".to_owned()),
             backtrace: None,
         };
-        assert_eq!(errors(&component).unwrap(), "work: 1,234 failures, 1 panics, the last: left: 1 right: 2\n");
+        assert_eq!(errors(&component).unwrap(), "work: 1,234 failures, 1 panics, last error: left: 1 right: 2\n");
         component.total.errors.backtrace = Some("0: work\n  at work.rs:7".to_owned());
         assert!(errors(&component).unwrap().ends_with("right: 2\n    0: work\n      at work.rs:7\n"));
     }
 
     #[test]
     fn what_is_left_is_said_and_hung_components_are_named() {
-        assert!(Remainder::of(&Books::default(), &Snapshot::default()).is_empty());
+        assert!(RunProblem::of(&Books::default(), &Snapshot::default()).is_empty());
         let hung = vec![ComponentId::from("count"), ComponentId::from("sink")];
         let books = Books { left: 3, given_up: 2, cut_short: true, hung, ..Books::default() };
-        let said: String = Remainder::of(&books, &Snapshot::default()).iter().map(Remainder::report).collect();
+        let said: String = RunProblem::of(&books, &Snapshot::default()).iter().map(RunProblem::report).collect();
         assert!(said.contains("error[SQ3005]: 3 root(s) were still pending when"), "{said}");
         assert!(said.contains("error[SQ3007]: 2 root(s) failed"), "{said}");
         let untracked = Books { cut_short: true, ..Books::default() };
-        let said: String = Remainder::of(&untracked, &Snapshot::default()).iter().map(Remainder::report).collect();
+        let said: String = RunProblem::of(&untracked, &Snapshot::default()).iter().map(RunProblem::report).collect();
         assert!(said.starts_with("error[SQ3005]: rows in flight were dropped when the drain ended\n"), "{said}");
-        let said: String = Remainder::of(&books, &Snapshot::default()).iter().map(Remainder::report).collect();
-        assert!(said.contains("error[SQ3006]: still at work when the drain ended: \"count\", \"sink\""), "{said}");
+        let said: String = RunProblem::of(&books, &Snapshot::default()).iter().map(RunProblem::report).collect();
+        assert!(
+            said.contains("error[SQ3006]: components still running after the drain: \"count\", \"sink\""),
+            "{said}"
+        );
     }
 }
