@@ -1,13 +1,15 @@
 //! Formats component metrics as a table for `--metrics-every`.
 
-use std::fmt::Write as _;
-
+use comfy_table::{CellAlignment, presets};
 use squall_runtime::metrics::{ComponentSnapshot, Latency, LatencySnapshot, Snapshot};
 
 use crate::run::Grouped;
 
 /// The maximum line width. Columns that do not fit continue in another block below.
 const WIDTH: usize = 100;
+
+/// Spaces between columns.
+const GAP: u16 = 2;
 
 /// Formats successive metrics snapshots, omitting empty columns.
 ///
@@ -44,7 +46,7 @@ impl Table {
 /// Returns the counter columns. Pending and failure counters appear only when nonzero.
 fn counts(now: &Snapshot) -> Vec<Column> {
     type Of = fn(&ComponentSnapshot) -> u64;
-    let figures: [(&'static str, bool, Of); 10] = [
+    let counters: [(&'static str, bool, Of); 10] = [
         ("tasks", true, |component| component.tasks.len() as u64),
         ("emitted", true, |component| component.total.emitted),
         ("transferred", true, |component| component.total.transferred),
@@ -56,7 +58,7 @@ fn counts(now: &Snapshot) -> Vec<Column> {
         ("errors", false, |component| component.total.errors.failures + component.total.errors.panics),
         ("restarts", false, |component| component.total.restarts),
     ];
-    let shown = figures.into_iter().filter(|(_, always, of)| *always || now.components.iter().any(|it| of(it) > 0));
+    let shown = counters.into_iter().filter(|(_, always, of)| *always || now.components.iter().any(|it| of(it) > 0));
     shown
         .map(|(heading, _, of)| {
             let cells = now.components.iter().map(|component| Grouped(of(component)).to_string()).collect();
@@ -98,8 +100,8 @@ fn queue(component: &ComponentSnapshot) -> String {
 }
 
 fn latency(latency: &Latency) -> String {
-    let figures = LatencySnapshot::of(latency);
-    if figures.count == 0 { "-".to_owned() } else { format!("{}/{}", time(figures.p50), time(figures.p99)) }
+    let summary = LatencySnapshot::of(latency);
+    if summary.count == 0 { "-".to_owned() } else { format!("{}/{}", time(summary.p50), time(summary.p99)) }
 }
 
 /// Formats a duration in the largest unit that fits.
@@ -122,7 +124,7 @@ fn blocks(first: &Column, columns: Vec<Column>, width: usize) -> String {
     let mut block: Vec<Column> = Vec::new();
     let mut used = first.width();
     for column in columns {
-        let more = column.width() + 2;
+        let more = column.width() + usize::from(GAP);
         if used + more > width && !block.is_empty() {
             write_block(first, &block, &mut text);
             block.clear();
@@ -136,24 +138,20 @@ fn blocks(first: &Column, columns: Vec<Column>, width: usize) -> String {
 }
 
 fn write_block(first: &Column, others: &[Column], text: &mut String) {
-    for line in 0..=first.cells.len() {
-        write!(text, "{:<width$}", first.line(line), width = first.width()).expect("writing to a string cannot fail");
-        for column in others {
-            write!(text, "  {:>width$}", column.line(line), width = column.width())
-                .expect("writing to a string cannot fail");
-        }
-        text.push('\n');
+    let columns = || std::iter::once(first).chain(others);
+    let mut table = comfy_table::Table::new();
+    table.load_style(presets::NOTHING).set_header(columns().map(|column| column.heading));
+    table.add_rows((0..first.cells.len()).map(|row| columns().map(move |column| &column.cells[row])));
+    for (index, column) in table.column_iter_mut().enumerate() {
+        let (gap, alignment) = if index == 0 { (0, CellAlignment::Left) } else { (GAP, CellAlignment::Right) };
+        column.set_padding((gap, 0)).set_cell_alignment(alignment);
     }
+    text.extend(table.lines().map(|line| line + "\n"));
 }
 
 impl Column {
     fn width(&self) -> usize {
         self.cells.iter().map(String::len).fold(self.heading.len(), usize::max)
-    }
-
-    /// Its heading, or the cell of a component, from 1.
-    fn line(&self, line: usize) -> &str {
-        line.checked_sub(1).map_or(self.heading, |cell| &self.cells[cell])
     }
 }
 
@@ -261,6 +259,21 @@ mod tests {
         let mut table = Table::default();
         let _ = table.next(&at(1_000, 1_000));
         assert!(table.next(&at(2_000, 1_250)).ends_with(" 25%\n"));
+    }
+
+    #[test]
+    fn names_align_left_values_align_right_and_wide_tables_wrap() {
+        let column = |heading, cells: [&str; 2]| Column { heading, cells: cells.map(str::to_owned).into() };
+        let values = vec![column("n", ["1,000", "7"]), column("queue", ["-", "9%"]), column("lost", ["0", "12"])];
+        let expected = [
+            "id        n  queue\n",
+            "a     1,000      -\n",
+            "sink      7     9%\n",
+            "id    lost\n",
+            "a        0\n",
+            "sink    12\n",
+        ];
+        assert_eq!(blocks(&column("id", ["a", "sink"]), values, 18), expected.concat());
     }
 
     #[test]
