@@ -164,7 +164,8 @@
 //!
 //! let mut bolt = BoltHarness::new(Count::default).input(["word"]).keyed(["word"]);
 //! assert_eq!(bolt.execute(("cow",)).fate, RowFate::Acked);
-//! assert_eq!(bolt.execute((7,)).fate, RowFate::Failed(Some("field \"word\" is of type int, not string".to_owned())));
+//! let message = "field \"word\" is of type int, not string".to_owned();
+//! assert_eq!(bolt.execute((7,)).fate, RowFate::Failed(Some(message)));
 //! // Keyed state survives a task restart.
 //! bolt.kill();
 //! bolt.execute(("cow",));
@@ -211,7 +212,8 @@
 //!     let numbers = Mock::rows((0..100).map(|n| (n,))).every(Duration::from_millis(1)).replay(true);
 //!     let done = complete_topology(topology(), CompleteOptions::new().mock("numbers", numbers).faults(faults))?;
 //!     done.assert_all_acked();
-//!     assert_eq!(done.books().emitted, done.books().acked + done.books().failed, "seed {seed}");
+//!     let stats = done.books();
+//!     assert_eq!(stats.emitted, stats.acked + stats.failed, "seed {seed}");
 //! }
 //! # Ok::<(), squall::testing::CompleteError>(())
 //! ```
