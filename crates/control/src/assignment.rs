@@ -133,34 +133,35 @@ pub enum Unplaced {
 impl fmt::Display for Unplaced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoWorkers => write!(f, "no worker may take work; start a worker, or undrain one"),
+            Self::NoWorkers => write!(f, "no worker is available; start a worker, or undrain one"),
             Self::NoWorkerWithTags(tags) => {
                 let tags = tags.join(", ");
-                write!(f, "no worker that may take work is tagged {tags}; tag a worker, or start one that is")
+                write!(f, "no available worker is tagged {tags}; tag a worker, or start one with these tags")
             }
             Self::NoFreeSlot { slots } => write!(
                 f,
-                "all {slots} slot(s) of the workers that fit are taken; give a worker more slots, start \
-                 one, or lower another topology's max-slots"
+                "all {slots} slot(s) on eligible workers are in use; give a worker more slots, start a worker, or \
+                 lower another topology's max-slots"
             ),
             Self::NoMemory { needed_mib, most_mib } => write!(
                 f,
-                "it needs {needed_mib} MiB, and no worker that fits has more than {most_mib} MiB left; start a worker, or \
-                 lower what its component asks for"
+                "it needs {needed_mib} MiB, but no eligible worker has more than {most_mib} MiB free; start a \
+                 worker, or lower the component's memory request"
             ),
             Self::NoCpu { needed_percent, most_percent } => write!(
                 f,
-                "it needs {needed_percent} % of a core, and no worker that fits has more than {most_percent} % left; start a \
-                 worker, or lower what its component asks for"
+                "it needs {needed_percent} % of a core, but no eligible worker has more than {most_percent} % \
+                 free; start a worker, or lower the component's CPU request"
             ),
             Self::AntiAffinity { worker } => write!(
                 f,
-                "every worker that fits, {worker} among them, runs a topology that this one keeps away from; start a worker, \
-                 or drop the anti-affinity"
+                "anti-affinity excludes every eligible worker, including {worker}; start a worker, or remove the \
+                 anti-affinity rule"
             ),
             Self::Ceiling { max_slots } => write!(
                 f,
-                "its topology may use {max_slots} slot(s), and none of those can take it; rebalance with a higher max-slots"
+                "the topology is limited to {max_slots} slot(s), and none of them can take the executor; \
+                 rebalance with a higher max-slots"
             ),
         }
     }

@@ -29,13 +29,13 @@ pub const LONGEST_STATE: usize = 1 << 30;
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// They don't start as such bytes do.
-    #[error("the bytes are no {what}")]
+    #[error("the data is not an encoded {what}")]
     Foreign {
         /// `command` or `state`.
         what: &'static str,
     },
     /// There are too few or too many.
-    #[error("a {what} of {bytes} bytes: there are {HEADER} to {most}")]
+    #[error("invalid {what} length: {bytes} bytes, expected {HEADER} to {most}")]
     Length {
         /// `command` or `state`.
         what: &'static str,
@@ -53,7 +53,7 @@ pub enum DecodeError {
         format: u8,
     },
     /// They were written at a newer feature level.
-    #[error("the {what} needs feature level {level}; this build has {supported}")]
+    #[error("the {what} requires feature level {level}; this build supports up to {supported}")]
     NewerLevel {
         /// `command` or `state`.
         what: &'static str,
@@ -63,7 +63,7 @@ pub enum DecodeError {
         supported: FeatureLevel,
     },
     /// They are not what was written.
-    #[error("the {what} is damaged: its checksum is {found:016x}, and should be {expected:016x}")]
+    #[error("the {what} is corrupt: its checksum is {found:016x}, expected {expected:016x}")]
     Damaged {
         /// `command` or `state`.
         what: &'static str,
@@ -73,7 +73,7 @@ pub enum DecodeError {
         expected: u64,
     },
     /// They are what was written, but make no sense.
-    #[error("the {what} is whole, but can't be read")]
+    #[error("the {what} has a valid checksum but cannot be decoded")]
     Malformed {
         /// `command` or `state`.
         what: &'static str,
@@ -97,9 +97,11 @@ impl DecodeError {
     /// What to do about it.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::NewerFormat { .. } | Self::NewerLevel { .. } => "upgrade this master to the release of the others",
+            Self::NewerFormat { .. } | Self::NewerLevel { .. } => {
+                "upgrade this master to the same release as the others"
+            }
             Self::Foreign { .. } | Self::Length { .. } | Self::Damaged { .. } | Self::Malformed { .. } => {
-                "replace this master: `squall masters replace`; its disk is not to be trusted"
+                "replace this master with `squall masters replace`; its disk may be faulty"
             }
         }
     }

@@ -340,9 +340,9 @@ impl fmt::Display for What {
             Self::TopologyActivated(name) => write!(f, "{name} was activated"),
             Self::TopologyDeactivated(name) => write!(f, "{name} was deactivated"),
             Self::TopologyRebalanced { name, evenly: false } => write!(f, "{name} was rebalanced"),
-            Self::TopologyRebalanced { name, evenly: true } => write!(f, "{name} was rebalanced, evenly"),
+            Self::TopologyRebalanced { name, evenly: true } => write!(f, "{name} was rebalanced evenly"),
             Self::TopologyKilled { name, stops_at } => write!(f, "{name} was killed; it stops at {}", stops_at.utc()),
-            Self::TopologyForgotten(name) => write!(f, "{name} was stopped and forgotten"),
+            Self::TopologyForgotten(name) => write!(f, "{name} was stopped and removed"),
             Self::TopologyAssigned { name, version, placed, unplaced: 0 } => {
                 write!(f, "{name} has assignment {version}: all {placed} executors are placed")
             }
@@ -351,15 +351,15 @@ impl fmt::Display for What {
             }
             Self::TopologyMoving { name, version, executors, to } => {
                 let (one, several) = match to {
-                    None => ("is being started where it is to be", "are being started where they are to be"),
+                    None => ("is starting in its target slot", "are starting in their target slots"),
                     Some(Advance::Switch) => (
-                        "is sent tuples where it is to be, and is handed what it held",
-                        "are sent tuples where they are to be, and are handed what they held",
+                        "is receiving tuples and state in its target slot",
+                        "are receiving tuples and state in their target slots",
                     ),
                     Some(Advance::Finish) => ("has moved", "have moved"),
                     Some(Advance::Undo) => (
-                        "stays where it is: the move wasn't prepared in time, and was undone",
-                        "stay where they are: the move wasn't prepared in time, and was undone",
+                        "did not move: the migration was not ready in time and was cancelled",
+                        "did not move: the migration was not ready in time and was cancelled",
                     ),
                 };
                 let (noun, step) = if *executors == 1 { ("executor", one) } else { ("executors", several) };
@@ -368,25 +368,27 @@ impl fmt::Display for What {
             Self::TopologyUpgrading { name, from, version, to, ran_ms } => {
                 upgrading(f, name, *from, *version, to.as_ref(), *ran_ms)
             }
-            Self::MasterJoined { name, voter: true, .. } => write!(f, "{name} is a member, with a vote"),
-            Self::MasterJoined { name, voter: false, .. } => write!(f, "{name} is a member, and has no vote yet"),
-            Self::MasterVote { name, voter: true } => write!(f, "{name} has a vote"),
-            Self::MasterVote { name, voter: false } => write!(f, "{name} has no vote any more"),
-            Self::MasterLeft { name, raft_id } => write!(f, "{name} ({raft_id}) is no member any more"),
-            Self::MasterReported { name, level } => write!(f, "{name} understands feature level {level}"),
+            Self::MasterJoined { name, voter: true, .. } => write!(f, "{name} joined as a voter"),
+            Self::MasterJoined { name, voter: false, .. } => write!(f, "{name} joined as a learner"),
+            Self::MasterVote { name, voter: true } => write!(f, "{name} became a voter"),
+            Self::MasterVote { name, voter: false } => write!(f, "{name} is no longer a voter"),
+            Self::MasterLeft { name, raft_id } => write!(f, "{name} ({raft_id}) is no longer a member"),
+            Self::MasterReported { name, level } => write!(f, "{name} supports feature level {level}"),
             Self::BlobStored { id, size } => write!(f, "package {} of {size} bytes was stored", id.short()),
-            Self::BlobCollected(id) => write!(f, "package {} was forgotten: nothing referred to it", id.short()),
-            Self::BlobLost { id, by } => write!(f, "package {} is not on {by}'s disk any more", id.short()),
-            Self::TokenCreated { id, user, role } => write!(f, "{user} has token {id} with role {role}"),
+            Self::BlobCollected(id) => write!(f, "unused package {} was deleted", id.short()),
+            Self::BlobLost { id, by } => write!(f, "package {} is missing from {by}'s disk", id.short()),
+            Self::TokenCreated { id, user, role } => write!(f, "token {id} was created for {user} with role {role}"),
             Self::TokenRevoked { id, user } => write!(f, "token {id} of {user} was revoked"),
             Self::LevelRaised(level) => write!(f, "the cluster's feature level is {level}"),
             Self::EpochBegun { epoch, by: Rebirth::Restored } => write!(f, "epoch {epoch} began from a backup"),
-            Self::EpochBegun { epoch, by: Rebirth::Recovered } => write!(f, "epoch {epoch} began from one survivor"),
+            Self::EpochBegun { epoch, by: Rebirth::Recovered } => {
+                write!(f, "epoch {epoch} began from a surviving master's data")
+            }
             Self::Audited(Audit::BackupTaken) => write!(f, "a backup was taken"),
             Self::Audited(Audit::LeadershipTransferred { to }) => write!(f, "leadership was transferred to {to}"),
-            Self::Audited(Audit::AccessDenied { call }) => write!(f, "{call} was turned away for lack of rights"),
+            Self::Audited(Audit::AccessDenied { call }) => write!(f, "permission denied for {call}"),
             Self::Audited(Audit::StateLost { topology, slot, components }) => {
-                write!(f, "what {components} of {topology} kept by key in slot {slot} is lost: its process is gone")
+                write!(f, "{topology} lost the keyed state of {components} in slot {slot}: the slot's process is gone")
             }
             Self::WorkerRegistered { .. }
             | Self::WorkerDraining(_)
@@ -409,26 +411,28 @@ fn upgrading(
     ran_ms: Option<u64>,
 ) -> fmt::Result {
     match to {
-        None => write!(f, "version {version} of {name} is started beside version {from}"),
+        None => write!(f, "version {version} of {name} is starting alongside version {from}"),
         Some(Stride::Drain) => {
-            write!(f, "version {version} of {name} is ready: the spouts of version {from} stop, and their trees finish")
+            write!(f, "version {version} of {name} is ready; version {from} is stopping its spouts and draining")
         }
-        Some(Stride::Hand) => write!(f, "version {from} of {name} rests: its keyed state goes to version {version}"),
-        Some(Stride::Switch) => write!(f, "version {version} of {name} runs; version {from} waits, should it fail"),
+        Some(Stride::Hand) => {
+            write!(f, "version {from} of {name} is paused and is transferring its keyed state to version {version}")
+        }
+        Some(Stride::Switch) => write!(f, "version {version} of {name} is running; version {from} is on standby"),
         Some(Stride::Finish) if ran_ms.is_some() => {
-            write!(f, "version {version} of {name} has ended, and version {from} runs again")
+            write!(f, "version {version} of {name} has stopped; version {from} is running again")
         }
-        Some(Stride::Finish) => write!(f, "version {version} of {name} does well; version {from} has ended"),
+        Some(Stride::Finish) => write!(f, "version {version} of {name} is stable; version {from} has stopped"),
         Some(Stride::Undo(why)) => {
-            write!(f, "the upgrade of {name} to version {version} is undone: {why}; ")?;
+            write!(f, "the upgrade of {name} to version {version} was rolled back: {why}; ")?;
             match ran_ms {
                 // What that slot had is lost, if the version from before ran there.
-                None if matches!(why, Undone::Lost(_)) => write!(f, "version {from} goes on"),
-                None => write!(f, "version {from} goes on, and nothing is lost"),
+                None if matches!(why, Undone::Lost(_)) => write!(f, "version {from} continues"),
+                None => write!(f, "version {from} continues, and nothing is lost"),
                 Some(ran) => write!(
                     f,
-                    "version {from} goes on from the keyed state that it had at the switch, so what version {version} has changed of it \
-                     since, in {:.1} s, is undone; what its sinks wrote outside is not",
+                    "version {from} resumes from its keyed state at the switch: the state changes that version \
+                     {version} made in {:.1} s are discarded, but its writes to external systems remain",
                     std::time::Duration::from_millis(ran).as_secs_f64()
                 ),
             }
@@ -443,14 +447,14 @@ impl fmt::Display for Undone {
         match self {
             Self::Late { slot, said } => write!(f, "slot {slot} wasn't ready in time{}", ends(said)),
             Self::Failing { slot, said } => {
-                write!(f, "the new version's process in slot {slot} doesn't stay up{}", ends(said))
+                write!(f, "the new version's process in slot {slot} keeps failing{}", ends(said))
             }
-            Self::Lost(slot) => write!(f, "slot {slot} was lost before all keyed state had gone over"),
+            Self::Lost(slot) => write!(f, "slot {slot} was lost before the keyed state transfer finished"),
             Self::Unreadable { slot, said } => {
                 write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", ends(said))
             }
-            Self::ByHand => f.write_str("it was rolled back"),
-            Self::Killed => f.write_str("the topology is killed"),
+            Self::ByHand => f.write_str("an operator requested it"),
+            Self::Killed => f.write_str("the topology was killed"),
         }
     }
 }
@@ -458,20 +462,22 @@ impl fmt::Display for Undone {
 impl What {
     fn of_worker(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::WorkerRegistered { name, incarnation } => write!(f, "{name} registered in its life {incarnation}"),
+            Self::WorkerRegistered { name, incarnation } => {
+                write!(f, "{name} registered with incarnation {incarnation}")
+            }
             Self::WorkerDraining(name) => write!(f, "{name} is being drained"),
-            Self::WorkerOpened(name) => write!(f, "{name} takes work again"),
+            Self::WorkerOpened(name) => write!(f, "{name} accepts work again"),
             Self::WorkerForgotten(name) => write!(f, "{name} was forgotten"),
             Self::WorkerFate { name, fate: Fate::Dead { silent_ms } } => {
-                write!(f, "{name} is dead: nothing of it answered for {silent_ms} ms")
+                write!(f, "{name} is dead: no response from its daemon or slots for {silent_ms} ms")
             }
             Self::WorkerFate { name, fate: Fate::CutOff } => {
-                write!(f, "{name} is cut off: the masters don't hear it, and nobody has found it dead")
+                write!(f, "{name} is unreachable: the masters receive no heartbeats, but it is not confirmed dead")
             }
-            Self::WorkerFate { name, fate: Fate::Back } => write!(f, "{name} is heard again"),
+            Self::WorkerFate { name, fate: Fate::Back } => write!(f, "{name} is reachable again"),
             Self::WorkerFate { name, fate: Fate::Left } => write!(f, "{name} left"),
             Self::WorkerQuarantined { name, until } => {
-                write!(f, "{name} comes and goes: it gets no new work until {}", until.utc())
+                write!(f, "{name} is flapping and is quarantined until {}", until.utc())
             }
             Self::WorkerReleased(name) => write!(f, "{name} is no longer quarantined"),
             _ => Ok(()),

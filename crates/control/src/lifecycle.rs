@@ -141,7 +141,7 @@ impl fmt::Display for Step {
             Self::Deactivate => "deactivate",
             Self::Rebalance => "rebalance",
             Self::Kill => "kill",
-            Self::Finish => "all is done, or the wait is over",
+            Self::Finish => "finish (drained or timed out)",
         })
     }
 }

@@ -16,7 +16,7 @@ pub struct Line(Arc<str>);
 
 /// The text is too long, or has a control character.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the text has {bytes} bytes, or a control character; it may have {LONGEST_LINE} bytes, all printable")]
+#[error("invalid text of {bytes} bytes: expected at most {LONGEST_LINE} bytes and no control characters")]
 pub struct NotALine {
     bytes: usize,
 }

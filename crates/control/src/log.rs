@@ -13,7 +13,7 @@ pub const EVENTS_KEPT: usize = 8_192;
 
 /// Events from that revision on are no longer all kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("events from revision {from} on are not all kept any more; from {oldest} on they are (COMPACTED)")]
+#[error("some events since revision {from} have been discarded; the oldest available revision is {oldest} (COMPACTED)")]
 pub struct Compacted {
     /// The first revision that was wanted.
     pub from: Revision,
@@ -29,7 +29,7 @@ impl Compacted {
 
     /// What to do about it.
     pub const fn next_step(&self) -> &'static str {
-        "read the state as it is now, and watch from its revision on"
+        "read the current state, then watch from its revision"
     }
 
     /// Whether the same may work later: no.

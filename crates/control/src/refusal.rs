@@ -13,7 +13,7 @@ use crate::{Phase, Step, Subject, TokenId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// There is no such topology.
-    #[error("there is no topology {name}{}", Meant(.nearest))]
+    #[error("topology {name} not found{}", Meant(.nearest))]
     UnknownTopology {
         /// The name that was given.
         name: TopologyName,
@@ -21,7 +21,7 @@ pub enum Refusal {
         nearest: Option<TopologyName>,
     },
     /// There is no such worker.
-    #[error("there is no worker {name}{}", Meant(.nearest))]
+    #[error("worker {name} not found{}", Meant(.nearest))]
     UnknownWorker {
         /// The name that was given.
         name: WorkerName,
@@ -40,7 +40,7 @@ pub enum Refusal {
     },
     /// The request is older than requests are remembered.
     #[error(
-        "the request was made {} s before the cluster's time; whether it was run before is no longer known, so it is not run",
+        "request expired: it was created {} s before the cluster's current time and may already have been applied",
         seconds(.made_at, .now)
     )]
     RequestTooOld {
@@ -50,7 +50,7 @@ pub enum Refusal {
         now: UnixMillis,
     },
     /// The request was made further in the future than requests are remembered.
-    #[error("the request was made {} s after the cluster's time", seconds(.now, .made_at))]
+    #[error("the request's timestamp is {} s ahead of the cluster's time", seconds(.now, .made_at))]
     RequestFromTheFuture {
         /// When the request was made, by its maker's clock.
         made_at: UnixMillis,
@@ -68,7 +68,7 @@ pub enum Refusal {
         actual: Revision,
     },
     /// The topology is in a phase where this can't be done.
-    #[error("topology {name} is {phase}, so this can't be done: {step}")]
+    #[error("topology {name} is {phase}, so this operation is not allowed: {step}")]
     NotNow {
         /// The topology.
         name: TopologyName,
@@ -78,7 +78,7 @@ pub enum Refusal {
         step: Step,
     },
     /// The topology's wait is not over.
-    #[error("topology {name} is to run until {}, and it is {}", stops_at.utc(), now.utc())]
+    #[error("the kill wait of topology {name} lasts until {}; the current time is {}", stops_at.utc(), now.utc())]
     WaitNotOver {
         /// The topology.
         name: TopologyName,
@@ -89,7 +89,8 @@ pub enum Refusal {
     },
     /// The topology has no such version any more, or never had.
     #[error(
-        "topology {name} has no {} to go back to; the oldest that it keeps is {oldest}, and {current} is the current one", Earlier(*.version)
+        "topology {name} has no {} to roll back to; the oldest retained version is {oldest} and the current \
+         version is {current}", Earlier(*.version)
     )]
     UnknownVersion {
         /// The topology.
@@ -102,11 +103,12 @@ pub enum Refusal {
         current: TopologyVersion,
     },
     /// The topology's name is taken.
-    #[error("there is a topology {0} already")]
+    #[error("topology {0} already exists")]
     NameTaken(TopologyName),
     /// A new version has another number of key groups.
     #[error(
-        "topology {name} has {current} key groups, the new version {asked}; their number is fixed for a topology's life"
+        "topology {name} has {current} key groups, but the new version has {asked}; the number of key groups \
+         cannot change"
     )]
     KeyGroupsChanged {
         /// The topology.
@@ -117,7 +119,7 @@ pub enum Refusal {
         asked: u16,
     },
     /// The description is no topology in JSON.
-    #[error("the description of topology {name} can't be read as a topology, from line {line}, column {column} on")]
+    #[error("cannot parse the description of topology {name} at line {line}, column {column}")]
     Unreadable {
         /// The topology.
         name: TopologyName,
@@ -137,10 +139,10 @@ pub enum Refusal {
         others: u32,
     },
     /// The cluster has no such package.
-    #[error("the cluster has no package {}", .0.short())]
+    #[error("package {} not found", .0.short())]
     UnknownBlob(BlobId),
     /// The package is in use, or was until just now.
-    #[error("package {} can't be forgotten yet: {blocker}", .id.short())]
+    #[error("cannot delete package {} yet: {blocker}", .id.short())]
     BlobInUse {
         /// The package.
         id: BlobId,
@@ -148,9 +150,7 @@ pub enum Refusal {
         blocker: BlobUse,
     },
     /// The assignment was derived from one that is not the current.
-    #[error(
-        "the assignment of topology {name} was derived from version {parent}, but version {current} is the current one"
-    )]
+    #[error("the assignment of topology {name} is based on version {parent}, but the current version is {current}")]
     StaleAssignment {
         /// The topology.
         name: TopologyName,
@@ -160,7 +160,7 @@ pub enum Refusal {
         current: AssignmentVersion,
     },
     /// The assignment does not fit what it assigns.
-    #[error("the assignment of topology {name} does not fit: {misfit}")]
+    #[error("invalid assignment for topology {name}: {misfit}")]
     Misfit {
         /// The topology.
         name: TopologyName,
@@ -168,7 +168,7 @@ pub enum Refusal {
         misfit: Misfit,
     },
     /// The worker's daemon is one of the past.
-    #[error("worker {name} has registered in its life {known}, this is its life {given}")]
+    #[error("worker {name} sent incarnation {given}, but {known} is registered")]
     StaleWorker {
         /// The worker.
         name: WorkerName,
@@ -178,7 +178,7 @@ pub enum Refusal {
         given: WorkerIncarnation,
     },
     /// Executors are placed on the worker.
-    #[error("worker {name} can't be forgotten: executors of topology {topology} are placed on it")]
+    #[error("cannot forget worker {name}: executors of topology {topology} are placed on it")]
     WorkerInUse {
         /// The worker.
         name: WorkerName,
@@ -186,10 +186,10 @@ pub enum Refusal {
         topology: TopologyName,
     },
     /// There is no such master.
-    #[error("there is no master with the raft id {0}")]
+    #[error("no master has Raft ID {0}")]
     UnknownMaster(RaftId),
     /// Not all masters understand the feature level, or the cluster has it already.
-    #[error("the cluster has feature level {current} and can't go to {asked}: {blocker}")]
+    #[error("cannot raise the cluster's feature level from {current} to {asked}: {blocker}")]
     Level {
         /// The level that was asked for.
         asked: FeatureLevel,
@@ -199,13 +199,13 @@ pub enum Refusal {
         blocker: LevelBlocker,
     },
     /// There is no such token.
-    #[error("there is no token {0}")]
+    #[error("token {0} not found")]
     UnknownToken(TokenId),
     /// There is a token with this id or this secret.
-    #[error("there is a token with the id or the secret of {0} already")]
+    #[error("a token with the same ID or secret as {0} already exists")]
     TokenTaken(TokenId),
     /// There is too much of something.
-    #[error("{what}: at most {most}")]
+    #[error("too many {what}: the limit is {most}")]
     TooMuch {
         /// Of what.
         what: Limit,
@@ -213,7 +213,7 @@ pub enum Refusal {
         most: u64,
     },
     /// The command's place in the log is not after the last.
-    #[error("the command stands at revision {given} in the log, and the state is at {current} already")]
+    #[error("the command has log revision {given}, but revision {current} is already applied")]
     NotNewer {
         /// Where the command stands.
         given: Revision,
@@ -221,7 +221,7 @@ pub enum Refusal {
         current: Revision,
     },
     /// The topology's executors are moving, or the change that moves them isn't at this step.
-    #[error("executors of topology {name} are moving: assignment {current} is the latest step")]
+    #[error("executors of topology {name} are migrating (current assignment: {current})")]
     Moving {
         /// The topology.
         name: TopologyName,
@@ -239,7 +239,10 @@ pub enum Refusal {
         to: TopologyVersion,
     },
     /// The new version can't be started beside the old one: not all of its executors have a place.
-    #[error("there is no room for {unplaced} executor(s) of the new version of topology {name} beside the old one")]
+    #[error(
+        "not enough capacity to run both versions of topology {name}: {unplaced} executor(s) of the new version \
+     cannot be placed"
+    )]
     NoRoomBeside {
         /// The topology.
         name: TopologyName,
@@ -247,14 +250,15 @@ pub enum Refusal {
         unplaced: u32,
     },
     /// What the new version was placed by has changed meanwhile.
-    #[error("where the new version of topology {name} was to go has changed meanwhile")]
+    #[error("the cluster changed while the new version of topology {name} was being placed")]
     Overtaken {
         /// The topology.
         name: TopologyName,
     },
     /// The new version says that it can't read what a component of the old one keeps by key.
     #[error(
-        "component {component:?} of topology {name} keeps state of version {kept}, and the new version reads versions {reads_from} to {reads_to}"
+        "component {component:?} of topology {name} has state version {kept}, but the new version reads only \
+         state versions {reads_from} to {reads_to}"
     )]
     StateUnreadable {
         /// The topology.
@@ -270,7 +274,8 @@ pub enum Refusal {
     },
     /// A component is keyed otherwise in the new version, so its state would be filed under other keys.
     #[error(
-        "component {component:?} of topology {name} is keyed otherwise in the new version: what it keeps by key would be found by no key"
+        "component {component:?} of topology {name} is keyed differently in the new version, so its keyed state \
+         would be unreachable"
     )]
     KeyedOtherwise {
         /// The topology.
@@ -279,7 +284,10 @@ pub enum Refusal {
         component: ComponentId,
     },
     /// The command came with a feature level that the cluster doesn't have yet.
-    #[error("this needs feature level {needed}, and the cluster has {current}: not all masters know it yet")]
+    #[error(
+        "this operation requires feature level {needed}, but the cluster is at level {current}: not all masters \
+     support it yet"
+    )]
     NotYetKnown {
         /// The level that the command came with.
         needed: FeatureLevel,
@@ -287,7 +295,9 @@ pub enum Refusal {
         current: FeatureLevel,
     },
     /// A table of a component has other entries in the new version.
-    #[error("component {component:?} of topology {name} keeps {kept} in {table:?}, and the new version reads {reads}")]
+    #[error(
+        "component {component:?} of topology {name} stores {kept} in table {table:?}, but the new version expects {reads}"
+    )]
     TableUnreadable {
         /// The topology.
         name: TopologyName,
@@ -306,7 +316,7 @@ pub enum Refusal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Misfit {
     /// It is for another version of the topology.
-    #[error("it places version {given}, but version {current} is the current one")]
+    #[error("it is for topology version {given}, but the current version is {current}")]
     Version {
         /// The version that it places.
         given: TopologyVersion,
@@ -314,7 +324,7 @@ pub enum Misfit {
         current: TopologyVersion,
     },
     /// Its own version is not the one after its parent's.
-    #[error("its version is {given}, and the one after its parent's is {next}")]
+    #[error("it has version {given}, but version {next} must follow its parent")]
     Gap {
         /// Its version.
         given: AssignmentVersion,
@@ -322,7 +332,7 @@ pub enum Misfit {
         next: AssignmentVersion,
     },
     /// It says nothing of an executor.
-    #[error("executor {0} is neither placed nor said to be unplaced")]
+    #[error("executor {0} is listed as neither placed nor unplaced")]
     Missing(ExecutorId),
     /// It speaks of an executor that the topology doesn't have.
     #[error("the topology has no executor {0}")]
@@ -334,7 +344,7 @@ pub enum Misfit {
     #[error("worker {0} is not registered")]
     NoWorker(WorkerName),
     /// A worker has no such slot.
-    #[error("there is no slot {slot}: the worker has {slots}")]
+    #[error("slot {slot} does not exist: the worker has {slots} slot(s)")]
     NoSlot {
         /// The slot.
         slot: SlotId,
@@ -371,7 +381,7 @@ pub enum BlobUse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum LevelBlocker {
     /// A member does not understand it.
-    #[error("master {name} has reported {reported}")]
+    #[error("master {name} has reported level {reported}")]
     Member {
         /// The member.
         name: MasterName,
@@ -379,7 +389,7 @@ pub enum LevelBlocker {
         reported: FeatureLevel,
     },
     /// The level is not above the current one.
-    #[error("levels only rise")]
+    #[error("the level can only increase")]
     NotHigher,
 }
 
@@ -402,16 +412,16 @@ pub enum Limit {
     #[error("topologies in the cluster")]
     Topologies,
     /// Topologies that one keeps away from.
-    #[error("topologies to be kept away from")]
+    #[error("topologies in an anti-affinity list")]
     AntiAffinity,
     /// Workers.
     #[error("workers in the cluster")]
     Workers,
     /// A worker's tags.
-    #[error("tags of a worker")]
+    #[error("tags on a worker")]
     Tags,
     /// Slots of a worker.
-    #[error("slots of a worker")]
+    #[error("slots on a worker")]
     Slots,
     /// Packages.
     #[error("packages in the cluster")]
@@ -494,56 +504,60 @@ impl Refusal {
     /// What to do about it.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::UnknownTopology { .. } => "name a topology of the cluster; `squall topologies` lists them",
-            Self::UnknownWorker { .. } => "name a worker of the cluster; `squall workers` lists them",
-            Self::UnknownComponent { .. } => "name a component of the topology; `squall describe` lists them",
+            Self::UnknownTopology { .. } => "check the name; `squall topologies` lists the topologies",
+            Self::UnknownWorker { .. } => "check the name; `squall workers` lists the workers",
+            Self::UnknownComponent { .. } => "check the name; `squall describe` lists the topology's components",
             Self::RequestTooOld { .. } => {
-                "look whether it was done, and ask anew if not; if this happens at once, set this machine's clock"
+                "check whether the change was applied, and send a new request if not; if new requests fail too, \
+                 correct this machine's clock"
             }
-            Self::RequestFromTheFuture { .. } => "set this machine's clock, or that of the masters, and ask anew",
-            Self::NotAsExpected { .. } => "look at it again, and ask anew with the revision that it has now",
-            Self::NotNow { phase: Phase::Killed, .. } => "wait until the topology is gone, and submit it anew",
-            Self::NotNow { .. } => "bring the topology into a phase where it can be done; the lifecycle is in concepts",
-            Self::WaitNotOver { .. } => "wait; or kill it again with a shorter wait",
-            Self::UnknownVersion { .. } => "name a version that is kept; `squall versions` lists them",
+            Self::RequestFromTheFuture { .. } => "synchronise the clocks of this machine and the masters, then retry",
+            Self::NotAsExpected { .. } => "review the current state, then retry with the current revision",
+            Self::NotNow { phase: Phase::Killed, .. } => "wait until the topology is removed, then submit it again",
+            Self::NotNow { .. } => "change the topology's state first; docs/concepts.md describes the lifecycle",
+            Self::WaitNotOver { .. } => "wait, or kill the topology again with a shorter wait",
+            Self::UnknownVersion { .. } => "choose a retained version; `squall versions` lists them",
             Self::NameTaken(_) => {
-                "submit it with --update for a new version of that topology, or give it another name where it is built"
+                "submit with --update to deploy a new version, or rename the topology in its source code"
             }
-            Self::KeyGroupsChanged { .. } => "keep the number of key groups; or kill the topology and submit it anew",
-            Self::Unreadable { .. } => "submit what the topology's program prints with --describe",
-            Self::Invalid { .. } => "mend the topology; `squall explain` tells about the problem's code",
-            Self::UnknownBlob(_) => "upload the package again, and submit then",
-            Self::BlobInUse { .. } => "nothing: it is forgotten an hour after its last use",
-            Self::StaleAssignment { .. } | Self::Misfit { .. } => "nothing: the leader plans again",
+            Self::KeyGroupsChanged { .. } => "keep the number of key groups, or kill the topology and submit it again",
+            Self::Unreadable { .. } => "submit the output of running the topology's program with --describe",
+            Self::Invalid { .. } => "fix the topology; `squall explain` describes the problem's code",
+            Self::UnknownBlob(_) => "upload the package again, then submit",
+            Self::BlobInUse { .. } => "no action is needed: the package is deleted an hour after its last use",
+            Self::StaleAssignment { .. } | Self::Misfit { .. } => "no action is needed: the leader plans again",
             Self::StaleWorker { .. } => {
-                "two daemons use this name, and the one that was started last has it: give the other another name, or end the newer one and start the older again"
+                "two daemons use this name and the newer one holds it: rename one of them, or stop the newer one \
+                 and restart the older one"
             }
-            Self::WorkerInUse { .. } => "drain the worker, wait until its executors have moved, and forget it then",
-            Self::UnknownMaster(_) => "name a member; `squall masters` lists them",
+            Self::WorkerInUse { .. } => "drain the worker, wait until its executors have moved, then forget it",
+            Self::UnknownMaster(_) => "specify a current member; `squall masters` lists them",
             Self::Level { .. } | Self::NotYetKnown { .. } => {
-                "upgrade the masters that lag behind (`squall -o wide masters`); the leader raises the level by itself"
+                "upgrade the older masters (`squall -o wide masters`); the leader then raises the level automatically"
             }
-            Self::UnknownToken(_) => "name a token of the cluster; `squall tokens` lists them",
-            Self::TokenTaken(_) => "ask for a new token again",
-            Self::TooMuch { .. } => "ask for less; limits are in concepts",
-            Self::Moving { .. } => "ask again in a few seconds: the change is carried out, or undone",
+            Self::UnknownToken(_) => "check the ID; `squall tokens` lists the tokens",
+            Self::TokenTaken(_) => "request a new token",
+            Self::TooMuch { .. } => "stay within the limit; docs/concepts.md lists the limits",
+            Self::Moving { .. } => "retry in a few seconds, when the migration has finished or been cancelled",
             Self::Upgrading { .. } => {
-                "wait: `squall describe` shows how far it has come, and until when the old version waits; `squall rollback` goes back to that one at once"
+                "wait for the upgrade to finish (`squall describe` shows its progress), or run `squall rollback` \
+                 to return to the old version now"
             }
             Self::NoRoomBeside { .. } => {
-                "free as many slots as the new version needs, or start a worker; or replace the old version with --in-place, which loses its \
-                 keyed state"
+                "free enough slots for the new version, start a worker, or replace the old version with \
+                 --in-place, which loses its keyed state"
             }
-            Self::Overtaken { .. } => "ask again",
+            Self::Overtaken { .. } => "retry the request",
             Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } => {
-                "have the new version read it, or give the component another name; or replace the old version with --in-place, which loses \
-                 its keyed state"
+                "make the new version read the old state, rename the component, or replace the old version with \
+                 --in-place, which loses its keyed state"
             }
             Self::TableUnreadable { .. } => {
-                "keep what is new in a table of another name; or, if the new version reads the old entries, say so with state_version; or replace \
-                 the old version with --in-place, which loses its keyed state"
+                "store the new type in a table with a different name; declare with state_version that the new \
+                 version can read the old entries; or replace the old version with --in-place, which loses its \
+                 keyed state"
             }
-            Self::NotNewer { .. } => "restart this master; if it happens again, replace it and report the defect",
+            Self::NotNewer { .. } => "restart this master; if the error recurs, replace the master and report a bug",
         }
     }
 

@@ -16,7 +16,7 @@ pub struct TokenId(u64);
 
 /// The text is no token's id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no token's id; it is 16 hexadecimal digits")]
+#[error("invalid token ID {0:?}: expected 16 hexadecimal digits")]
 pub struct NotATokenId(String);
 
 impl TokenId {

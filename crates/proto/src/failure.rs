@@ -89,7 +89,7 @@ mod tests {
         Failure {
             grpc: tonic::Code::NotFound,
             code: Code::new(5001),
-            cause: "there is no topology word-cuont".to_owned(),
+            cause: "topology word-cuont not found".to_owned(),
             next_step: "did you mean word-count?".to_owned(),
             retry: Retry::No,
             leader: None,
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn people_who_see_the_status_alone_see_the_code_and_the_cause() {
-        assert_eq!(Status::from(failure()).message(), "SQ5001: there is no topology word-cuont");
+        assert_eq!(Status::from(failure()).message(), "SQ5001: topology word-cuont not found");
     }
 
     #[test]

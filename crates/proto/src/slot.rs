@@ -65,10 +65,10 @@ pub const TICKET: &str = "squall-ticket";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// A worker's name is none.
-    #[error("a slot's worker can't be called so")]
+    #[error("invalid worker name in a slot ID")]
     Name(#[source] IllegalName),
     /// A number is too large for what it counts.
-    #[error("{0} is no number of a slot or a task")]
+    #[error("invalid slot or task number {0}")]
     Number(u32),
 }
 

@@ -21,13 +21,13 @@ use rooms::Rooms;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// The plan assigns a topology that isn't there.
-    #[error("{0} is assigned and doesn't exist")]
+    #[error("{0} is assigned but does not exist")]
     UnknownTopology(TopologyName),
     /// An executor has neither a place nor a reason.
     #[error("{0} {1} is missing")]
     Missing(TopologyName, ExecutorId),
     /// An executor has a place and a reason why it has none.
-    #[error("{0} {1} is there twice")]
+    #[error("{0} {1} is listed twice")]
     Twice(TopologyName, ExecutorId),
     /// An executor is assigned that the topology doesn't have.
     #[error("{0} has no executor {1}")]
@@ -36,7 +36,7 @@ pub enum Violation {
     #[error("{0}: version {1} with parent {2} doesn't follow the current assignment")]
     Chain(TopologyName, AssignmentVersion, AssignmentVersion),
     /// The assignment is for another version of the topology.
-    #[error("{0} is assigned in another version than the current")]
+    #[error("the assignment of {0} is not for its current version")]
     WrongVersion(TopologyName),
     /// A slot that isn't there.
     #[error("{0} {1} is on {2}, which doesn't exist")]
@@ -48,16 +48,16 @@ pub enum Violation {
     #[error("{0} {1} is on {2}, where it can't run")]
     Gone(TopologyName, ExecutorId, SlotId),
     /// Work comes new to a worker that takes none.
-    #[error("{0} {1} comes to {2}, which takes no work")]
+    #[error("{0} {1} moves to {2}, which does not accept work")]
     Closed(TopologyName, ExecutorId, WorkerName),
     /// A worker lacks a tag.
     #[error("{0} {1} is on {2}, which lacks a tag")]
     Tags(TopologyName, ExecutorId, WorkerName),
     /// Two topologies that keep apart share a worker.
-    #[error("{0} and {1} keep apart and share {2}")]
+    #[error("{0} and {1} share {2} despite anti-affinity")]
     AntiAffinity(TopologyName, TopologyName, WorkerName),
     /// A topology uses more slots than it may.
-    #[error("{0} uses {1} slots and may use {2}")]
+    #[error("{0} uses {1} slots, but its limit is {2}")]
     Ceiling(TopologyName, usize, usize),
     /// A worker has too little memory for what is there, and memory is a limit there.
     #[error("{0} has too little memory")]
@@ -69,10 +69,10 @@ pub enum Violation {
     #[error("{0} {1} leaves {2} for no reason")]
     Needless(TopologyName, ExecutorId, SlotId),
     /// An executor has no place, or stays on a worker that is being drained, and there is a place.
-    #[error("{0} {1} waits for a place, and {2} could take it")]
+    #[error("{0} {1} is unplaced, although {2} could take it")]
     Idle(TopologyName, ExecutorId, WorkerName),
     /// An executor is parted from those that it shares a slot with, and there is a place for them together.
-    #[error("{0} {1} is parted from those that it belongs together with, and {2} could take them")]
+    #[error("{0} {1} is separated from its co-located executors, although {2} could take them all")]
     Torn(TopologyName, ExecutorId, WorkerName),
 }
 

@@ -109,16 +109,19 @@ fn limits_and_ceilings_are_named_with_their_numbers() {
 fn what_is_said_of_places_can_be_read() {
     let against = Against { here: 2, best: 1 };
     for (drawback, words) in [
-        (Drawback::Apart, "those that the executor belongs together with are elsewhere"),
+        (Drawback::Apart, "the executors to co-locate with are in another slot"),
         (Drawback::Quarantined, "its worker is quarantined"),
-        (Drawback::Overloaded, "its worker would have to give more than it has"),
-        (Drawback::Share, "it has its even share of the component already"),
-        (Drawback::Neighbours, "fewer of those that it takes rows from are in it"),
-        (Drawback::Component(against), "it has 2 of the component, the best has 1"),
-        (Drawback::Topology(against), "it has 2 executors of the topology, the best has 1"),
-        (Drawback::Zone(against), "the topology has 2 slots in its zone, and 1 in that of the best"),
-        (Drawback::Load(Against { here: 625, best: 40 }), "its worker would be 62.5 % full, that of the best 4.0 %"),
-        (Drawback::Name, "as good as the best; a hash of the names decides between equals"),
+        (Drawback::Overloaded, "its worker would be overloaded"),
+        (Drawback::Share, "it already has its share of the component's executors"),
+        (Drawback::Neighbours, "it has fewer upstream executors"),
+        (Drawback::Component(against), "it has 2 executor(s) of the component; the best slot has 1"),
+        (Drawback::Topology(against), "it has 2 executor(s) of the topology; the best slot has 1"),
+        (Drawback::Zone(against), "the topology has 2 slot(s) in this zone and 1 in the best slot's zone"),
+        (
+            Drawback::Load(Against { here: 625, best: 40 }),
+            "its worker's load would be 62.5 %, compared with 4.0 % for the best slot",
+        ),
+        (Drawback::Name, "tied with the best slot; a hash of the names breaks ties"),
     ] {
         assert_eq!(drawback.to_string(), words);
     }
@@ -128,7 +131,7 @@ fn what_is_said_of_places_can_be_read() {
         (KeptOff::NoFreeSlot { slots: 0 }, "has no slots"),
         (
             KeptOff::Cpu { needed_percent: 50, left_percent: 9 },
-            "has 9 % of a core left, 50 % are needed, and it is a limit there",
+            "has 9 % of a core free under a hard limit, but 50 % are needed",
         ),
     ] {
         assert_eq!(why.to_string(), words);
@@ -144,9 +147,9 @@ fn what_leaves_and_what_waits_is_said_as_it_is() {
     world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::Draining);
     assert!(of_a(&world, 0).verdict().contains(" for now, though "), "{}", of_a(&world, 0));
     world.edit("a", |it| it.current = None);
-    assert!(of_a(&world, 0).verdict().starts_with("it has no place: no worker may take work"));
+    assert!(of_a(&world, 0).verdict().starts_with("it cannot be placed: no worker is available"));
     world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::Open);
-    assert_eq!(of_a(&world, 0).verdict(), "it has no place yet, and gets one with the next plan");
+    assert_eq!(of_a(&world, 0).verdict(), "it is unplaced; the next plan will place it");
 }
 
 proptest! {

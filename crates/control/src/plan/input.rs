@@ -88,12 +88,12 @@ impl Standing {
     /// The standing in words that follow a worker's name.
     pub const fn words(self) -> &'static str {
         match self {
-            Self::Open => "is open",
-            Self::Quarantined => "is quarantined, for it came and went too often",
+            Self::Open => "accepts work",
+            Self::Quarantined => "is quarantined for flapping",
             Self::Draining => "is being drained",
-            Self::Unheard => "hasn't been heard since the election, so it counts as full",
-            Self::Suspect => "is silent and being probed",
-            Self::CutOff => "is cut off: it keeps its work and gets no new",
+            Self::Unheard => "has not reported since the leader election, so it gets no new work",
+            Self::Suspect => "has missed heartbeats and is being probed",
+            Self::CutOff => "is unreachable: it keeps its executors but gets no new ones",
             Self::Left => "has left",
             Self::Dead => "is dead",
         }

@@ -96,25 +96,27 @@ pub enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::New => write!(f, "it is new"),
-            Self::Home => write!(f, "it is new, and its tasks are there already"),
-            Self::Found => write!(f, "there is a place for it now"),
-            Self::Ended => write!(f, "it is no more"),
+            Self::New => write!(f, "new executor"),
+            Self::Home => write!(f, "new executor, placed where its tasks already run"),
+            Self::Found => write!(f, "a slot became available"),
+            Self::Ended => write!(f, "executor removed"),
             Self::Died(worker) => write!(f, "{worker} is dead"),
             Self::Left(worker) => write!(f, "{worker} has left"),
-            Self::Forgotten(worker) => write!(f, "{worker} isn't known any more"),
+            Self::Forgotten(worker) => write!(f, "{worker} is no longer registered"),
             Self::Drained(worker) => write!(f, "{worker} is being drained"),
-            Self::SlotLost(slot) => write!(f, "the process of {slot} is lost, and its worker's daemon too"),
-            Self::SlotKept(slot) => write!(f, "a process of an earlier life of the cluster is in {slot}"),
-            Self::SlotGone(slot) => write!(f, "{} has no slot {} any more", slot.worker, slot.number),
+            Self::SlotLost(slot) => write!(f, "the process in {slot} and its worker's daemon are both unreachable"),
+            Self::SlotKept(slot) => write!(f, "{slot} is held by a process from an earlier cluster epoch"),
+            Self::SlotGone(slot) => write!(f, "{} no longer has slot {}", slot.worker, slot.number),
             Self::SlotTaken(slot) => write!(f, "{slot} is held by another topology"),
-            Self::Tags(worker) => write!(f, "{worker} lacks a tag that it needs"),
-            Self::Beside(mate) => write!(f, "it shares a slot with {mate}, whose worker lacks a tag"),
-            Self::AntiAffinity { worker, topology } => write!(f, "{worker} runs {topology}, which it keeps away from"),
-            Self::Memory(worker) => write!(f, "{worker} has too little memory for all that is there"),
-            Self::Cpu(worker) => write!(f, "{worker} has too little CPU for all that is there"),
-            Self::Ceiling(max) => write!(f, "its topology may use {max} slot(s)"),
-            Self::Joins => write!(f, "to be together with those that it shares a slot with"),
+            Self::Tags(worker) => write!(f, "{worker} lacks a required tag"),
+            Self::Beside(mate) => write!(f, "it is co-located with {mate}, which requires a tag that the worker lacks"),
+            Self::AntiAffinity { worker, topology } => {
+                write!(f, "anti-affinity with {topology}, which runs on {worker}")
+            }
+            Self::Memory(worker) => write!(f, "{worker} has too little memory for its executors"),
+            Self::Cpu(worker) => write!(f, "{worker} has too little CPU for its executors"),
+            Self::Ceiling(max) => write!(f, "the topology is limited to {max} slot(s)"),
+            Self::Joins => write!(f, "to rejoin its co-located executors"),
             Self::Evenly => write!(f, "to spread the topology evenly"),
         }
     }

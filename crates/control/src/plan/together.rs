@@ -111,10 +111,13 @@ fn a_unit_whose_worker_loses_a_tag_goes_elsewhere_as_one_or_what_may_stay_stays(
         let made = carry_out(&mut world);
         let said: Vec<_> = made.moves.iter().map(|it| it.reason.to_string()).collect();
         if elsewhere {
-            assert_eq!(said, ["it shares a slot with [2 2], whose worker lacks a tag", "w0 lacks a tag that it needs"]);
+            assert_eq!(
+                said,
+                ["it is co-located with [2 2], which requires a tag that the worker lacks", "w0 lacks a required tag"]
+            );
             assert!(are_together(&world));
         } else {
-            assert_eq!(said, ["w0 lacks a tag that it needs"]);
+            assert_eq!(said, ["w0 lacks a required tag"]);
             assert_eq!(workers(&world), [vec![Some("w0".to_owned())], vec![None]]);
         }
     }
@@ -150,13 +153,16 @@ fn what_is_added_behind_joins_what_is_there_and_what_is_parted_is_joined_by_an_e
     assert!(!are_together(&world));
     assert!(plan(&world.input).is_empty());
     let said = explained(&world, 0).to_string();
-    assert!(said.contains("it is parted from split [4 4] on "), "{said}");
+    assert!(said.contains("it is separated from split [4 4] on "), "{said}");
     assert!(said.contains("a rebalance with --evenly puts them together"), "{said}");
     world.edit("a", |it| it.evenly = true);
     carry_out(&mut world);
     assert!(are_together(&world));
     let said = explained(&world, 0).to_string();
-    assert!(said.contains("it shares its slot with split [4 4], count [7 7]: rows between them stay there"), "{said}");
+    assert!(
+        said.contains("it shares its slot with split [4 4], count [7 7]: rows between them stay in the process"),
+        "{said}"
+    );
 }
 
 #[test]

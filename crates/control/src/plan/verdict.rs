@@ -143,24 +143,29 @@ pub enum KeptOff {
 impl fmt::Display for Drawback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Apart => write!(f, "those that the executor belongs together with are elsewhere"),
+            Self::Apart => write!(f, "the executors to co-locate with are in another slot"),
             Self::Quarantined => write!(f, "its worker is quarantined"),
-            Self::Overloaded => write!(f, "its worker would have to give more than it has"),
-            Self::Share => write!(f, "it has its even share of the component already"),
-            Self::Neighbours => write!(f, "fewer of those that it takes rows from are in it"),
+            Self::Overloaded => write!(f, "its worker would be overloaded"),
+            Self::Share => write!(f, "it already has its share of the component's executors"),
+            Self::Neighbours => write!(f, "it has fewer upstream executors"),
             Self::Component(Against { here, best }) => {
-                write!(f, "it has {here} of the component, the best has {best}")
+                write!(f, "it has {here} executor(s) of the component; the best slot has {best}")
             }
             Self::Topology(Against { here, best }) => {
-                write!(f, "it has {here} executors of the topology, the best has {best}")
+                write!(f, "it has {here} executor(s) of the topology; the best slot has {best}")
             }
             Self::Zone(Against { here, best }) => {
-                write!(f, "the topology has {here} slots in its zone, and {best} in that of the best")
+                write!(f, "the topology has {here} slot(s) in this zone and {best} in the best slot's zone")
             }
             Self::Load(Against { here, best }) => {
-                write!(f, "its worker would be {} full, that of the best {}", Percent(*here), Percent(*best))
+                write!(
+                    f,
+                    "its worker's load would be {}, compared with {} for the best slot",
+                    Percent(*here),
+                    Percent(*best)
+                )
             }
-            Self::Name => write!(f, "as good as the best; a hash of the names decides between equals"),
+            Self::Name => write!(f, "tied with the best slot; a hash of the names breaks ties"),
         }
     }
 }
@@ -180,19 +185,19 @@ impl fmt::Display for KeptOff {
         match self {
             Self::Standing(standing) => f.write_str(standing.words()),
             Self::Tags(tags) => write!(f, "isn't tagged {}", tags.join(", ")),
-            Self::AntiAffinity(topology) => write!(f, "runs {topology}, which its topology keeps away from"),
+            Self::AntiAffinity(topology) => write!(f, "runs {topology}, which anti-affinity excludes"),
             Self::NoFreeSlot { slots: 0 } => write!(f, "has no slots"),
             Self::NoFreeSlot { slots } => {
-                write!(f, "has no free slot: all it has ({slots}) are taken, or lost")
+                write!(f, "has no free slot: all {slots} slot(s) are in use or lost")
             }
             Self::Ceiling { max_slots } => {
-                write!(f, "has no slot of its topology, which may use {max_slots} and does")
+                write!(f, "would need a new slot, but the topology is at its limit of {max_slots}")
             }
             Self::Memory { needed_mib, left_mib } => {
-                write!(f, "has {left_mib} MiB of memory left, {needed_mib} MiB are needed, and it is a limit there")
+                write!(f, "has {left_mib} MiB of memory free under a hard limit, but {needed_mib} MiB are needed")
             }
             Self::Cpu { needed_percent, left_percent } => {
-                write!(f, "has {left_percent} % of a core left, {needed_percent} % are needed, and it is a limit there")
+                write!(f, "has {left_percent} % of a core free under a hard limit, but {needed_percent} % are needed")
             }
         }
     }
@@ -203,14 +208,14 @@ impl Explanation {
     pub fn verdict(&self) -> String {
         match (&self.at, &self.leaves, &self.nowhere) {
             (Some(at), None, _) => {
-                format!("it stays on {at}: nothing speaks against its place, and what may stay isn't moved")
+                format!("it stays on {at}: the placement is valid, and executors move only when necessary")
             }
             (Some(at), Some(reason @ Reason::Drained(_)), Some(why)) => {
                 format!("it stays on {at} for now, though {reason}: {why}")
             }
             (Some(at), Some(reason), _) => format!("it leaves {at} with the next plan: {reason}"),
-            (None, _, Some(why)) => format!("it has no place: {why}"),
-            (None, _, None) => "it has no place yet, and gets one with the next plan".to_owned(),
+            (None, _, Some(why)) => format!("it cannot be placed: {why}"),
+            (None, _, None) => "it is unplaced; the next plan will place it".to_owned(),
         }
     }
 }
@@ -223,7 +228,7 @@ impl fmt::Display for Unit {
                 write!(f, "{}{component} {executor}", if index == 0 { "" } else { ", " })?;
                 match at {
                     Some(at) if places => write!(f, " on {at}"),
-                    None if places => write!(f, " without a place"),
+                    None if places => write!(f, " (unplaced)"),
                     _ => Ok(()),
                 }
             })
@@ -232,14 +237,14 @@ impl fmt::Display for Unit {
             Self::Together(mates) => {
                 write!(f, "it shares its slot with ")?;
                 list(f, mates, false)?;
-                write!(f, ": rows between them stay there")
+                write!(f, ": rows between them stay in the process")
             }
             Self::Parted { mates, nowhere } => {
-                write!(f, "it is parted from ")?;
+                write!(f, "it is separated from ")?;
                 list(f, mates, true)?;
-                write!(f, ", so rows between their components leave their slots: ")?;
+                write!(f, ", so rows between their components cross slots: ")?;
                 match nowhere {
-                    Some(why) => write!(f, "together they have no place: {why}"),
+                    Some(why) => write!(f, "they cannot be placed together: {why}"),
                     None => write!(f, "a rebalance with --evenly puts them together"),
                 }
             }
@@ -255,21 +260,21 @@ impl fmt::Display for Explanation {
         for (index, Candidate { slot, opens, behind }) in self.candidates.iter().enumerate() {
             let here = self.at.as_ref() == Some(slot);
             let what = if here {
-                " (where it is)"
+                " (current)"
             } else if *opens {
-                " (a new slot)"
+                " (new slot)"
             } else {
                 ""
             };
             write!(f, "{}. {slot}{what}", index + 1)?;
             match behind {
                 Some(drawback) => writeln!(f, ": {drawback}")?,
-                None => writeln!(f, ": the best place")?,
+                None => writeln!(f, ": the best slot")?,
             }
         }
         self.refused.iter().try_for_each(|Refused { worker, why }| {
             let here = self.at.as_ref().is_some_and(|at| at.worker == *worker);
-            writeln!(f, "- {worker}{} {why}", if here { " (where it is)" } else { "" })
+            writeln!(f, "- {worker}{} {why}", if here { " (current)" } else { "" })
         })
     }
 }

@@ -249,10 +249,10 @@ fn members_come_get_votes_and_leave_as_raft_says() {
     };
     assert_eq!(change(&mut log, &members), [""; 0]);
     members.insert(raft_id(4), seat("d", false));
-    assert_eq!(change(&mut log, &members), ["d is a member, and has no vote yet"]);
+    assert_eq!(change(&mut log, &members), ["d joined as a learner"]);
     members.insert(raft_id(4), seat("d", true));
     members.remove(&raft_id(2));
-    assert_eq!(change(&mut log, &members), ["d has a vote", "b (0000000000000002) is no member any more"]);
+    assert_eq!(change(&mut log, &members), ["d became a voter", "b (0000000000000002) is no longer a member"]);
     assert_eq!(log.state.members()[&raft_id(4)].level, FeatureLevel::ZERO);
     assert_eq!(log.state.revision().get(), log.revision);
 }

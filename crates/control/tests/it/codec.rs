@@ -123,7 +123,7 @@ fn a_command_of_a_newer_level_stops_a_build_of_the_level_before_with_its_reason(
             assert_eq!(code_of(&bytes, old), codes::WRITTEN_BY_NEWER);
             let text = Envelope::decode(&bytes, old).unwrap_err().to_string();
             let needs = envelope.command.level();
-            assert_eq!(text, format!("the command needs feature level {needs}; this build has 1"));
+            assert_eq!(text, format!("the command requires feature level {needs}; this build supports up to 1"));
         }
     }
 }

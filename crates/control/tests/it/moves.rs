@@ -57,7 +57,7 @@ fn what_is_prepared_and_switched_to_and_finished_is_a_chain_of_assignments() {
     let switched = log.run(advance(&log, Advance::Switch));
     assert_eq!(switched.events[0].kind(), "move-switched");
     assert!(
-        switched.events[0].text().starts_with("4 executors of words are sent tuples"),
+        switched.events[0].text().starts_with("4 executors of words are receiving tuples"),
         "{}",
         switched.events[0].text()
     );
@@ -423,7 +423,7 @@ fn other_numbers_of_executors_are_moved_to_and_gone_back_from() {
     let command = prepare(&log.state, &[slot("w1", 0), slot("w2", 0)]);
     let prepared = log.run(command);
     let text = prepared.events[0].text();
-    assert_eq!(text, "1 executor of words is being started where it is to be (assignment 4)", "of three");
+    assert_eq!(text, "1 executor of words is starting in its target slot (assignment 4)", "of three");
     assert!(!log.deployed("words").is_assigned_as_it_is(), "not before it is switched to");
     let before = log.state.clone();
     log.done(advance(&log, Advance::Undo));
@@ -464,7 +464,7 @@ fn each_step_is_told_in_words() {
         last.text()
     });
     let undone =
-        "4 executors of words stay where they are: the move wasn't prepared in time, and was undone (assignment 3)";
+        "4 executors of words did not move: the migration was not ready in time and was cancelled (assignment 3)";
     assert_eq!(texts, [undone, "4 executors of words have moved (assignment 4)"]);
 }
 

@@ -20,16 +20,16 @@ fn messages() -> Vec<(Refusal, &'static str)> {
     vec![
         (
             Refusal::UnknownTopology { name: name("wrod-count"), nearest: Some(words()) },
-            "there is no topology wrod-count; did you mean word-count?",
+            "topology wrod-count not found; did you mean word-count?",
         ),
-        (Refusal::UnknownTopology { name: name("x"), nearest: None }, "there is no topology x"),
+        (Refusal::UnknownTopology { name: name("x"), nearest: None }, "topology x not found"),
         (
             Refusal::UnknownWorker { name: worker("nod-1"), nearest: Some(worker("node-1")) },
-            "there is no worker nod-1; did you mean node-1?",
+            "worker nod-1 not found; did you mean node-1?",
         ),
         (
             Refusal::RequestTooOld { made_at: early, now: late },
-            "the request was made 150 s before the cluster's time; whether it was run before is no longer known, so it is not run",
+            "request expired: it was created 150 s before the cluster's current time and may already have been applied",
         ),
         (
             Refusal::NotAsExpected {
@@ -41,11 +41,11 @@ fn messages() -> Vec<(Refusal, &'static str)> {
         ),
         (
             Refusal::RequestFromTheFuture { made_at: late, now: early },
-            "the request was made 150 s after the cluster's time",
+            "the request's timestamp is 150 s ahead of the cluster's time",
         ),
         (
             Refusal::NotNow { name: words(), phase: Phase::Killed, step: Step::Activate },
-            "topology word-count is killed, so this can't be done: activate",
+            "topology word-count is killed, so this operation is not allowed: activate",
         ),
         (
             Refusal::UnknownVersion {
@@ -54,11 +54,11 @@ fn messages() -> Vec<(Refusal, &'static str)> {
                 oldest: TopologyVersion::new(5),
                 current: TopologyVersion::new(14),
             },
-            "topology word-count has no version 3 to go back to; the oldest that it keeps is 5, and 14 is the current one",
+            "topology word-count has no version 3 to roll back to; the oldest retained version is 5 and the current version is 14",
         ),
         (
             Refusal::Unreadable { name: words(), line: 12, column: 7 },
-            "the description of topology word-count can't be read as a topology, from line 12, column 7 on",
+            "cannot parse the description of topology word-count at line 12, column 7",
         ),
         (
             Refusal::Invalid { name: words(), problem: codes::ZERO_PARALLELISM, others: 2 },
@@ -70,7 +70,7 @@ fn messages() -> Vec<(Refusal, &'static str)> {
         ),
         (
             Refusal::WorkerInUse { name: worker("node-1"), topology: words() },
-            "worker node-1 can't be forgotten: executors of topology word-count are placed on it",
+            "cannot forget worker node-1: executors of topology word-count are placed on it",
         ),
         (
             Refusal::StaleWorker {
@@ -78,63 +78,66 @@ fn messages() -> Vec<(Refusal, &'static str)> {
                 known: WorkerIncarnation::new(5),
                 given: WorkerIncarnation::new(4),
             },
-            "worker node-1 has registered in its life 5, this is its life 4",
+            "worker node-1 sent incarnation 4, but 5 is registered",
         ),
-        (Refusal::NameTaken(words()), "there is a topology word-count already"),
+        (Refusal::NameTaken(words()), "topology word-count already exists"),
         (
             Refusal::KeyGroupsChanged { name: words(), current: 1_024, asked: 64 },
-            "topology word-count has 1024 key groups, the new version 64; their number is fixed for a topology's life",
+            "topology word-count has 1024 key groups, but the new version has 64; the number of key groups cannot change",
         ),
-        (Refusal::UnknownBlob(blob(0xab)), "the cluster has no package abababababab"),
+        (Refusal::UnknownBlob(blob(0xab)), "package abababababab not found"),
         (
             Refusal::StaleAssignment {
                 name: words(),
                 parent: AssignmentVersion::new(7),
                 current: AssignmentVersion::new(8),
             },
-            "the assignment of topology word-count was derived from version 7, but version 8 is the current one",
+            "the assignment of topology word-count is based on version 7, but the current version is 8",
         ),
         (
             misfit(Misfit::SlotTaken { slot: slot("node-1", 2), topology: name("other") }),
-            "the assignment of topology word-count does not fit: slot node-1/2 belongs to topology other",
+            "invalid assignment for topology word-count: slot node-1/2 belongs to topology other",
         ),
         (
             Refusal::WaitNotOver { name: words(), stops_at: late, now: early },
-            "topology word-count is to run until 2026-09-21T14:15:50.000Z, and it is 2026-09-21T14:13:20.000Z",
+            "the kill wait of topology word-count lasts until 2026-09-21T14:15:50.000Z; the current time is 2026-09-21T14:13:20.000Z",
         ),
         (
             Refusal::BlobInUse {
                 id: blob(0xab),
                 blocker: BlobUse::Referred { topology: words(), version: TopologyVersion::new(3) },
             },
-            "package abababababab can't be forgotten yet: word-count@3 refers to it",
+            "cannot delete package abababababab yet: word-count@3 refers to it",
         ),
         (
             Refusal::BlobInUse { id: blob(0xab), blocker: BlobUse::Recent(early) },
-            "package abababababab can't be forgotten yet: it has been unused only since 2026-09-21T14:13:20.000Z",
+            "cannot delete package abababababab yet: it has been unused only since 2026-09-21T14:13:20.000Z",
         ),
         (
             Refusal::NotNewer { given: Revision::new(811), current: Revision::new(812) },
-            "the command stands at revision 811 in the log, and the state is at 812 already",
+            "the command has log revision 811, but revision 812 is already applied",
         ),
-        (Refusal::UnknownToken(TokenId::new(0xab)), "there is no token 00000000000000ab"),
+        (Refusal::UnknownToken(TokenId::new(0xab)), "token 00000000000000ab not found"),
         (
             Refusal::TokenTaken(TokenId::new(0xab)),
-            "there is a token with the id or the secret of 00000000000000ab already",
+            "a token with the same ID or secret as 00000000000000ab already exists",
         ),
-        (Refusal::UnknownMaster(raft_id(0xab)), "there is no master with the raft id 00000000000000ab"),
+        (Refusal::UnknownMaster(raft_id(0xab)), "no master has Raft ID 00000000000000ab"),
         (
             level(LevelBlocker::Member { name: "b".parse().unwrap(), reported: FeatureLevel::new(1) }),
-            "the cluster has feature level 1 and can't go to 2: master b has reported 1",
+            "cannot raise the cluster's feature level from 1 to 2: master b has reported level 1",
         ),
         (
             Refusal::NotYetKnown { needed: FeatureLevel::new(4), current: FeatureLevel::new(3) },
-            "this needs feature level 4, and the cluster has 3: not all masters know it yet",
+            "this operation requires feature level 4, but the cluster is at level 3: not all masters support it yet",
         ),
-        (level(LevelBlocker::NotHigher), "the cluster has feature level 1 and can't go to 2: levels only rise"),
+        (
+            level(LevelBlocker::NotHigher),
+            "cannot raise the cluster's feature level from 1 to 2: the level can only increase",
+        ),
         (
             Refusal::TooMuch { what: Limit::Description, most: 1_048_576 },
-            "bytes in a topology's description: at most 1048576",
+            "too many bytes in a topology's description: the limit is 1048576",
         ),
     ]
 }
@@ -220,17 +223,20 @@ fn each_misfit_says_what_does_not_fit() {
     let misfits = [
         (
             Misfit::Version { given: topology(1), current: topology(2) },
-            "it places version 1, but version 2 is the current one",
+            "it is for topology version 1, but the current version is 2",
         ),
         (
             Misfit::Gap { given: AssignmentVersion::new(9), next: AssignmentVersion::new(8) },
-            "its version is 9, and the one after its parent's is 8",
+            "it has version 9, but version 8 must follow its parent",
         ),
-        (Misfit::Missing(executor(3, 5)), "executor [3 5] is neither placed nor said to be unplaced"),
+        (Misfit::Missing(executor(3, 5)), "executor [3 5] is listed as neither placed nor unplaced"),
         (Misfit::Unknown(executor(3, 5)), "the topology has no executor [3 5]"),
         (Misfit::Twice(executor(3, 5)), "executor [3 5] is both placed and unplaced"),
         (Misfit::NoWorker(worker("node-9")), "worker node-9 is not registered"),
-        (Misfit::NoSlot { slot: slot("node-1", 4), slots: 4 }, "there is no slot node-1/4: the worker has 4"),
+        (
+            Misfit::NoSlot { slot: slot("node-1", 4), slots: 4 },
+            "slot node-1/4 does not exist: the worker has 4 slot(s)",
+        ),
     ];
     for (it, text) in misfits {
         assert_eq!(it.to_string(), text);
@@ -245,14 +251,14 @@ fn each_limit_says_of_what() {
         (Limit::Command, "bytes in a command"),
         (Limit::Config, "bytes in a topology's settings"),
         (Limit::Topologies, "topologies in the cluster"),
-        (Limit::AntiAffinity, "topologies to be kept away from"),
+        (Limit::AntiAffinity, "topologies in an anti-affinity list"),
         (Limit::Workers, "workers in the cluster"),
-        (Limit::Tags, "tags of a worker"),
-        (Limit::Slots, "slots of a worker"),
+        (Limit::Tags, "tags on a worker"),
+        (Limit::Slots, "slots on a worker"),
         (Limit::Blobs, "packages in the cluster"),
         (Limit::Tokens, "tokens in the cluster"),
     ] {
-        assert_eq!(Refusal::TooMuch { what: limit, most: 7 }.to_string(), format!("{text}: at most 7"));
+        assert_eq!(Refusal::TooMuch { what: limit, most: 7 }.to_string(), format!("too many {text}: the limit is 7"));
     }
 }
 
@@ -262,7 +268,7 @@ fn what_was_read_and_made_no_sense_keeps_its_source() {
     bytes.extend([0; 8]);
     bytes.extend(xxhash_rust::xxh3::xxh3_64(b"").to_le_bytes());
     let error = Envelope::decode(&bytes, Supported::newest()).unwrap_err();
-    assert_eq!(error.to_string(), "the command is whole, but can't be read");
+    assert_eq!(error.to_string(), "the command has a valid checksum but cannot be decoded");
     assert!(std::error::Error::source(&error).is_some());
     assert_eq!(error.retry(), Retry::No);
 }

@@ -64,7 +64,10 @@ fn an_old_request_that_was_never_seen_is_not_run() {
     log.now += WINDOW_MS;
     log.done(submit("other"));
     let late = log.apply(&envelope);
-    assert!(late.reply.clone().unwrap_err().to_string().contains("made 120 s before the cluster's time"), "{late:?}");
+    assert!(
+        late.reply.clone().unwrap_err().to_string().contains("created 120 s before the cluster's current time"),
+        "{late:?}"
+    );
     assert!(log.state.topology(&name("words")).is_none());
 }
 

@@ -133,7 +133,7 @@ fn unknown_topologies_are_refused_with_the_name_that_was_meant() {
         let refusal = log.refused(command);
         assert_eq!(refusal, Refusal::UnknownTopology { name: meant.clone(), nearest: Some(name("words")) });
     }
-    assert_eq!(log.state.unknown_topology(&name("zzz")).to_string(), "there is no topology zzz");
+    assert_eq!(log.state.unknown_topology(&name("zzz")).to_string(), "topology zzz not found");
 }
 
 #[test]
@@ -283,7 +283,10 @@ fn there_is_no_going_back_to_what_is_current_dropped_or_was_never_there() {
     for number in [1, 11, 12] {
         let refusal = log.refused(rollback(Some(number)));
         assert!(matches!(refusal, Refusal::UnknownVersion { .. }), "{refusal}");
-        assert!(refusal.to_string().contains("the oldest that it keeps is 2, and 11 is"), "{refusal}");
+        assert!(
+            refusal.to_string().contains("the oldest retained version is 2 and the current version is 11"),
+            "{refusal}"
+        );
     }
 }
 

@@ -88,7 +88,7 @@ fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_o
     let mut log = running();
     let begun = log.run(to_two(&log.state));
     assert_eq!(begun.reply, Ok(Reply::Version(TopologyVersion::new(2))));
-    assert_eq!(begun.events[0].text(), "version 2 of words is started beside version 1");
+    assert_eq!(begun.events[0].text(), "version 2 of words is starting alongside version 1");
     assert_eq!(sides(&log), (1, old.clone(), Some((Stage::Prepare, 2, new.clone()))));
     for (to, stage, kind) in
         [(Stride::Drain, Stage::Drain, "upgrade-draining"), (Stride::Hand, Stage::Hand, "upgrade-handing")]
@@ -126,7 +126,7 @@ fn what_is_undone_before_the_switch_was_not_and_its_number_is_nobodys_again() {
         let said = Line::lossy("exit code 1");
         let undone = log.run(step(&log, Stride::Undo(Undone::Failing { slot: slot("w2", 0), said })));
         let text = undone.events[0].text();
-        assert!(text.contains("exit code 1") && text.ends_with("version 1 goes on, and nothing is lost"), "{text}");
+        assert!(text.contains("exit code 1") && text.ends_with("version 1 continues, and nothing is lost"), "{text}");
         assert_eq!((log.deployed("words"), sides(&log).2), (&before, None));
         assert_eq!((log.state.slots().len(), is_used(&log, 2)), (2, false));
         assert_eq!(log.reply(to_two(&log.state)), Reply::Version(TopologyVersion::new(3)));
@@ -140,12 +140,12 @@ fn what_is_undone_after_the_switch_goes_back_once_the_new_version_has_ended() {
     log.passes(7);
     let undone = log.run(step(&log, Stride::Undo(Undone::ByHand)));
     let text = undone.events[0].text();
-    assert!(text.contains("it was rolled back") && text.contains("in 7.0 s, is undone"), "{text}");
+    assert!(text.contains("an operator requested it") && text.contains("in 7.0 s are discarded"), "{text}");
     let (old, new) = (vec![slot("w1", 0), slot("w1", 1)], vec![slot("w2", 0), slot("w2", 1)]);
     assert_eq!(sides(&log), (1, old.clone(), Some((Stage::Return, 2, new))));
     assert!(log.deployed("words").parent() > ran && log.state.change(&name("words")).is_none());
     let finished = log.run(step(&log, Stride::Finish));
-    assert_eq!(finished.events[0].text(), "version 2 of words has ended, and version 1 runs again");
+    assert_eq!(finished.events[0].text(), "version 2 of words has stopped; version 1 is running again");
     assert_eq!((sides(&log), log.state.slots().len(), is_used(&log, 2)), ((1, old, None), 2, false));
     assert_eq!(log.deployed("words").versions().count(), 1);
     assert_eq!(log.reply(update("words", &words(2))), Reply::Version(TopologyVersion::new(3)), "in place, too");
@@ -296,7 +296,10 @@ fn a_table_with_other_entries_is_refused_unless_the_new_version_says_that_it_rea
     let refusal = upgraded("i64", &|it| keeps(it, "{count: i64}")).unwrap_err();
     assert_eq!(refusal.code(), codes::STATE_UNREADABLE);
     let said = refusal.to_string();
-    assert!(said.ends_with(r#"keeps str → i64 in "counts", and the new version reads str → {count: i64}"#), "{said}");
+    assert!(
+        said.ends_with(r#"stores str → i64 in table "counts", but the new version expects str → {count: i64}"#),
+        "{said}"
+    );
     let counted = |it: &mut Topology| {
         keeps(it, "{count: i64}");
         it.components[1].state = StateFormat { version: 1, reads_from: 0 };
