@@ -1,4 +1,4 @@
-//! Which slot runs which executor: one immutable decision, with its version and its parent.
+//! Assignments: immutable, versioned maps from a topology's executors to slots.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -91,14 +91,14 @@ impl Assignment {
     }
 }
 
-/// Why an executor has no place. What helps one doesn't help another, so each says what stands in its way.
+/// The reason an executor cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unplaced {
     /// There is no worker that may take work: none has come, or all are dead, draining or cut off.
     NoWorkers,
     /// No worker that may take work has all these tags.
     NoWorkerWithTags(Vec<String>),
-    /// All slots that it could go to are taken, by other topologies or by processes of an earlier life of the cluster.
+    /// All slots that it could go to are taken, by other topologies or by processes of an earlier cluster epoch.
     NoFreeSlot {
         /// Slots of workers that fit otherwise.
         slots: u32,

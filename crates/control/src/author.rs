@@ -1,11 +1,12 @@
-//! Who changes the members: a change of the members is Raft's own entry in the log, so what an envelope says goes beside it.
+//! Records who requested a membership change. Raft writes these log entries itself, so they have no command envelope to
+//! carry that metadata.
 
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{FeatureLevel, RequestId, UnixMillis, UserName};
 
 use crate::Line;
 
-/// Who wants a change of the members, from where, and by which request.
+/// The user, origin and request ID of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
     /// Makes a retry the same request.

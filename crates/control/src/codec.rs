@@ -1,10 +1,10 @@
-//! How commands and states are written: in the log, in snapshots, on the wire.
+//! Encodes commands and states for the log, snapshots and the network.
 //!
 //! ```text
 //! magic 4 │ format 1 │ level 8 LE │ xxh3 of the body 8 LE │ body: postcard
 //! ```
 //!
-//! The level stands before the body, so that a build of an older level knows what it can't read without reading it.
+//! The feature level precedes the body, so an older build can reject newer data without decoding it.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,8 +24,8 @@ pub const LONGEST_COMMAND: usize = 16 << 20;
 /// The most bytes in an encoded state.
 pub const LONGEST_STATE: usize = 1 << 30;
 
-/// Bytes are not a command, or not a state, that this build can read. A master that meets this in its log or in a snapshot stops: to go on
-/// without would be to have another state than the others.
+/// An error decoding a command or state. A master stops if this happens in its log or a snapshot, because skipping the
+/// data would make its state diverge.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// They don't start as such bytes do.

@@ -1,7 +1,7 @@
-//! What can be decided: every change of the replicated state is one of these.
+//! The commands that change the replicated state.
 //!
-//! The encoding of a command is its variant's number and its fields in order. So variants are only ever added, at the end, with a higher
-//! [`level`](Command::level); none is moved, removed or given another field.
+//! A command is encoded as its variant index followed by its fields in order. Add variants only at the end, with a
+//! higher [`level`](Command::level). Never reorder or remove a variant, or change its fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use squall_types::cluster::{SlotId, SlotIncarnation};
 
 use crate::{Assignment, Line, TokenId};
 
-/// A command on its way into the log, with all that decides about it besides the state.
+/// A command with the request metadata needed to apply it deterministically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     /// Makes a retry the same request.
@@ -81,7 +81,7 @@ pub enum Command {
     RecordWorkers(Vec<WorkerRecord>),
     /// A master says what it is. Each does at its start; it must be a member.
     ReportMember {
-        /// The life of its disk.
+        /// Its Raft ID, which changes when its disk is replaced.
         raft_id: RaftId,
         /// Its name.
         name: MasterName,
@@ -182,7 +182,7 @@ pub enum Target {
     Earlier(Option<TopologyVersion>),
 }
 
-/// The steps of an upgrade.
+/// A step of a blue-green upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stride {
     /// The new version is ready: the old one's spouts stop, their trees finish, and they are closed.
@@ -198,7 +198,7 @@ pub enum Stride {
     Undo(Undone),
 }
 
-/// Why an upgrade is undone.
+/// The reason an upgrade was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Undone {
     /// A slot hasn't done in time what it had to.
@@ -230,7 +230,7 @@ pub enum Undone {
     Killed,
 }
 
-/// What becomes of a change of where executors are, while they run.
+/// A step of a live executor migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Advance {
     /// All is prepared: tuples go to where executors are to be, and what has left hands over. From here on only forward.
@@ -296,10 +296,10 @@ pub struct Assign {
     pub assignments: BTreeMap<TopologyName, Assignment>,
 }
 
-/// What a worker says of itself.
+/// The properties that a worker reports when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// Its daemon's life. A lower one than is known is a daemon of the past.
+    /// The daemon's incarnation. A lower one than is known is a daemon of the past.
     pub incarnation: WorkerIncarnation,
     /// Where its daemon listens.
     pub address: Line,
@@ -322,18 +322,18 @@ pub struct Capacity {
     pub memory_mib: u64,
 }
 
-/// What became of a worker.
+/// A liveness change of one worker incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerRecord {
     /// The worker.
     pub worker: WorkerName,
-    /// The life of its daemon.
+    /// The daemon's incarnation.
     pub incarnation: WorkerIncarnation,
     /// What became of it.
     pub fate: Fate,
 }
 
-/// What can become of a worker.
+/// A change in a worker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Fate {
     /// Neither it nor its slots answer.
@@ -349,7 +349,7 @@ pub enum Fate {
     Left,
 }
 
-/// A token to be.
+/// A token to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
     /// Its public name.
@@ -388,7 +388,7 @@ impl std::fmt::Debug for SecretHash {
     }
 }
 
-/// Why a cluster begins a new life.
+/// The kind of disaster recovery that started a cluster epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Rebirth {
     /// From a backup.
@@ -397,7 +397,7 @@ pub enum Rebirth {
     Recovered,
 }
 
-/// What is recorded though it changes nothing.
+/// An action that is recorded as an event but changes no other state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Audit {
     /// Someone took a copy of the whole state.

@@ -1,4 +1,4 @@
-//! What has happened: one or more for each command that changed something.
+//! Cluster events and their display text. Every command that changes the state emits at least one.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ pub struct Event {
     pub request: Option<RequestId>,
 }
 
-/// What can happen. Text is made when it is read, so that its wording is no replicated state.
+/// An event's kind and data. Its text is rendered on read, so the wording is not replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum What {
     /// A topology was submitted, or given a new version.
@@ -74,7 +74,7 @@ pub enum What {
     WorkerRegistered {
         /// The worker.
         name: WorkerName,
-        /// Its daemon's life.
+        /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
     },
     /// A worker is being drained.
@@ -103,7 +103,7 @@ pub enum What {
     MasterJoined {
         /// Its name.
         name: MasterName,
-        /// The life of its disk.
+        /// Its Raft ID, which changes when its disk is replaced.
         raft_id: RaftId,
         /// Whether it has a vote.
         voter: bool,
@@ -119,7 +119,7 @@ pub enum What {
     MasterLeft {
         /// Its name.
         name: MasterName,
-        /// The life of its disk.
+        /// Its Raft ID, which changes when its disk is replaced.
         raft_id: RaftId,
     },
     /// A master said what it is.
@@ -156,7 +156,7 @@ pub enum What {
     },
     /// Commands up to a level may be proposed.
     LevelRaised(FeatureLevel),
-    /// The cluster began a new life.
+    /// The cluster began a new epoch.
     EpochBegun {
         /// Its number.
         epoch: Epoch,

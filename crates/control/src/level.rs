@@ -1,4 +1,4 @@
-//! Feature levels: how masters of two releases live in one cluster while it is upgraded.
+//! Feature levels, which let masters of two releases share a cluster during a rolling upgrade.
 
 use squall_types::cluster::FeatureLevel;
 

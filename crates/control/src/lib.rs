@@ -1,10 +1,10 @@
-//! The control plane's decisions, and nothing that does anything: time, randomness and what workers say come in as arguments, and what is
-//! to be done goes out as data.
+//! The control plane's pure logic: the replicated state machine, planner, plan checker and failure detector. This crate
+//! does no I/O. Time, randomness and worker reports are arguments, and actions are returned as data.
 //!
 //! Invariants:
 //! - applying the same commands in the same order gives the same state on every master, byte for byte;
-//! - an [`Assignment`] never changes once it is made: a newer one with its parent's version takes its place;
-//! - the same input gives the same plan, and a plan moves only what must move.
+//! - an [`Assignment`] is immutable, and is replaced by a newer one that names it as its parent;
+//! - the same input gives the same plan, and a plan moves executors only when necessary.
 
 mod assignment;
 mod author;
@@ -34,7 +34,7 @@ pub use command::{
 pub use event::{Event, Subject, What};
 pub use level::Supported;
 pub use lifecycle::{Lifecycle, Phase, Step, diagram};
-pub use line::{LONGEST_LINE, Line, NotALine};
+pub use line::{InvalidLine, LONGEST_LINE, Line};
 pub use log::{Compacted, EVENTS_KEPT};
 pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
@@ -43,4 +43,4 @@ pub use state::{
     Admin, Beside, Birth, Blob, Change, Counts, Deployed, Member, Outcome, Quarantine, Reply, Seat, Seed, Stage, State,
     UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker,
 };
-pub use token::{NotATokenId, Token, TokenId};
+pub use token::{InvalidTokenId, Token, TokenId};

@@ -1,4 +1,4 @@
-//! What a topology goes through, from its submission to its end. The diagram in `docs/concepts.md` is made of [`diagram`].
+//! A topology's lifecycle states and transitions. [`diagram`] generates the diagram in `docs/concepts.md`.
 
 use std::fmt::{self, Write as _};
 

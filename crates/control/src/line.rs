@@ -1,4 +1,5 @@
-//! One line of text from outside: bounded, so that no caller can swell the log with it, and printable, so that it can't upset a terminal.
+//! A validated line of external text: bounded so that it cannot bloat the log, and printable so that it is safe in a
+//! terminal.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +18,7 @@ pub struct Line(Arc<str>);
 /// The text is too long, or has a control character.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid text of {bytes} bytes: expected at most {LONGEST_LINE} bytes and no control characters")]
-pub struct NotALine {
+pub struct InvalidLine {
     bytes: usize,
 }
 
@@ -26,11 +27,11 @@ impl Line {
     ///
     /// # Errors
     /// If it is too long or has control characters.
-    pub fn new(text: &str) -> Result<Self, NotALine> {
+    pub fn new(text: &str) -> Result<Self, InvalidLine> {
         if text.len() <= LONGEST_LINE && !text.chars().any(char::is_control) {
             Ok(Self(text.into()))
         } else {
-            Err(NotALine { bytes: text.len() })
+            Err(InvalidLine { bytes: text.len() })
         }
     }
 
@@ -53,9 +54,9 @@ impl Line {
 }
 
 impl FromStr for Line {
-    type Err = NotALine;
+    type Err = InvalidLine;
 
-    fn from_str(text: &str) -> Result<Self, NotALine> {
+    fn from_str(text: &str) -> Result<Self, InvalidLine> {
         Self::new(text)
     }
 }
@@ -94,7 +95,7 @@ mod tests {
     fn a_line_too_long_or_with_a_control_character_is_refused() {
         assert!(Line::new(&"x".repeat(256)).is_ok());
         for text in ["x".repeat(257), "a\nb".to_owned(), "\u{1b}[31m".to_owned()] {
-            assert_eq!(Line::new(&text), Err(NotALine { bytes: text.len() }));
+            assert_eq!(Line::new(&text), Err(InvalidLine { bytes: text.len() }));
             assert!(postcard::from_bytes::<Line>(&postcard::to_stdvec(&text).unwrap()).is_err());
         }
     }

@@ -1,4 +1,4 @@
-//! The latest events, kept so that a watcher that comes back to any master goes on where it was.
+//! A bounded log of recent events, which lets a watch resume on any master.
 
 use std::collections::VecDeque;
 

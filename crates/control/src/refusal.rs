@@ -1,4 +1,4 @@
-//! Why a command changed nothing.
+//! Errors for rejected commands, with their codes, messages and suggested next steps.
 
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{
@@ -9,11 +9,11 @@ use squall_types::{Code, ComponentId, Retry, codes};
 
 use crate::{Phase, Step, Subject, TokenId};
 
-/// Why a command was refused. It has changed nothing.
+/// The reason a command was rejected without taking effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// There is no such topology.
-    #[error("topology {name} not found{}", Meant(.nearest))]
+    #[error("topology {name} not found{}", Suggestion(.nearest))]
     UnknownTopology {
         /// The name that was given.
         name: TopologyName,
@@ -21,7 +21,7 @@ pub enum Refusal {
         nearest: Option<TopologyName>,
     },
     /// There is no such worker.
-    #[error("worker {name} not found{}", Meant(.nearest))]
+    #[error("worker {name} not found{}", Suggestion(.nearest))]
     UnknownWorker {
         /// The name that was given.
         name: WorkerName,
@@ -29,7 +29,7 @@ pub enum Refusal {
         nearest: Option<WorkerName>,
     },
     /// The topology has no such component.
-    #[error("topology {name} has no component {component:?}{}", Meant(.nearest))]
+    #[error("topology {name} has no component {component:?}{}", Suggestion(.nearest))]
     UnknownComponent {
         /// The topology.
         name: TopologyName,
@@ -172,9 +172,9 @@ pub enum Refusal {
     StaleWorker {
         /// The worker.
         name: WorkerName,
-        /// The life that is known.
+        /// The registered incarnation.
         known: WorkerIncarnation,
-        /// The life that was given.
+        /// The incarnation in the request.
         given: WorkerIncarnation,
     },
     /// Executors are placed on the worker.
@@ -312,7 +312,7 @@ pub enum Refusal {
     },
 }
 
-/// What does not fit of an assignment.
+/// The reason an assignment is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Misfit {
     /// It is for another version of the topology.
@@ -361,7 +361,7 @@ pub enum Misfit {
     },
 }
 
-/// What keeps a package.
+/// The reason a package cannot be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum BlobUse {
     /// A version of a topology refers to it.
@@ -377,7 +377,7 @@ pub enum BlobUse {
     Recent(UnixMillis),
 }
 
-/// What stands in the way of a feature level.
+/// The reason the feature level cannot be raised.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum LevelBlocker {
     /// A member does not understand it.
@@ -393,7 +393,7 @@ pub enum LevelBlocker {
     NotHigher,
 }
 
-/// What there can be too much of.
+/// A quantity that the cluster limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Limit {
     /// Bytes of a topology's description.
@@ -432,9 +432,9 @@ pub enum Limit {
 }
 
 /// The name that was probably meant.
-struct Meant<'a, T>(&'a Option<T>);
+struct Suggestion<'a, T>(&'a Option<T>);
 
-impl<T: std::fmt::Display> std::fmt::Display for Meant<'_, T> {
+impl<T: std::fmt::Display> std::fmt::Display for Suggestion<'_, T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.as_ref().map_or(Ok(()), |name| write!(f, "; did you mean {name}?"))
     }

@@ -1,7 +1,8 @@
-//! Which requests were run, so that a retry is answered and never run again.
+//! Deduplicates requests, so that a retry gets the cached response and is never applied twice.
 //!
-//! An id tells when it was made. One that isn't known is run only if it was made within [`WINDOW`] of the state's time, before or after; and
-//! none is forgotten before that window has passed it by. So what is forgotten is refused, whatever the clocks do.
+//! A request ID contains its creation time. An unknown ID is accepted only within [`WINDOW`] of the state's time, and
+//! no response is evicted until its ID is outside that window. An evicted request is therefore always rejected,
+//! regardless of clock skew.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A topology as it is to run: its description with the settings that win over it, checked, and its executors.
+//! Derives a topology's effective form: the validated description with overrides applied, and its executors.
 
 use std::collections::BTreeMap;
 

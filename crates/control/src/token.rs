@@ -1,4 +1,4 @@
-//! Who may do what: tokens, known by the hashes of their secrets.
+//! Access tokens, looked up by ID or by the hash of their secret.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,10 +14,10 @@ use crate::SecretHash;
 #[serde(transparent)]
 pub struct TokenId(u64);
 
-/// The text is no token's id.
+/// The text is not a valid token ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid token ID {0:?}: expected 16 hexadecimal digits")]
-pub struct NotATokenId(String);
+pub struct InvalidTokenId(String);
 
 impl TokenId {
     /// The id with this number.
@@ -38,16 +38,16 @@ impl fmt::Display for TokenId {
 }
 
 impl FromStr for TokenId {
-    type Err = NotATokenId;
+    type Err = InvalidTokenId;
 
-    fn from_str(text: &str) -> Result<Self, NotATokenId> {
+    fn from_str(text: &str) -> Result<Self, InvalidTokenId> {
         let digits = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let number = digits.then(|| u64::from_str_radix(text, 16).ok()).flatten();
-        number.map(Self).ok_or_else(|| NotATokenId(text.to_owned()))
+        number.map(Self).ok_or_else(|| InvalidTokenId(text.to_owned()))
     }
 }
 
-/// What a token's holder is and may.
+/// An access token's owner and permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// Whose it is.
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_text_that_is_no_id_is_refused_and_shown() {
         for text in ["", "1", "+000000000000001", "000000000000000g", "00000000000000001"] {
-            assert_eq!(text.parse::<TokenId>(), Err(NotATokenId(text.to_owned())));
+            assert_eq!(text.parse::<TokenId>(), Err(InvalidTokenId(text.to_owned())));
         }
     }
 

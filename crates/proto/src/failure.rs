@@ -1,4 +1,4 @@
-//! Errors on the wire: what an operator needs to know of one, in the details of a gRPC status, where any language finds it.
+//! Encodes Squall errors in the details of a gRPC status, where clients in any language can read them.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,8 +1,8 @@
-//! The wire: types and services generated from `proto/` (kept in `generated/`, held to the protos by a test), and their conversions to and from the
-//! vocabulary of [`squall_types`].
+//! gRPC types and services generated from `proto/`, and their conversions to and from [`squall_types`]. The generated
+//! code is checked in under `generated/`, and a test keeps it up to date.
 //!
-//! Invariant: no generated type passes beyond the edges. Who takes one from the network turns it into a type of the vocabulary first, which
-//! checks it.
+//! Invariant: generated types stay at the network boundary. A receiver first converts them to domain types, which
+//! validates them.
 
 mod failure;
 mod reflection;

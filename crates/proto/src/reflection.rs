@@ -1,4 +1,4 @@
-//! What a port answers that is asked what it answers.
+//! A gRPC reflection service that is built on first use.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};

@@ -1,5 +1,5 @@
-//! What a worker's daemon and its slots agree on besides their [messages](crate::internal): where they meet, and what a placement looks like
-//! on the way.
+//! Conventions that a worker daemon and its slots share besides their [messages](crate::internal): file names,
+//! environment variables and the wire form of a placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

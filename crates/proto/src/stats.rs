@@ -1,4 +1,4 @@
-//! How values are spread, on its way.
+//! Converts histograms to and from their wire form.
 
 use squall_types::Spread;
 

@@ -1,13 +1,13 @@
-//! Checks a plan against its input, by rules alone: nothing here knows how plans are made.
+//! Validates a plan against its input, independently of the planner's algorithm.
 //!
-//! It runs on every plan, in tests and in production. A plan that breaks a rule is not carried out.
+//! Every plan is checked, in tests and in production. A plan that breaks a rule is not applied.
 
-mod idle;
+mod colocation;
 mod needless;
-mod rooms;
 #[cfg(test)]
 mod tests;
-mod torn;
+mod unplaced;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use squall_types::cluster::{AssignmentVersion, ExecutorId, SlotId, TopologyName,
 
 use crate::Assignment;
 use crate::plan::{Component, Input, Plan, Standing, Topology};
-use rooms::Rooms;
+use usage::ClusterUsage;
 
 /// A rule that a plan breaks, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,25 +82,25 @@ pub fn check(input: &Input, plan: &Plan) -> Vec<Violation> {
         plan.assignments.iter().filter_map(|(name, next)| broken_chain(name, input.topologies.get(name)?, next));
     let mut found: Vec<_> = chains.collect();
     let after = after(input, &plan.assignments);
-    let rooms = Rooms::new(input, &after, |_, _, _| true);
-    found.extend(forbidden(input, &plan.assignments, &after, &rooms));
+    let usage = ClusterUsage::new(input, &after, |_, _, _| true);
+    found.extend(forbidden(input, &plan.assignments, &after, &usage));
     found.extend(needless::needless(input, plan));
-    found.extend(idle::idle(&after, &rooms));
-    found.extend(torn::torn(input, plan, &rooms));
+    found.extend(unplaced::needlessly_unplaced(&after, &usage));
+    found.extend(colocation::needlessly_split(input, plan, &usage));
     found
 }
 
 /// The rules that are broken by where executors are once these assignments hold, whatever else could have been planned.
 pub fn check_places(input: &Input, assignments: &BTreeMap<TopologyName, Assignment>) -> Vec<Violation> {
     let after = after(input, assignments);
-    forbidden(input, assignments, &after, &Rooms::new(input, &after, |_, _, _| true))
+    forbidden(input, assignments, &after, &ClusterUsage::new(input, &after, |_, _, _| true))
 }
 
 fn forbidden(
     input: &Input,
     assignments: &BTreeMap<TopologyName, Assignment>,
     after: &Places<'_>,
-    rooms: &Rooms<'_>,
+    usage: &ClusterUsage<'_>,
 ) -> Vec<Violation> {
     let strangers = assignments.keys().filter(|name| !input.topologies.contains_key(*name));
     let mut found: Vec<_> = strangers.cloned().map(Violation::UnknownTopology).collect();
@@ -111,8 +111,8 @@ fn forbidden(
         }
     }
     found.extend(shared_slots(after));
-    found.extend(rooms.overfull());
-    found.extend(rooms.foes());
+    found.extend(usage.overfull());
+    found.extend(usage.conflicts());
     found
 }
 

@@ -1,4 +1,4 @@
-//! Moves that needn't be.
+//! Finds unnecessary moves in a plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 use squall_types::topology::Resources;
 
-use super::rooms::{Rooms, Wants};
+use super::usage::{ClusterUsage, Demand};
 use super::{Places, Violation, after, components, lasting_slots, was_at};
 use crate::Assignment;
 use crate::plan::{Component, Input, Plan, Standing, Topology};
@@ -24,7 +24,7 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
     let stayed = |name: &TopologyName, executor: ExecutorId, slot: &SlotId| {
         before.get(name).is_some_and(|current| was_at(current, after[name], &executor) == Some(slot))
     };
-    let staying = Rooms::new(input, &after, stayed);
+    let staying = ClusterUsage::new(input, &after, stayed);
     let mut found = Vec::new();
     for (name, current) in &before {
         let topology = &input.topologies[*name];
@@ -42,7 +42,7 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
             if units.rejoined.contains(executor) {
                 continue;
             }
-            let wants = units.whole.get(executor).map_or_else(|| Wants::of(component), Unit::wants);
+            let wants = units.whole.get(executor).map_or_else(|| Demand::of(component), Unit::wants);
             if could_stay(&staying, (name, topology), wants, slot, &slots) {
                 found.push(Violation::Needless((*name).clone(), *executor, slot.clone()));
             }
@@ -58,8 +58,8 @@ struct Unit {
 }
 
 impl Unit {
-    fn wants(self: &Rc<Self>) -> Wants<'_> {
-        Wants { needs: self.needs, tags: &self.tags }
+    fn wants(self: &Rc<Self>) -> Demand<'_> {
+        Demand { needs: self.needs, tags: &self.tags }
     }
 }
 
@@ -102,9 +102,9 @@ fn units(topology: &Topology, current: &Assignment, leaves: impl Fn(ExecutorId, 
 }
 
 fn could_stay(
-    staying: &Rooms<'_>,
+    staying: &ClusterUsage<'_>,
     (name, topology): (&TopologyName, &Topology),
-    wants: Wants<'_>,
+    wants: Demand<'_>,
     slot: &SlotId,
     slots: &BTreeSet<&SlotId>,
 ) -> bool {

@@ -1,3 +1,5 @@
+//! Tests that the checker detects each kind of violation.
+
 use super::*;
 use crate::plan::tests::{World, world};
 use crate::plan::{Move, Reason, plan};

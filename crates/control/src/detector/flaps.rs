@@ -1,4 +1,4 @@
-//! Workers that come and go too often are trusted less, for longer each time.
+//! Detects flapping workers and computes their quarantine, which grows with each repeat.
 
 use std::collections::VecDeque;
 use std::time::Duration;

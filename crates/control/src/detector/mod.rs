@@ -1,21 +1,25 @@
-//! Which workers live: a pure state machine that is told what was heard and what time it is, and says what to ask and what became of whom.
+//! The worker failure detector: a pure state machine that takes heartbeats, probe results and the time, and returns
+//! probes to send and liveness changes.
 //!
-//! Silence is not death. At half the time that a worker may be silent, the leader and up to three live workers ask its daemon and its slots;
-//! what they answer decides. A worker of which something answers is *cut off*: it keeps its work. So of three workers two that are dead are
-//! made good, and a cut between the masters and all workers moves nothing.
+//! Missed heartbeats alone do not make a worker dead. After half the timeout, the leader and up to three live workers
+//! probe its daemon and slots. If any of them responds, the worker is unreachable (`CutOff`) and keeps its executors.
+//! The cluster therefore recovers when two of three workers die, but moves nothing when the masters are partitioned
+//! from all workers.
 //!
 //! Invariants:
-//! - a worker is dead only if it was silent for the whole time, nothing of it answered for as long, and a live worker found it silent too;
-//! - time in which the detector itself was not called doesn't count against anybody;
-//! - after an election each worker has one lease, less the silence that live workers have witnessed; until it is over, it counts as alive;
-//! - whoever is suspect is cut off or dead before long: silence that no live worker can witness cuts off, and moves nothing;
-//! - whoever leaves by itself has not failed.
+//! - a worker is dead only if it sent no heartbeat and answered no probe for the whole timeout, and a live worker
+//!   confirms it;
+//! - time during which the detector itself was stalled does not count towards a timeout;
+//! - after an election, each worker counts as alive for one lease, less the silence that live workers have observed;
+//! - a suspect that stays silent soon becomes unreachable or dead; without a live witness it is unreachable, and
+//!   nothing moves;
+//! - a graceful shutdown is not a failure.
 
 mod flaps;
 mod probes;
 #[cfg(test)]
 mod tests;
-mod ward;
+mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,8 +28,8 @@ use squall_types::cluster::{WorkerIncarnation, WorkerName};
 
 use crate::Fate;
 use crate::plan::Standing;
-use probes::{Asked, Probes};
-use ward::{Verdict, Ward};
+use probes::{PendingProbe, Probes};
+use worker::{MonitoredWorker, Verdict};
 
 /// How workers are watched over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +63,7 @@ pub enum Event {
     Heard {
         /// The worker.
         worker: WorkerName,
-        /// The life of its daemon.
+        /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
         /// Those of its slots that can be asked.
         slots: BTreeSet<u16>,
@@ -136,7 +140,7 @@ pub enum Effect {
     Became {
         /// The worker.
         worker: WorkerName,
-        /// The life of its daemon.
+        /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
         /// What became of it.
         fate: Fate,
@@ -155,7 +159,7 @@ pub enum Effect {
 /// A worker as it was decided when the detector began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// The life of its daemon.
+    /// The daemon's incarnation.
     pub incarnation: WorkerIncarnation,
     /// How often it has been quarantined in a row.
     pub strikes: u32,
@@ -175,11 +179,11 @@ const WITNESSES: usize = 3;
 /// Added to all times, so that what was before the election can be told.
 const BEFORE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Watches over all workers, for as long as one master leads.
+/// Monitors all workers for the duration of one leadership term.
 #[derive(Clone, Debug)]
 pub struct Detector {
     settings: Settings,
-    wards: BTreeMap<WorkerName, Ward>,
+    monitors: BTreeMap<WorkerName, MonitoredWorker>,
     probes: Probes,
     called: Duration,
     stalls: Stalls,
@@ -190,9 +194,9 @@ impl Detector {
     /// of the caller's choice.
     pub fn new(settings: Settings, now: Duration, known: impl IntoIterator<Item = (WorkerName, Known)>) -> Self {
         let called = now + BEFORE;
-        let ward = |(name, known): (WorkerName, Known)| (name, Ward::leased(called, &known));
-        let wards = known.into_iter().map(ward).collect();
-        Self { settings, wards, probes: Probes::default(), called, stalls: Stalls::default() }
+        let monitor = |(name, known): (WorkerName, Known)| (name, MonitoredWorker::leased(called, &known));
+        let monitors = known.into_iter().map(monitor).collect();
+        Self { settings, monitors, probes: Probes::default(), called, stalls: Stalls::default() }
     }
 
     /// Takes in what happened, and says what is to be done.
@@ -212,23 +216,23 @@ impl Detector {
 
     /// How a worker stands, apart from what was decided about it.
     pub fn standing(&self, worker: &WorkerName) -> Option<Standing> {
-        self.wards.get(worker).map(Ward::standing)
+        self.monitors.get(worker).map(MonitoredWorker::standing)
     }
 
     /// All workers that it watches over.
     pub fn workers(&self) -> impl Iterator<Item = &WorkerName> {
-        self.wards.keys()
+        self.monitors.keys()
     }
 
     /// For how long a worker has not been heard.
     pub fn silent(&self, now: Duration, worker: &WorkerName) -> Option<Duration> {
         let felt = (now + BEFORE).saturating_sub(self.stalls.total);
-        self.wards.get(worker).map(|ward| ward.silent(felt))
+        self.monitors.get(worker).map(|monitor| monitor.silent(felt))
     }
 
     /// Slots of a worker whose process is lost while nobody is left there to start it again.
     pub fn lost(&self, worker: &WorkerName) -> BTreeSet<u16> {
-        self.wards.get(worker).map(|ward| ward.lost().clone()).unwrap_or_default()
+        self.monitors.get(worker).map(|monitor| monitor.lost().clone()).unwrap_or_default()
     }
 
     /// How often, and how late, it was called late.
@@ -241,7 +245,7 @@ impl Detector {
         let gap = now.saturating_sub(self.called);
         self.called = self.called.max(now);
         // Where there is nobody to be heard, nobody has to call.
-        if gap > self.settings.tick * 2 && !self.wards.is_empty() {
+        if gap > self.settings.tick * 2 && !self.monitors.is_empty() {
             self.stalls.count += 1;
             self.stalls.total += gap - self.settings.tick;
         }
@@ -256,19 +260,19 @@ impl Detector {
         slots: BTreeSet<u16>,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
-        let Some(ward) = self.wards.get_mut(&worker) else {
-            self.wards.insert(worker.clone(), Ward::new(at, incarnation, slots));
+        let Some(monitor) = self.monitors.get_mut(&worker) else {
+            self.monitors.insert(worker.clone(), MonitoredWorker::new(at, incarnation, slots));
             return vec![Effect::Changed(worker)];
         };
-        if incarnation < ward.incarnation() {
+        if incarnation < monitor.incarnation() {
             return effects;
         }
-        let (stood, lost) = (ward.standing(), !ward.lost().is_empty());
-        let quarantine = ward.heard(at, incarnation, slots);
+        let (stood, lost) = (monitor.standing(), !monitor.lost().is_empty());
+        let quarantine = monitor.heard(at, incarnation, slots);
         if matches!(stood, Standing::CutOff | Standing::Dead | Standing::Left) {
             effects.push(Effect::Became { worker: worker.clone(), incarnation, fate: Fate::Back });
         }
-        if stood != ward.standing() || lost {
+        if stood != monitor.standing() || lost {
             self.probes.drop_of(&worker);
             effects.push(Effect::Changed(worker.clone()));
         }
@@ -278,46 +282,46 @@ impl Detector {
     }
 
     fn registered(&mut self, at: Duration, worker: WorkerName, known: &Known) -> Vec<Effect> {
-        if self.wards.contains_key(&worker) {
+        if self.monitors.contains_key(&worker) {
             return Vec::new();
         }
-        self.wards.insert(worker.clone(), Ward::leased(at, known));
+        self.monitors.insert(worker.clone(), MonitoredWorker::leased(at, known));
         vec![Effect::Changed(worker)]
     }
 
     fn left(&mut self, worker: &WorkerName) -> Vec<Effect> {
-        let Some(ward) = self.wards.get_mut(worker) else { return Vec::new() };
-        if !ward.leave() {
+        let Some(monitor) = self.monitors.get_mut(worker) else { return Vec::new() };
+        if !monitor.leave() {
             return Vec::new();
         }
         self.probes.drop_of(worker);
-        let became = Effect::Became { worker: worker.clone(), incarnation: ward.incarnation(), fate: Fate::Left };
+        let became = Effect::Became { worker: worker.clone(), incarnation: monitor.incarnation(), fate: Fate::Left };
         vec![became, Effect::Changed(worker.clone())]
     }
 
     fn closed(&mut self, at: Duration, worker: &WorkerName) -> Vec<Effect> {
-        if let Some(ward) = self.wards.get_mut(worker) {
-            ward.closed(at);
+        if let Some(monitor) = self.monitors.get_mut(worker) {
+            monitor.closed(at);
         }
         Vec::new()
     }
 
     fn forgotten(&mut self, worker: &WorkerName) -> Vec<Effect> {
         self.probes.drop_of(worker);
-        self.wards.remove(worker).map(|_| Effect::Changed(worker.clone())).into_iter().collect()
+        self.monitors.remove(worker).map(|_| Effect::Changed(worker.clone())).into_iter().collect()
     }
 
     /// A no counts only from a worker that is itself heard; a yes from anybody.
     fn probed(&mut self, at: Duration, id: ProbeId, answered: bool) -> Vec<Effect> {
-        let Some(Asked { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
+        let Some(PendingProbe { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
         let credible = match &by {
             Prober::Leader => false,
             Prober::Worker(name) => self.standing(name) == Some(Standing::Open),
         };
-        if let Some(ward) = self.wards.get_mut(&worker) {
+        if let Some(monitor) = self.monitors.get_mut(&worker) {
             match (answered, credible) {
-                (true, _) => ward.answered(at, target),
-                (false, true) => ward.denied(target),
+                (true, _) => monitor.answered(at, target),
+                (false, true) => monitor.denied(target),
                 (false, false) => {}
             }
         }
@@ -326,9 +330,9 @@ impl Detector {
 
     fn witnessed(&mut self, at: Duration, by: &WorkerName, worker: &WorkerName, silent: Duration) -> Vec<Effect> {
         if self.standing(by) == Some(Standing::Open)
-            && let Some(ward) = self.wards.get_mut(worker).filter(|_| by != worker)
+            && let Some(monitor) = self.monitors.get_mut(worker).filter(|_| by != worker)
         {
-            ward.witnessed(at.saturating_sub(silent));
+            monitor.witnessed(at.saturating_sub(silent));
         }
         Vec::new()
     }
@@ -337,27 +341,31 @@ impl Detector {
         self.probes.expire(at, self.settings.dead_after);
         let mut effects = Vec::new();
         let mut to_ask = Vec::new();
-        for (name, ward) in &mut self.wards {
-            let (stood, lost) = (ward.standing(), ward.lost().clone());
-            let fate = match ward.tick(at, &self.settings) {
+        for (name, monitor) in &mut self.monitors {
+            let (stood, lost) = (monitor.standing(), monitor.lost().clone());
+            let fate = match monitor.tick(at, &self.settings) {
                 Verdict::Nothing => None,
                 Verdict::CutOff => Some(Fate::CutOff),
                 Verdict::Dead => {
-                    let silent_ms = u64::try_from(ward.silent(at).as_millis()).unwrap_or(u64::MAX);
+                    let silent_ms = u64::try_from(monitor.silent(at).as_millis()).unwrap_or(u64::MAX);
                     Some(Fate::Dead { silent_ms })
                 }
             };
-            let incarnation = ward.incarnation();
+            let incarnation = monitor.incarnation();
             effects.extend(fate.map(|fate| Effect::Became { worker: name.clone(), incarnation, fate }));
-            if stood != ward.standing() || lost != *ward.lost() {
+            if stood != monitor.standing() || lost != *monitor.lost() {
                 effects.push(Effect::Changed(name.clone()));
             }
-            if let Some(round) = ward.round(at, &self.settings) {
-                to_ask.push((name.clone(), round, ward.targets()));
+            if let Some(round) = monitor.round(at, &self.settings) {
+                to_ask.push((name.clone(), round, monitor.targets()));
             }
         }
-        let live: Vec<_> =
-            self.wards.iter().filter(|(_, it)| it.standing() == Standing::Open).map(|(name, _)| name.clone()).collect();
+        let live: Vec<_> = self
+            .monitors
+            .iter()
+            .filter(|(_, it)| it.standing() == Standing::Open)
+            .map(|(name, _)| name.clone())
+            .collect();
         for (worker, round, targets) in to_ask {
             let witnesses = probes::witnesses(&live, &worker, round, WITNESSES).map(Prober::Worker);
             for by in [Prober::Leader].into_iter().chain(witnesses) {

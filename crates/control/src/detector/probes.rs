@@ -1,4 +1,4 @@
-//! Probes that are under way, and who is to make them.
+//! Tracks probes in flight and chooses the workers that send them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use super::{Effect, ProbeId, Prober, Target};
 /// The most probes that one prober has under way: a mass death is found out more slowly, rather than drowning those who live.
 const MOST_EACH: usize = 256;
 
-/// A probe that is under way.
+/// A probe in flight.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingProbe {
     pub by: Prober,
     pub worker: WorkerName,
     pub target: Target,
@@ -24,7 +24,7 @@ pub(super) struct Asked {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Probes {
     last: u64,
-    asked: BTreeMap<ProbeId, Asked>,
+    asked: BTreeMap<ProbeId, PendingProbe>,
     loads: BTreeMap<Prober, usize>,
 }
 
@@ -45,12 +45,12 @@ impl Probes {
         *load += 1;
         self.last += 1;
         let id = ProbeId(self.last);
-        self.asked.insert(id, Asked { by: by.clone(), worker: worker.clone(), target, at });
+        self.asked.insert(id, PendingProbe { by: by.clone(), worker: worker.clone(), target, at });
         Some(Effect::Probe { id, by: by.clone(), worker: worker.clone(), target, within })
     }
 
     /// The probe that was answered, if the answer is still waited for.
-    pub fn take(&mut self, id: ProbeId) -> Option<Asked> {
+    pub fn take(&mut self, id: ProbeId) -> Option<PendingProbe> {
         let asked = self.asked.remove(&id)?;
         if let Some(load) = self.loads.get_mut(&asked.by) {
             *load = load.saturating_sub(1);
@@ -71,7 +71,7 @@ impl Probes {
         self.drop_if(|asked| now.saturating_sub(asked.at) > after);
     }
 
-    fn drop_if(&mut self, over: impl Fn(&Asked) -> bool) {
+    fn drop_if(&mut self, over: impl Fn(&PendingProbe) -> bool) {
         let over: Vec<_> = self.asked.iter().filter(|(_, asked)| over(asked)).map(|(id, _)| *id).collect();
         for id in over {
             self.take(id);

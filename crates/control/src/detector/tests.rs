@@ -1,3 +1,5 @@
+//! Tests the failure detector against simulated machines.
+
 use proptest::prelude::*;
 
 use super::*;
@@ -231,7 +233,7 @@ fn slots_outlive_their_daemon_until_they_too_are_silent() {
 #[test]
 fn a_lost_slot_of_a_worker_without_daemon_is_named() {
     let mut world = World::new(3);
-    let mut ward = world.detector.clone();
+    let mut detector = world.detector.clone();
     world.edit("w1", |it| it.daemon = false);
     let mut now = world.now;
     let mut pending: Vec<Event> = Vec::new();
@@ -244,14 +246,14 @@ fn a_lost_slot_of_a_worker_without_daemon_is_named() {
             slots: BTreeSet::new(),
         });
         let events: Vec<_> = pending.drain(..).chain(heard).chain([Event::Tick]).collect();
-        for effect in events.into_iter().flat_map(|event| ward.handle(now, event)) {
+        for effect in events.into_iter().flat_map(|event| detector.handle(now, event)) {
             if let Effect::Probe { id, target, .. } = effect {
                 pending.push(Event::Probed { id, answered: target == Target::Slot(0) });
             }
         }
-        lost = ward.lost(&name("w1"));
+        lost = detector.lost(&name("w1"));
     }
-    assert_eq!(ward.standing(&name("w1")), Some(Standing::CutOff));
+    assert_eq!(detector.standing(&name("w1")), Some(Standing::CutOff));
     assert_eq!(lost, BTreeSet::from([1]));
 }
 
@@ -428,7 +430,7 @@ fn a_mass_death_asks_no_prober_for_more_than_it_can_do() {
 
 /// What befalls a machine.
 #[derive(Clone, Debug)]
-enum Blow {
+enum Fault {
     Kill,
     KillDaemon,
     Cut,
@@ -438,33 +440,33 @@ enum Blow {
     Stall(u64),
 }
 
-fn blow() -> impl Strategy<Value = Blow> {
+fn blow() -> impl Strategy<Value = Fault> {
     prop_oneof![
-        3 => Just(Blow::Kill),
-        2 => Just(Blow::KillDaemon),
-        3 => Just(Blow::Cut),
-        6 => Just(Blow::Heal),
-        1 => Just(Blow::Leave),
-        2 => Just(Blow::Close),
-        1 => (300_u64..8_000).prop_map(Blow::Stall),
+        3 => Just(Fault::Kill),
+        2 => Just(Fault::KillDaemon),
+        3 => Just(Fault::Cut),
+        6 => Just(Fault::Heal),
+        1 => Just(Fault::Leave),
+        2 => Just(Fault::Close),
+        1 => (300_u64..8_000).prop_map(Fault::Stall),
     ]
 }
 
-fn strike(world: &mut World, worker: &str, blow: &Blow) {
+fn strike(world: &mut World, worker: &str, blow: &Fault) {
     match blow {
-        Blow::Kill => world.kill(worker),
-        Blow::KillDaemon => world.edit(worker, |it| it.daemon = false),
-        Blow::Cut => world.edit(worker, |it| it.masters = false),
-        Blow::Heal => world.edit(worker, |it| {
+        Fault::Kill => world.kill(worker),
+        Fault::KillDaemon => world.edit(worker, |it| it.daemon = false),
+        Fault::Cut => world.edit(worker, |it| it.masters = false),
+        Fault::Heal => world.edit(worker, |it| {
             it.incarnation += u64::from(!it.daemon);
             (it.daemon, it.slots, it.masters) = (true, true, true);
         }),
-        Blow::Leave => {
+        Fault::Leave => {
             world.kill(worker);
             world.say(Event::Left(name(worker)));
         }
-        Blow::Close => world.say(Event::Closed(name(worker))),
-        Blow::Stall(millis) => world.now += Duration::from_millis(millis / 100 * 100),
+        Fault::Close => world.say(Event::Closed(name(worker))),
+        Fault::Stall(millis) => world.now += Duration::from_millis(millis / 100 * 100),
     }
 }
 
@@ -480,7 +482,7 @@ proptest! {
             world.run(STEP * u32::try_from(steps).unwrap());
         }
         for worker in 0..4 {
-            strike(&mut world, &format!("w{worker}"), &Blow::Heal);
+            strike(&mut world, &format!("w{worker}"), &Fault::Heal);
         }
         world.run(secs(2));
         for worker in 0..4 {

@@ -1,16 +1,15 @@
-//! Why an executor is where it is: which places there are for it, and what speaks against each. By the planner's own rules: what keeps it off a
-//! worker, and which of two slots is better, is asked where plans ask it.
+//! Explains an executor's placement by ranking its candidate slots with the planner's own filters and scores.
 
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 
-use super::board::{Board, Obstacle, Room};
-use super::keep::{Kept, keep, stay, together};
+use super::capacity::{CapacityTable, Obstacle, WorkerCapacity};
+use super::explanation::{Against, Candidate, Drawback, Explanation, KeptOff, Refused, Unit, UnitMember};
+use super::keep::{Retained, keep, stay, together};
 use super::place::Placing;
+use super::placements::SlotIndex;
 use super::pool::{Score, entry, opened};
-use super::seats::At;
 use super::units::{Piece, Pieces};
-use super::verdict::{Against, Candidate, Drawback, Explanation, KeptOff, Mate, Refused, Unit};
-use super::why::why_not;
+use super::unplaced::why_not;
 use super::{Input, Reason, Topology};
 use crate::Unplaced;
 
@@ -20,28 +19,28 @@ pub fn explain(input: &Input, name: &TopologyName, executor: ExecutorId) -> Opti
     let topology = input.topologies.get(name)?;
     let found = topology.components.iter().map(|it| it.executors.binary_search(&executor).ok());
     let (component, number) = found.enumerate().find_map(|(place, number)| Some((place, number?)))?;
-    let asked = Asked { input, name, topology, component, number };
+    let query = Query { input, name, topology, component, number };
     let pieces = Pieces::of(topology);
     let unit = pieces.whole_of(component);
     if !unit.is_unit() {
-        return asked.explain(unit);
+        return query.explain(unit);
     }
-    let mates = asked.mates(unit);
-    let placed = unit.members.iter().any(|&it| asked.place(it).is_some());
+    let mates = query.mates(unit);
+    let placed = unit.members.iter().any(|&it| query.place(it).is_some());
     let is_together = together(topology, unit, number).is_some();
-    let whole = asked.explain(unit)?;
+    let whole = query.explain(unit)?;
     if is_together && whole.leaves.is_none() || (is_together || !placed) && !whole.candidates.is_empty() {
         return Some(Explanation { unit: Some(Unit::Together(mates)), ..whole });
     }
-    let apart = asked.explain(&pieces.alone[component])?;
+    let apart = query.explain(&pieces.alone[component])?;
     if !placed {
         return Some(apart);
     }
     Some(Explanation { unit: Some(Unit::Parted { mates, nowhere: whole.nowhere }), ..apart })
 }
 
-/// The executor that is asked for.
-struct Asked<'a> {
+/// The executor to explain.
+struct Query<'a> {
     input: &'a Input,
     name: &'a TopologyName,
     topology: &'a Topology,
@@ -49,23 +48,23 @@ struct Asked<'a> {
     number: usize,
 }
 
-impl Asked<'_> {
+impl Query<'_> {
     fn explain(&self, piece: &Piece) -> Option<Explanation> {
         let without = self.without(piece);
         let pieces: Vec<Pieces> = without.topologies.values().map(Pieces::of).collect();
-        let mut board = Board::new(&without);
-        let topology = board.topologies.iter().position(|(it, _)| it == &self.name)?;
-        let keep = |(number, pieces): (usize, &Pieces)| keep(&mut board, number, pieces);
+        let mut table = CapacityTable::new(&without);
+        let topology = table.topologies.iter().position(|(it, _)| it == &self.name)?;
+        let keep = |(number, pieces): (usize, &Pieces)| keep(&mut table, number, pieces);
         let mut kept: Vec<_> = pieces.iter().enumerate().map(keep).collect();
         let mut kept = kept.swap_remove(topology);
-        sit_down(&board, &mut kept);
+        keep_draining(&table, &mut kept);
         let at = self.place(self.component).cloned();
-        let leaves = at.as_ref().and_then(|slot| stay(&board, topology, &kept.seats, piece, slot).err());
-        let placing = Placing::new(&board, topology, &pieces[topology], kept);
-        let refused = board.rooms.iter().filter_map(|room| refused(&board, &placing, piece, room)).collect();
-        let beside = placing.beside(&board, piece, self.number);
-        let candidates = candidates(&board, &placing, piece, beside.filter(|_| !piece.is_unit()));
-        let nowhere = candidates.is_empty().then(|| why_not(&board, &placing, piece));
+        let leaves = at.as_ref().and_then(|slot| stay(&table, topology, &kept.placements, piece, slot).err());
+        let placing = Placing::new(&table, topology, &pieces[topology], kept);
+        let refused = table.workers.iter().filter_map(|room| refused(&table, &placing, piece, room)).collect();
+        let beside = placing.beside(&table, piece, self.number);
+        let candidates = candidates(&table, &placing, piece, beside.filter(|_| !piece.is_unit()));
+        let nowhere = candidates.is_empty().then(|| why_not(&table, &placing, piece));
         Some(Explanation { at, leaves, candidates, nowhere, refused, unit: None })
     }
 
@@ -89,8 +88,8 @@ impl Asked<'_> {
     }
 
     /// The rest of the executor's unit.
-    fn mates(&self, unit: &Piece) -> Vec<Mate> {
-        let mate = |&member: &usize| Mate {
+    fn mates(&self, unit: &Piece) -> Vec<UnitMember> {
+        let mate = |&member: &usize| UnitMember {
             component: self.topology.components[member].id.clone(),
             executor: self.topology.components[member].executors[self.number],
             at: self.place(member).cloned(),
@@ -100,33 +99,38 @@ impl Asked<'_> {
 }
 
 /// Who is drained stays for as long as there is no other place.
-fn sit_down(board: &Board<'_>, kept: &mut Kept) {
+fn keep_draining(table: &CapacityTable<'_>, kept: &mut Retained) {
     for it in kept.leaving.iter().filter(|it| matches!(it.reason, Reason::Drained(_))) {
-        let slot = it.from.as_ref().and_then(|slot| Some((board.room_of(&slot.worker)?, slot.number)));
+        let slot = it.from.as_ref().and_then(|slot| Some((table.worker_index(&slot.worker)?, slot.number)));
         if let Some(at) = slot {
-            kept.seats.seat(board, at, it.component, it.executor);
+            kept.placements.assign(table, at, it.component, it.executor);
         }
     }
 }
 
 /// The best first, but one that is beside the rest of the unit before all others.
-fn candidates(board: &Board<'_>, placing: &Placing<'_>, piece: &Piece, beside: Option<At>) -> Vec<Candidate> {
-    let own = (0..placing.seats.slots.len()).filter_map(|slot| placing.own(board, piece, slot));
-    let own = own.map(|(score, slot)| (score, placing.seats.slots[slot].at, false));
-    let new = (0..board.rooms.len()).filter_map(|room| new(board, placing, piece, room));
-    let apart = |at: At| beside.is_some_and(|beside| beside != at);
-    let mut all: Vec<(bool, Score, At, bool)> =
+fn candidates(
+    table: &CapacityTable<'_>,
+    placing: &Placing<'_>,
+    piece: &Piece,
+    beside: Option<SlotIndex>,
+) -> Vec<Candidate> {
+    let own = (0..placing.placements.slots.len()).filter_map(|slot| placing.own(table, piece, slot));
+    let own = own.map(|(score, slot)| (score, placing.placements.slots[slot].at, false));
+    let new = (0..table.workers.len()).filter_map(|room| new(table, placing, piece, room));
+    let apart = |at: SlotIndex| beside.is_some_and(|beside| beside != at);
+    let mut all: Vec<(bool, Score, SlotIndex, bool)> =
         own.chain(new).map(|(score, at, opens)| (apart(at), score, at, opens)).collect();
     all.sort_unstable();
     let best = all.first().map(|(_, score, at, _)| (*score, *at));
-    let behind = |apart: bool, score: Score, at: At| match best {
+    let behind = |apart: bool, score: Score, at: SlotIndex| match best {
         Some((_, best)) if best == at => None,
         Some(_) if apart => Some(Drawback::Apart),
         Some((best, _)) => Some(drawback(&score, &best)),
         None => None,
     };
-    let candidate = |(apart, score, (room, number), opens): (bool, Score, At, bool)| Candidate {
-        slot: SlotId { worker: board.rooms[room].name.clone(), number },
+    let candidate = |(apart, score, (room, number), opens): (bool, Score, SlotIndex, bool)| Candidate {
+        slot: SlotId { worker: table.workers[room].name.clone(), number },
         opens,
         behind: behind(apart, score, (room, number)),
     };
@@ -134,13 +138,18 @@ fn candidates(board: &Board<'_>, placing: &Placing<'_>, piece: &Piece, beside: O
 }
 
 /// The slot that would be opened on a worker where the topology has none.
-fn new(board: &Board<'_>, placing: &Placing<'_>, piece: &Piece, number: usize) -> Option<(Score, At, bool)> {
-    let room = &board.rooms[number];
-    let free = room.free_slot().filter(|_| !placing.seats.on(number))?;
-    if placing.obstacle(board, piece, room).is_some() {
+fn new(
+    table: &CapacityTable<'_>,
+    placing: &Placing<'_>,
+    piece: &Piece,
+    number: usize,
+) -> Option<(Score, SlotIndex, bool)> {
+    let room = &table.workers[number];
+    let free = room.free_slot().filter(|_| !placing.placements.on(number))?;
+    if placing.obstacle(table, piece, room).is_some() {
         return None;
     }
-    let score = opened(entry(board, number, piece.needs, placing.seed), placing.seats.zones[room.zone]);
+    let score = opened(entry(table, number, piece.needs, placing.seed), placing.placements.zones[room.zone]);
     Some((score, (number, free), true))
 }
 
@@ -168,13 +177,18 @@ fn drawback(score: &Score, best: &Score) -> Drawback {
     }
 }
 
-fn refused(board: &Board<'_>, placing: &Placing<'_>, piece: &Piece, room: &Room<'_>) -> Option<Refused> {
-    let obstacle = placing.obstacle(board, piece, room)?;
+fn refused(
+    table: &CapacityTable<'_>,
+    placing: &Placing<'_>,
+    piece: &Piece,
+    room: &WorkerCapacity<'_>,
+) -> Option<Refused> {
+    let obstacle = placing.obstacle(table, piece, room)?;
     let why = match obstacle {
         Obstacle::Standing => KeptOff::Standing(room.worker.standing),
         Obstacle::Tags => KeptOff::Tags(piece.tags.difference(&room.worker.tags).cloned().collect()),
         // There is one, for it is the obstacle.
-        Obstacle::Foe => KeptOff::AntiAffinity(board.foe(room, placing.number)?.clone()),
+        Obstacle::AntiAffinity => KeptOff::AntiAffinity(table.conflict(room, placing.number)?.clone()),
         Obstacle::NoFreeSlot => KeptOff::NoFreeSlot { slots: room.worker.slots },
         Obstacle::Ceiling => KeptOff::Ceiling { max_slots: placing.topology.options.max_slots },
         Obstacle::Memory => KeptOff::Memory { needed_mib: piece.needs.memory_mib.into(), left_mib: room.memory_left() },

@@ -1,4 +1,4 @@
-//! What a plan is made from: topologies with what their executors need, workers with what they have, and who runs what now.
+//! The planner's input: topologies and their requirements, workers and their capacity, and the current assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub struct Worker {
     pub standing: Standing,
     /// Slots whose process is lost while nobody is left on the worker to start it again.
     pub lost: BTreeSet<u16>,
-    /// Slots where a process of an earlier life of the cluster runs on: nothing else can be there before somebody ends it.
+    /// Slots where a process of an earlier cluster epoch runs on: nothing else can be there before somebody ends it.
     pub kept: BTreeSet<u16>,
 }
 

@@ -1,12 +1,12 @@
-//! What stays where it is, and why the rest can't.
+//! Decides which executors keep their slots, and records why the others must move.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use squall_types::cluster::{ExecutorId, SlotId};
 
-use super::board::Board;
-use super::seats::{At, Seats};
+use super::capacity::CapacityTable;
+use super::placements::{Placements, SlotIndex};
 use super::units::{Piece, Pieces};
 use super::{Reason, Standing, Topology};
 
@@ -21,9 +21,9 @@ pub(super) struct Leaving {
     pub reason: Reason,
 }
 
-/// What of a topology stays, and what is to be placed.
-pub(super) struct Kept {
-    pub seats: Seats,
+/// A topology's retained placements, and the executors that still need a slot.
+pub(super) struct Retained {
+    pub placements: Placements,
     pub leaving: Vec<Leaving>,
     /// By whole piece: those of which nothing stays, each by the place of its first executor in `leaving`; the others follow it there.
     pub units: Vec<Vec<usize>>,
@@ -40,9 +40,9 @@ pub(super) struct Kept {
 }
 
 /// Puts down what of a topology stays, and gives back the rest.
-pub(super) fn keep(board: &mut Board<'_>, topology: usize, pieces: &Pieces) -> Kept {
-    let mut kept = Kept {
-        seats: Seats::new(board, topology),
+pub(super) fn keep(table: &mut CapacityTable<'_>, topology: usize, pieces: &Pieces) -> Retained {
+    let mut kept = Retained {
+        placements: Placements::new(table, topology),
         leaving: Vec::new(),
         units: vec![Vec::new(); pieces.whole.len()],
         parts: BTreeMap::new(),
@@ -51,26 +51,32 @@ pub(super) fn keep(board: &mut Board<'_>, topology: usize, pieces: &Pieces) -> K
         homes: Vec::new(),
         reshaped: OnceCell::new(),
     };
-    let it = board.topologies[topology].1;
+    let it = table.topologies[topology].1;
     for (whole, piece) in pieces.whole.iter().enumerate() {
         for number in 0..it.components[piece.lead()].executors.len() {
-            kept.keep(board, topology, pieces, (whole, number));
+            kept.keep(table, topology, pieces, (whole, number));
         }
     }
     kept
 }
 
-impl Kept {
+impl Retained {
     /// A unit that is in one slot stays there or leaves it as a whole. Of one that isn't, each executor is judged by itself.
-    fn keep(&mut self, board: &mut Board<'_>, topology: usize, pieces: &Pieces, (whole, number): (usize, usize)) {
-        let it = board.topologies[topology].1;
+    fn keep(
+        &mut self,
+        table: &mut CapacityTable<'_>,
+        topology: usize,
+        pieces: &Pieces,
+        (whole, number): (usize, usize),
+    ) {
+        let it = table.topologies[topology].1;
         let piece = &pieces.whole[whole];
         let begin = self.leaving.len();
         if let Some(slot) = together(it, piece, number) {
-            match stay(board, topology, &self.seats, piece, slot) {
-                Ok(room) => drop(self.seat(board, topology, piece, number, (room, slot.number))),
+            match stay(table, topology, &self.placements, piece, slot) {
+                Ok(room) => drop(self.assign(table, topology, piece, number, (room, slot.number))),
                 Err(reason) => {
-                    self.leave(board, topology, pieces, (piece, number), (slot, reason));
+                    self.leave(table, topology, pieces, (piece, number), (slot, reason));
                     self.units[whole].push(begin);
                 }
             }
@@ -81,14 +87,14 @@ impl Kept {
         let mut seated = Vec::new();
         for &component in &piece.members {
             let alone = &pieces.alone[component];
-            if let Some(at) = self.home(board, topology, piece, number) {
+            if let Some(at) = self.home(table, topology, piece, number) {
                 let executor = it.components[component].executors[number];
                 self.homes.push(Leaving { component, number, executor, from: None, reason: Reason::Home });
-                seated.push(((component, number), self.seat(board, topology, alone, number, at)));
+                seated.push(((component, number), self.assign(table, topology, alone, number, at)));
                 continue;
             }
-            match judge(board, topology, &self.seats, alone, number, rejoins.as_ref()) {
-                Ok(at) => seated.push(((component, number), self.seat(board, topology, alone, number, at))),
+            match judge(table, topology, &self.placements, alone, number, rejoins.as_ref()) {
+                Ok(at) => seated.push(((component, number), self.assign(table, topology, alone, number, at))),
                 Err((from, reason)) => {
                     let executor = it.components[component].executors[number];
                     self.leaving.push(Leaving { component, number, executor, from, reason });
@@ -106,8 +112,8 @@ impl Kept {
 
     /// Where an executor that the topology didn't have stays, as its tasks are there already with what they keep: as far as the spread is even then.
     /// Units go by what they are together for.
-    fn home(&self, board: &Board<'_>, topology: usize, alone: &Piece, number: usize) -> Option<At> {
-        let it = board.topologies[topology].1;
+    fn home(&self, table: &CapacityTable<'_>, topology: usize, alone: &Piece, number: usize) -> Option<SlotIndex> {
+        let it = table.topologies[topology].1;
         let (component, current) = (alone.lead(), it.current.as_ref().filter(|_| !alone.is_unit())?);
         let executor = it.components[component].executors[number];
         let same = current.topology == it.version;
@@ -115,30 +121,37 @@ impl Kept {
             return None;
         }
         let slot = current.home_of(&executor)?;
-        let at = (stay(board, topology, &self.seats, alone, slot).ok()?, slot.number);
-        self.seats.is_even_with(at, component).then_some(at)
+        let at = (stay(table, topology, &self.placements, alone, slot).ok()?, slot.number);
+        self.placements.is_even_with(at, component).then_some(at)
     }
 
-    fn seat(&mut self, board: &mut Board<'_>, topology: usize, piece: &Piece, number: usize, at: At) -> usize {
-        board.put(at, topology, piece.needs);
-        self.seats.seat_all(board, at, piece, number)
+    fn assign(
+        &mut self,
+        table: &mut CapacityTable<'_>,
+        topology: usize,
+        piece: &Piece,
+        number: usize,
+        at: SlotIndex,
+    ) -> usize {
+        table.put(at, topology, piece.needs);
+        self.placements.assign_all(table, at, piece, number)
     }
 
     /// Each executor with what speaks against its own staying, or else against that of the unit.
     fn leave(
         &mut self,
-        board: &Board<'_>,
+        table: &CapacityTable<'_>,
         topology: usize,
         pieces: &Pieces,
         (piece, number): (&Piece, usize),
         (slot, reason): (&SlotId, Reason),
     ) {
-        let components = &board.topologies[topology].1.components;
+        let components = &table.topologies[topology].1.components;
         let own: Vec<Option<Reason>> = match piece.is_unit() {
             true => {
                 let alone = |&component: &usize| &pieces.alone[component];
                 let own = piece.members.iter().map(alone);
-                own.map(|alone| stay(board, topology, &self.seats, alone, slot).err()).collect()
+                own.map(|alone| stay(table, topology, &self.placements, alone, slot).err()).collect()
             }
             false => vec![None],
         };
@@ -173,21 +186,21 @@ fn is_torn(topology: &Topology, piece: &Piece, number: usize) -> bool {
 
 /// Where one executor stays, or where it was and why it can't.
 fn judge(
-    board: &Board<'_>,
+    table: &CapacityTable<'_>,
     topology: usize,
-    seats: &Seats,
+    placements: &Placements,
     alone: &Piece,
     number: usize,
     rejoins: Option<&Reason>,
-) -> Result<At, (Option<SlotId>, Reason)> {
-    let it = board.topologies[topology].1;
+) -> Result<SlotIndex, (Option<SlotId>, Reason)> {
+    let it = table.topologies[topology].1;
     let executor = it.components[alone.lead()].executors[number];
     let current = it.current.as_ref();
     let Some(slot) = current.and_then(|current| current.places.get(&executor)) else {
         let known = current.is_some_and(|current| current.unplaced.contains_key(&executor));
         return Err((None, if known { Reason::Found } else { Reason::New }));
     };
-    match (stay(board, topology, seats, alone, slot), rejoins) {
+    match (stay(table, topology, placements, alone, slot), rejoins) {
         (Ok(_), Some(reason)) => Err((Some(slot.clone()), reason.clone())),
         (Ok(room), None) => Ok((room, slot.number)),
         (Err(reason), _) => Err((Some(slot.clone()), reason)),
@@ -196,16 +209,16 @@ fn judge(
 
 /// The number of the worker on which a piece stays, or why it can't.
 pub(super) fn stay(
-    board: &Board<'_>,
+    table: &CapacityTable<'_>,
     number: usize,
-    seats: &Seats,
+    placements: &Placements,
     piece: &Piece,
     slot: &SlotId,
 ) -> Result<usize, Reason> {
-    let topology = board.topologies[number].1;
+    let topology = table.topologies[number].1;
     let worker = || slot.worker.clone();
-    let at = board.room_of(&slot.worker).ok_or_else(|| Reason::Forgotten(worker()))?;
-    let room = &board.rooms[at];
+    let at = table.worker_index(&slot.worker).ok_or_else(|| Reason::Forgotten(worker()))?;
+    let room = &table.workers[at];
     let refused = match room.worker.standing {
         Standing::Dead => Some(Reason::Died(worker())),
         Standing::Left => Some(Reason::Left(worker())),
@@ -219,8 +232,8 @@ pub(super) fn stay(
     if let Some(reason) = refused {
         return Err(reason);
     }
-    if let Some(foe) = board.foe(room, number) {
-        return Err(Reason::AntiAffinity { worker: worker(), topology: foe.clone() });
+    if let Some(conflict) = table.conflict(room, number) {
+        return Err(Reason::AntiAffinity { worker: worker(), topology: conflict.clone() });
     }
     if !room.has_memory(piece.needs, &topology.options) {
         return Err(Reason::Memory(worker()));
@@ -232,10 +245,10 @@ pub(super) fn stay(
     if room.worker.standing == Standing::Draining {
         return Err(Reason::Drained(worker()));
     }
-    if !seats.has((at, slot.number)) && !seats.may_open(topology) {
+    if !placements.has((at, slot.number)) && !placements.may_open(topology) {
         return Err(Reason::Ceiling(topology.options.max_slots));
     }
-    if topology.evenly && !seats.is_even_with((at, slot.number), piece.lead()) {
+    if topology.evenly && !placements.is_even_with((at, slot.number), piece.lead()) {
         return Err(Reason::Evenly);
     }
     Ok(at)

@@ -1,49 +1,49 @@
-//! Making a plan: what may stay stays, the rest is placed one by one, and what can't be placed says why.
+//! Builds a plan: keeps valid placements, places the remaining executors, and records why any stay unplaced.
 
 use std::collections::BTreeMap;
 
 use squall_types::cluster::{AssignmentVersion, ExecutorId, SlotId, TopologyName};
 
-use super::board::Board;
+use super::capacity::CapacityTable;
 use super::keep::{Leaving, keep};
 use super::place::Placing;
 use super::units::Pieces;
-use super::why::why_not;
+use super::unplaced::why_not;
 use super::{Input, Move, Plan, Reason, Stuck, Topology};
 use crate::{Assignment, Unplaced};
 
 /// Decides who runs what. The same input gives the same plan.
 pub fn plan(input: &Input) -> Plan {
     let pieces: Vec<Pieces> = input.topologies.values().map(Pieces::of).collect();
-    let mut board = Board::new(input);
+    let mut table = CapacityTable::new(input);
     // All that stays is put down first, so that nothing new takes its place.
-    let keep = |(number, pieces): (usize, &Pieces)| keep(&mut board, number, pieces);
+    let keep = |(number, pieces): (usize, &Pieces)| keep(&mut table, number, pieces);
     let kept: Vec<_> = pieces.iter().enumerate().map(keep).collect();
-    let placing = |(number, (pieces, kept))| Placing::new(&board, number, pieces, kept);
+    let placing = |(number, (pieces, kept))| Placing::new(&table, number, pieces, kept);
     let mut placings: Vec<Placing<'_>> = pieces.iter().zip(kept).enumerate().map(placing).collect();
     // Who could stay goes first, so that it can go back if there is nothing better.
     for rejoins in [true, false] {
-        placings.iter_mut().filter(|it| it.rejoins == rejoins).for_each(|placing| placing.run(&mut board));
+        placings.iter_mut().filter(|it| it.rejoins == rejoins).for_each(|placing| placing.run(&mut table));
     }
     let mut plan = Plan::default();
     // Reasons are given once all is placed: another's executors may be what stands in the way.
     for placing in placings {
-        write_down(&board, placing, &mut plan);
+        write_down(&table, placing, &mut plan);
     }
     plan
 }
 
-fn write_down(board: &Board<'_>, mut placing: Placing<'_>, plan: &mut Plan) {
+fn write_down(table: &CapacityTable<'_>, mut placing: Placing<'_>, plan: &mut Plan) {
     // Component by component, though units were placed across them.
     placing.leaving.append(&mut placing.homes);
     placing.leaving.sort_by_key(|it| (it.component, it.number));
     placing.homeless.sort_by_key(|(component, executor, _)| (*component, *executor));
-    let (name, topology) = board.topologies[placing.number];
+    let (name, topology) = table.topologies[placing.number];
     let mut reasons: BTreeMap<usize, Unplaced> = BTreeMap::new();
     let mut unplaced = BTreeMap::new();
     for (place, executor, stays) in &placing.homeless {
         let why =
-            reasons.entry(*place).or_insert_with(|| why_not(board, &placing, &placing.pieces.alone[*place])).clone();
+            reasons.entry(*place).or_insert_with(|| why_not(table, &placing, &placing.pieces.alone[*place])).clone();
         match stays {
             Some(slot) => {
                 let slot = slot.clone();
@@ -54,7 +54,7 @@ fn write_down(board: &Board<'_>, mut placing: Placing<'_>, plan: &mut Plan) {
     }
     let current = topology.current.as_ref();
     let parent = current.map_or(AssignmentVersion::ZERO, |current| current.version);
-    let places = placing.seats.into_places(board);
+    let places = placing.placements.into_places(table);
     let next = Assignment { version: parent.next(), parent, topology: topology.version, places, unplaced };
     let same = current
         .is_some_and(|it| it.places == next.places && it.unplaced == next.unplaced && it.topology == next.topology);

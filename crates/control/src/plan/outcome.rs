@@ -1,4 +1,4 @@
-//! What a plan says.
+//! The planner's output: new assignments, moves and the reasons for them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,7 +64,7 @@ pub enum Reason {
     Drained(WorkerName),
     /// Its slot's process is lost, and nobody on the worker starts it again.
     SlotLost(SlotId),
-    /// Its slot has a process of an earlier life of the cluster, which nobody but an operator ends.
+    /// Its slot has a process of an earlier cluster epoch, which nobody but an operator ends.
     SlotKept(SlotId),
     /// Its worker has fewer slots than it had.
     SlotGone(SlotId),

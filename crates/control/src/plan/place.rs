@@ -1,14 +1,14 @@
-//! Finding places for those that have none.
+//! Chooses slots for the executors that need one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use squall_types::cluster::{ExecutorId, SlotId};
 
-use super::board::{Board, Obstacle, Room, reluctance};
-use super::keep::{Kept, Leaving, stay};
+use super::capacity::{CapacityTable, Obstacle, WorkerCapacity, reluctance};
+use super::keep::{Leaving, Retained, stay};
+use super::placements::{Placements, SlotIndex};
 use super::pool::{Pool, Score, hash, seed};
-use super::seats::{At, Seats};
 use super::units::{Piece, Pieces};
 use super::{Reason, Topology};
 
@@ -17,7 +17,7 @@ pub(super) struct Placing<'a> {
     pub number: usize,
     pub topology: &'a Topology,
     pub pieces: &'a Pieces,
-    pub seats: Seats,
+    pub placements: Placements,
     pub leaving: Vec<Leaving>,
     /// New executors that are where their tasks were.
     pub homes: Vec<Leaving>,
@@ -34,95 +34,110 @@ pub(super) struct Placing<'a> {
 }
 
 impl<'a> Placing<'a> {
-    pub fn new(board: &Board<'a>, number: usize, pieces: &'a Pieces, kept: Kept) -> Self {
-        let (topology, seed) = (board.topologies[number].1, seed(board, number));
-        let Kept { seats, leaving, units, parts, seated, rejoined, homes, .. } = kept;
+    pub fn new(table: &CapacityTable<'a>, number: usize, pieces: &'a Pieces, kept: Retained) -> Self {
+        let (topology, seed) = (table.topologies[number].1, seed(table, number));
+        let Retained { placements, leaving, units, parts, seated, rejoined, homes, .. } = kept;
         let rejoins = rejoined.into_inner().unwrap_or(false);
         let (homeless, pools) = (Vec::new(), Vec::new());
-        Self { number, topology, pieces, seats, leaving, homes, homeless, units, parts, seated, rejoins, pools, seed }
+        Self {
+            number,
+            topology,
+            pieces,
+            placements,
+            leaving,
+            homes,
+            homeless,
+            units,
+            parts,
+            seated,
+            rejoins,
+            pools,
+            seed,
+        }
     }
 
     /// Places all that are leaving. Units come first, and those that no worker can take are taken apart: then what has a place by itself has
     /// one, as near to the others as can be.
-    pub fn run(&mut self, board: &mut Board<'a>) {
+    pub fn run(&mut self, table: &mut CapacityTable<'a>) {
         let pieces = self.pieces;
         for (whole, units) in std::mem::take(&mut self.units).into_iter().enumerate() {
-            self.place_all(board, &pieces.whole[whole], &units, false);
+            self.place_all(table, &pieces.whole[whole], &units, false);
         }
         for (component, parts) in std::mem::take(&mut self.parts) {
-            self.place_all(board, &pieces.alone[component], &parts, true);
+            self.place_all(table, &pieces.alone[component], &parts, true);
         }
         self.pools = Vec::new();
     }
 
     /// A slot's score changes only when something is put into it, so the best of the topology's own stands at the top of a heap.
-    fn place_all(&mut self, board: &mut Board<'a>, piece: &'a Piece, leaving: &[usize], parted: bool) {
+    fn place_all(&mut self, table: &mut CapacityTable<'a>, piece: &'a Piece, leaving: &[usize], parted: bool) {
         if leaving.is_empty() {
             return;
         }
         let mut own: BinaryHeap<Reverse<(Score, usize)>> =
-            (0..self.seats.slots.len()).filter_map(|slot| self.own(board, piece, slot)).map(Reverse).collect();
-        let pool = self.pool(board, piece);
+            (0..self.placements.slots.len()).filter_map(|slot| self.own(table, piece, slot)).map(Reverse).collect();
+        let pool = self.pool(table, piece);
         for &index in leaving {
-            let preferred = if parted { self.preferred(board, piece, index) } else { None };
-            let Some(at) = preferred.or_else(|| self.best(board, piece, pool, &mut own)) else {
-                self.give_up(board, piece, index);
+            let preferred = if parted { self.preferred(table, piece, index) } else { None };
+            let Some(at) = preferred.or_else(|| self.best(table, piece, pool, &mut own)) else {
+                self.give_up(table, piece, index);
                 continue;
             };
-            board.put(at, self.number, piece.needs);
+            table.put(at, self.number, piece.needs);
             let number = self.leaving[index].number;
-            let slot = self.seats.seat_all(board, at, piece, number);
+            let slot = self.placements.assign_all(table, at, piece, number);
             if parted {
                 self.seated.insert((piece.lead(), number), slot);
             }
-            own.extend(self.own(board, piece, slot).map(Reverse));
+            own.extend(self.own(table, piece, slot).map(Reverse));
         }
     }
 
     /// Where an executor goes that is parted from its unit: it stays where it is if it may, or joins those that it shares a local edge with.
-    fn preferred(&self, board: &Board<'a>, piece: &Piece, index: usize) -> Option<At> {
+    fn preferred(&self, table: &CapacityTable<'a>, piece: &Piece, index: usize) -> Option<SlotIndex> {
         let leaving = &self.leaving[index];
         let stays = leaving.from.as_ref().and_then(|slot| {
-            let room = stay(board, self.number, &self.seats, piece, slot).ok()?;
+            let room = stay(table, self.number, &self.placements, piece, slot).ok()?;
             Some((room, slot.number))
         });
-        stays.or_else(|| self.beside(board, piece, leaving.number))
+        stays.or_else(|| self.beside(table, piece, leaving.number))
     }
 
     /// The slot in which a part of a unit that is torn can join the others.
-    pub fn beside(&self, board: &Board<'a>, piece: &Piece, number: usize) -> Option<At> {
+    pub fn beside(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<SlotIndex> {
         let mates = self.pieces.mates(piece.lead()).filter_map(|mate| self.seated.get(&(mate, number)));
-        let slot = mates.copied().find(|slot| self.own(board, piece, *slot).is_some())?;
-        Some(self.seats.slots[slot].at)
+        let slot = mates.copied().find(|slot| self.own(table, piece, *slot).is_some())?;
+        Some(self.placements.slots[slot].at)
     }
 
     /// The pool of the piece's needs and tags, by number.
-    fn pool(&mut self, board: &Board<'a>, piece: &'a Piece) -> usize {
+    fn pool(&mut self, table: &CapacityTable<'a>, piece: &'a Piece) -> usize {
         let alike = |it: &Pool<'_>| it.piece.needs == piece.needs && it.piece.tags == piece.tags;
         self.pools.iter().position(alike).unwrap_or_else(|| {
-            self.pools.push(Pool::new(board, self.number, piece, &self.seats));
+            self.pools.push(Pool::new(table, self.number, piece, &self.placements));
             self.pools.len() - 1
         })
     }
 
     fn best(
         &mut self,
-        board: &Board<'a>,
+        table: &CapacityTable<'a>,
         piece: &Piece,
         pool: usize,
         own: &mut BinaryHeap<Reverse<(Score, usize)>>,
-    ) -> Option<At> {
-        let opened = if self.seats.may_open(self.topology) { self.pools[pool].best(&self.seats) } else { None };
+    ) -> Option<SlotIndex> {
+        let opened =
+            if self.placements.may_open(self.topology) { self.pools[pool].best(&self.placements) } else { None };
         loop {
             let known = own.peek().map(|Reverse(it)| *it);
             let better = known.filter(|(score, _)| opened.is_none_or(|(other, _)| *score < other));
             let Some((score, slot)) = better else {
                 let (_, room) = opened?;
-                return board.rooms[room].free_slot().map(|number| (room, number));
+                return table.workers[room].free_slot().map(|number| (room, number));
             };
             own.pop();
-            match self.own(board, piece, slot) {
-                Some(now) if now.0 == score => return Some(self.seats.slots[slot].at),
+            match self.own(table, piece, slot) {
+                Some(now) if now.0 == score => return Some(self.placements.slots[slot].at),
                 // Another slot on the same worker has grown.
                 now => own.extend(now.map(Reverse)),
             }
@@ -130,10 +145,10 @@ impl<'a> Placing<'a> {
     }
 
     /// The score of one of the topology's own slots, if it can take a piece.
-    pub fn own(&self, board: &Board<'a>, piece: &Piece, number: usize) -> Option<(Score, usize)> {
-        let slot = &self.seats.slots[number];
-        let room = &board.rooms[slot.at.0];
-        if !board.fits(room, self.number, piece) {
+    pub fn own(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<(Score, usize)> {
+        let slot = &self.placements.slots[number];
+        let room = &table.workers[slot.at.0];
+        if !table.fits(room, self.number, piece) {
             return None;
         }
         let own = slot.counts[piece.lead()];
@@ -143,7 +158,7 @@ impl<'a> Placing<'a> {
         let score = Score {
             reluctance: reluctance(room.worker.standing),
             overloaded: load > 1_000,
-            over_share: own >= self.seats.share(piece.lead()),
+            over_share: own >= self.placements.share(piece.lead()),
             strangers: u64::MAX - neighbours,
             own,
             all: slot.all,
@@ -155,7 +170,7 @@ impl<'a> Placing<'a> {
     }
 
     /// A unit is taken apart before one of its executors has no place. Whoever is drained stays for as long as there is no other place.
-    fn give_up(&mut self, board: &mut Board<'a>, piece: &Piece, index: usize) {
+    fn give_up(&mut self, table: &mut CapacityTable<'a>, piece: &Piece, index: usize) {
         if piece.is_unit() {
             for (at, member) in piece.members.iter().enumerate() {
                 self.parts.entry(*member).or_default().push(index + at);
@@ -165,22 +180,22 @@ impl<'a> Placing<'a> {
         let leaving = &self.leaving[index];
         let executor = leaving.executor;
         let stays = leaving.from.clone().filter(|_| matches!(leaving.reason, Reason::Drained(_)));
-        if let Some((slot, room)) = stays.as_ref().and_then(|slot| Some((slot, board.room_of(&slot.worker)?))) {
+        if let Some((slot, room)) = stays.as_ref().and_then(|slot| Some((slot, table.worker_index(&slot.worker)?))) {
             let at = (room, slot.number);
-            board.put(at, self.number, piece.needs);
-            self.seats.seat(board, at, piece.lead(), executor);
+            table.put(at, self.number, piece.needs);
+            self.placements.assign(table, at, piece.lead(), executor);
         }
         self.homeless.push((piece.lead(), executor, stays));
     }
 
     /// What keeps a piece off a worker.
-    pub fn obstacle(&self, board: &Board<'a>, piece: &Piece, room: &Room<'a>) -> Option<Obstacle> {
+    pub fn obstacle(&self, table: &CapacityTable<'a>, piece: &Piece, room: &WorkerCapacity<'a>) -> Option<Obstacle> {
         let no_slot = || match (room.runs(self.number), room.free_slot()) {
             (true, _) => None,
             (false, None) => Some(Obstacle::NoFreeSlot),
-            (false, Some(_)) => (!self.seats.may_open(self.topology)).then_some(Obstacle::Ceiling),
+            (false, Some(_)) => (!self.placements.may_open(self.topology)).then_some(Obstacle::Ceiling),
         };
-        let shut = board.shut(room, self.number, &piece.tags);
-        shut.or_else(no_slot).or_else(|| board.full(room, self.number, piece.needs))
+        let shut = table.shut(room, self.number, &piece.tags);
+        shut.or_else(no_slot).or_else(|| table.full(room, self.number, piece.needs))
     }
 }

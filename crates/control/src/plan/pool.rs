@@ -1,4 +1,4 @@
-//! Workers on which a topology has no slot yet, the best first.
+//! Ranks the workers on which a topology could open a new slot.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -6,8 +6,8 @@ use std::collections::BinaryHeap;
 use squall_types::topology::Resources;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::board::{Board, reluctance};
-use super::seats::Seats;
+use super::capacity::{CapacityTable, reluctance};
+use super::placements::Placements;
 use super::units::Piece;
 
 /// Lower is better. Compared field by field, in this order: willing, not overloaded, room in the component's share, neighbours, few executors, a
@@ -29,8 +29,8 @@ pub(super) struct Score {
 pub(super) type Entry = (u8, bool, u64, u64, usize);
 
 /// How good it is to open a slot on a worker for an executor with these needs.
-pub(super) fn entry(board: &Board<'_>, number: usize, needs: Resources, seed: u64) -> Entry {
-    let room = &board.rooms[number];
+pub(super) fn entry(table: &CapacityTable<'_>, number: usize, needs: Resources, seed: u64) -> Entry {
+    let room = &table.workers[number];
     let load = room.load_with(needs);
     (reluctance(room.worker.standing), load > 1_000, load, hash(room.name.as_str(), seed), number)
 }
@@ -49,29 +49,29 @@ pub(super) struct Pool<'a> {
 }
 
 impl<'a> Pool<'a> {
-    pub fn new(board: &Board<'_>, topology: usize, piece: &'a Piece, seats: &Seats) -> Self {
-        let seed = seed(board, topology);
-        let mut zones: Vec<Vec<Reverse<Entry>>> = (0..board.zones).map(|_| Vec::new()).collect();
-        for (number, room) in board.rooms.iter().enumerate() {
-            if board.fits(room, topology, piece) && room.free_slot().is_some() && !seats.on(number) {
-                zones[room.zone].push(Reverse(entry(board, number, piece.needs, seed)));
+    pub fn new(table: &CapacityTable<'_>, topology: usize, piece: &'a Piece, placements: &Placements) -> Self {
+        let seed = seed(table, topology);
+        let mut zones: Vec<Vec<Reverse<Entry>>> = (0..table.zones).map(|_| Vec::new()).collect();
+        for (number, room) in table.workers.iter().enumerate() {
+            if table.fits(room, topology, piece) && room.free_slot().is_some() && !placements.on(number) {
+                zones[room.zone].push(Reverse(entry(table, number, piece.needs, seed)));
             }
         }
         let mut pool =
             Self { piece, zones: zones.into_iter().map(BinaryHeap::from).collect(), best: BinaryHeap::new() };
         for zone in 0..pool.zones.len() {
-            pool.best.extend(pool.head(zone, seats));
+            pool.best.extend(pool.head(zone, placements));
         }
         pool
     }
 
     /// The best worker, and its score.
-    pub fn best(&mut self, seats: &Seats) -> Option<(Score, usize)> {
+    pub fn best(&mut self, placements: &Placements) -> Option<(Score, usize)> {
         while let Some(Reverse((score, zone))) = self.best.pop() {
-            while self.zones[zone].peek().is_some_and(|Reverse(head)| seats.on(head.4)) {
+            while self.zones[zone].peek().is_some_and(|Reverse(head)| placements.on(head.4)) {
                 self.zones[zone].pop();
             }
-            let Some(now) = self.head(zone, seats) else { continue };
+            let Some(now) = self.head(zone, placements) else { continue };
             let stands = now.0.0 == score;
             self.best.push(now);
             if stands {
@@ -81,15 +81,15 @@ impl<'a> Pool<'a> {
         None
     }
 
-    fn head(&self, zone: usize, seats: &Seats) -> Option<Reverse<(Score, usize)>> {
+    fn head(&self, zone: usize, placements: &Placements) -> Option<Reverse<(Score, usize)>> {
         let Reverse(head) = *self.zones[zone].peek()?;
-        Some(Reverse((opened(head, seats.zones[zone]), zone)))
+        Some(Reverse((opened(head, placements.zones[zone]), zone)))
     }
 }
 
 /// What a topology's hashes begin with.
-pub(super) fn seed(board: &Board<'_>, topology: usize) -> u64 {
-    xxh3_64(board.topologies[topology].0.as_str().as_bytes())
+pub(super) fn seed(table: &CapacityTable<'_>, topology: usize) -> u64 {
+    xxh3_64(table.topologies[topology].0.as_str().as_bytes())
 }
 
 pub(super) fn hash(worker: &str, seed: u64) -> u64 {

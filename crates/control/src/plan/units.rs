@@ -1,6 +1,7 @@
-//! What is placed at once: an executor by itself, or a *unit*, executors whose rows are to stay in one slot.
+//! Groups executors for placement: either singly, or as a *unit* that shares a slot.
 //!
-//! Components that are joined by local edges form trees; the executors of one number in all of a tree's components are a unit.
+//! Components joined by local edges form trees. The executors with the same index in all components of a tree form a
+//! unit.
 
 use std::collections::BTreeSet;
 

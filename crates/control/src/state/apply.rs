@@ -1,4 +1,4 @@
-//! One command after the other.
+//! Applies log entries to the state in order, dispatching each command to its handler.
 
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{Epoch, RequestId, Revision, TopologyVersion, UnixMillis};

@@ -1,11 +1,11 @@
-//! Planners' decisions, decided again.
+//! Validates the planner's assignments against the current state and applies them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use squall_types::cluster::{SlotId, Step, TopologyName};
 
-use super::begun::losers;
+use super::fencing::losers;
 use super::{Deployed, Done, Reply, Stage, State};
 use crate::command::{Assign, Undone};
 use crate::{Assignment, Misfit, Refusal, Supported, What};

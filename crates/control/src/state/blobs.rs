@@ -1,4 +1,5 @@
-//! The index of packages: which there are, which master has them, what refers to them. Their bytes are elsewhere.
+//! The package index: tracks each package, the masters that hold it and the references to it. Package contents are
+//! stored elsewhere.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

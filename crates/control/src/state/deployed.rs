@@ -1,4 +1,4 @@
-//! A topology that the cluster runs, with the versions it has had.
+//! A deployed topology and its version history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Masters: who is one is Raft's to say, what they understand is theirs.
+//! Tracks the masters: their Raft membership and the feature levels they report.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use squall_types::cluster::{FeatureLevel, MasterName, RaftId, Revision};
 use super::{Done, Reply, State};
 use crate::{Author, Event, LevelBlocker, Line, Refusal, Subject, What};
 
-/// A master, as Raft's membership has it.
+/// A master's entry in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seat {
     /// Its name.

@@ -1,15 +1,15 @@
-//! The replicated state, and how commands change it.
+//! The replicated state machine. Submodules implement the commands.
 
 mod apply;
 mod assign;
-mod begun;
 mod blobs;
+mod compatibility;
 mod deployed;
+mod fencing;
 mod members;
-mod moves;
+mod migrations;
 mod read;
-mod rebirth;
-mod takeover;
+mod recovery;
 mod tokens;
 mod topologies;
 mod upgrades;
@@ -29,18 +29,18 @@ use crate::token::Tokens;
 use crate::{Command, Refusal, Supported, What};
 
 pub use apply::{Outcome, Reply};
-pub(crate) use begun::Begun;
 pub use blobs::{Blob, UNUSED_BLOBS_KEPT};
 pub use deployed::{Deployed, VERSIONS_KEPT, Version};
+pub(crate) use fencing::SlotHistory;
 pub use members::{Member, Seat};
-pub use moves::Change;
+pub use migrations::Change;
 pub use read::Counts;
-pub use rebirth::Birth;
+pub use recovery::Birth;
 pub(crate) use upgrades::Upgrades;
 pub use upgrades::{Beside, Stage};
 pub use workers::{Admin, Quarantine, Worker};
 
-/// What a cluster is born with: the same on each of its first masters.
+/// The initial data of a cluster, identical on all founding masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
     /// The cluster.
@@ -81,7 +81,7 @@ pub struct State {
     upgrades: Upgrades,
     /// Where slots have begun anew, and which lives they have run. Written behind the upgrades, where there are any.
     #[serde(skip)]
-    begun: Begun,
+    begun: SlotHistory,
     /// Whose each slot is. Follows from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
@@ -127,7 +127,7 @@ impl<'de> Deserialize<'de> for State {
             events: written.events,
             changes: BTreeMap::new(),
             upgrades: Upgrades::default(),
-            begun: Begun::default(),
+            begun: SlotHistory::default(),
         })
     }
 }
@@ -153,7 +153,7 @@ impl State {
             events: EventLog::default(),
             changes: BTreeMap::new(),
             upgrades: Upgrades::default(),
-            begun: Begun::default(),
+            begun: SlotHistory::default(),
             slots: BTreeMap::new(),
         }
     }
@@ -171,7 +171,7 @@ impl State {
         &mut self,
         changes: BTreeMap<TopologyName, Change>,
         upgrades: Option<Upgrades>,
-        begun: Option<Begun>,
+        begun: Option<SlotHistory>,
     ) -> bool {
         let is_canonical = match (&begun, &upgrades) {
             (Some(begun), _) => !begun.is_empty() && begun.is_canonical(),
@@ -208,7 +208,7 @@ impl State {
 pub(crate) struct Later<'s> {
     changes: &'s BTreeMap<TopologyName, Change>,
     upgrades: Option<&'s Upgrades>,
-    begun: Option<&'s Begun>,
+    begun: Option<&'s SlotHistory>,
 }
 
 impl Serialize for Later<'_> {

@@ -1,4 +1,4 @@
-//! What can be seen of the state.
+//! Read-only queries on the replicated state.
 
 use std::collections::BTreeMap;
 

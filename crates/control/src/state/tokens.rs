@@ -1,4 +1,4 @@
-//! Tokens: made and ended.
+//! Applies the commands that create and revoke tokens.
 
 use super::topologies::limit;
 use super::{Done, Reply, State};

@@ -1,4 +1,4 @@
-//! Topologies: their coming, changing and going.
+//! Applies the commands that submit, change and remove topologies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

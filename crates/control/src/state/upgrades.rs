@@ -1,8 +1,8 @@
-//! Upgrades: a new version of a topology is started beside the one that runs, which hands its keyed state over and waits for a while, step by
-//! step.
+//! Applies the steps of a blue-green upgrade: the new version starts alongside the old one, which transfers its keyed
+//! state and then stays on standby.
 //!
-//! Until the switch the topology is the old version, from then on the new one; the version that stands beside it has executors and slots of its
-//! own. No slot is in both, and neither knows the other's slots, so no tuple crosses versions.
+//! The old version is current until the switch, and the new one afterwards. The standby version has its own executors
+//! and slots. The versions share no slots and do not route to each other, so no tuple crosses versions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use squall_types::cluster::{
 };
 
 use super::assign::executors;
-use super::takeover::takes_over;
+use super::compatibility::takes_over;
 use super::{Change, Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
 use crate::command::{Stride, Submit, Target, Undone, Upgrade};
 use crate::{Assignment, Lifecycle, Refusal, Supported, Unplaced, What};
@@ -34,7 +34,7 @@ pub enum Stage {
     Return,
 }
 
-/// What stands beside a topology while it is upgraded.
+/// The standby version of a topology during a blue-green upgrade.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Beside {
     pub(super) stage: Stage,

@@ -1,4 +1,4 @@
-//! Workers: what they say of themselves, and what operators say about them. Whether they live is no replicated state.
+//! Tracks worker registrations, drains and quarantines. Liveness is not part of the replicated state.
 
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{Revision, UnixMillis, WorkerName};

@@ -1,4 +1,4 @@
-//! Planners' decisions are decided again when they are applied.
+//! Tests that assignments are validated again when they are applied.
 
 use std::collections::BTreeMap;
 

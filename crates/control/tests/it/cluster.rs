@@ -1,4 +1,4 @@
-//! Workers, masters, packages, tokens, levels, epochs.
+//! Tests the commands for workers, masters, packages, tokens, feature levels and epochs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How commands and states are written: readable by every later release, and harmless whatever the bytes.
+//! Tests that the encoding stays readable by later releases and that decoding tolerates arbitrary bytes.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

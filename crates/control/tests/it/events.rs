@@ -1,4 +1,4 @@
-//! What has happened is told once, the same on every master, from any revision that is still kept.
+//! Tests event text, retention and delivery from a given revision.
 
 use crate::common::{Log, blob, name, raft_id, register, submit, worker};
 use squall_control::{

@@ -1,4 +1,4 @@
-//! Which master has which package, whatever is stored, lost, referred to and forgotten.
+//! Tests that the package index tracks which masters hold each package.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The lifecycle as it is drawn, and as the state lives it.
+//! Tests that the lifecycle diagram matches the state machine.
 
 use std::path::Path;
 

@@ -3,18 +3,18 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod assign;
-mod begun;
 mod cluster;
 mod codec;
 mod common;
 mod events;
+mod fencing;
 mod history;
 mod holders;
 mod lifecycle;
 mod moves;
 mod moving;
 mod planned;
-mod rebirth;
+mod recovery;
 mod refusals;
 mod requests;
 mod scenarios;

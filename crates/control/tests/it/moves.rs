@@ -1,4 +1,4 @@
-//! Executors that run move in steps, each an assignment of its own.
+//! Tests the steps of a live executor migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 

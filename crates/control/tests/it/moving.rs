@@ -1,4 +1,4 @@
-//! Histories of moves, against a model of what may become of each topology: what is taken, what is refused, and where it leads.
+//! Tests random migration histories against a model.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Plans as the replicated state takes them: whatever is planned from a state, that state accepts.
+//! Tests that the state accepts every plan computed from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What people read when something was refused: the message, the way out, and the page that shows them.
+//! Tests the messages, next steps and error pages of rejected commands.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A retry is answered and never run again, whatever the clocks do; and nothing is changed that the caller hasn't seen.
+//! Tests request deduplication under clock skew, and expected revisions.
 
 use crate::common::{Log, START, kill, name, parallel, raft_id, store, submit, token, update, with_package, words};
 use squall_control::{Command, Line, Outcome, Refusal, Reply, State, Subject, Supported, WINDOW};

@@ -1,4 +1,4 @@
-//! How Squall places things, as stories: each file of `tests/scenarios` is a script with what came of it below each line.
+//! Runs the placement scenarios in `tests/scenarios`.
 //!
 //! A line that begins a command is run; the indented lines below it are what it must say. `SQUALL_WRITE_GOLDEN=1` writes them anew.
 

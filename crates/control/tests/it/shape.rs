@@ -1,4 +1,4 @@
-//! A topology as it is to run: what it is called, what its settings are, which executors it has.
+//! Tests a topology's effective name, settings and executors.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Topologies are submitted, changed, rolled back and ended.
+//! Tests submitting, changing, rolling back and killing topologies.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A new version is started beside the one that runs, and follows it step by step.
+//! Tests the steps of a blue-green upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

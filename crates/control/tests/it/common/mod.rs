@@ -1,4 +1,4 @@
-//! A replicated state with someone who writes its log.
+//! A fixture that applies commands to a replicated state.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 

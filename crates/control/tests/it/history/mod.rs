@@ -1,4 +1,4 @@
-//! Any history of commands, right and wrong, retried and reordered, leads every master to the same state, wherever it was restored.
+//! Property tests: any command history gives the same state on every master, across retries and snapshot restores.
 
 mod recorded;
 

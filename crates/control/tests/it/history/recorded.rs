@@ -1,5 +1,5 @@
-//! Histories as builds of earlier feature levels wrote and applied them. Masters of two releases apply the same log while they are upgraded: if a
-//! new build comes to another state than the old one did, their states part.
+//! Replays histories recorded at earlier feature levels. During a rolling upgrade, masters of two releases apply the
+//! same log and must reach the same state.
 //!
 //! Each file is written by the last build that has its level as the newest, `SQUALL_WRITE_GOLDEN=1`, and never again.
 

@@ -1,31 +1,31 @@
-//! Who of one topology has which place, while a plan is made.
+//! Tracks one topology's executor placements during planning.
 
 use std::collections::BTreeMap;
 
 use squall_types::cluster::{ExecutorId, SlotId};
 
-use super::board::Board;
+use super::capacity::CapacityTable;
 use super::units::Piece;
 use super::{Standing, Topology};
 
 /// A slot of the topology: its worker's number, and its own.
-pub(super) type At = (usize, u16);
+pub(super) type SlotIndex = (usize, u16);
 
 /// One slot of the topology.
 pub(super) struct Slot {
-    pub at: At,
+    pub at: SlotIndex,
     /// Its executors of each component.
     pub counts: Vec<u32>,
     /// Its executors.
     pub all: u32,
 }
 
-/// The places of one topology.
-pub(super) struct Seats {
+/// The placements of one topology's executors.
+pub(super) struct Placements {
     /// The topology's number.
     topology: usize,
     pub slots: Vec<Slot>,
-    numbers: BTreeMap<At, usize>,
+    numbers: BTreeMap<SlotIndex, usize>,
     /// Its slots on workers that aren't being drained: what is on its way out doesn't count against the ceiling.
     lasting: usize,
     /// Slots of the topology in each zone.
@@ -51,29 +51,35 @@ impl Share {
     }
 }
 
-impl Seats {
-    pub fn new(board: &Board<'_>, topology: usize) -> Self {
-        let it = board.topologies[topology].1;
+impl Placements {
+    pub fn new(table: &CapacityTable<'_>, topology: usize) -> Self {
+        let it = table.topologies[topology].1;
         let executors: usize = it.components.iter().map(|component| component.executors.len()).sum();
-        let slots = board.takers.min(it.ceiling()).min(executors).max(1);
+        let slots = table.takers.min(it.ceiling()).min(executors).max(1);
         Self {
             topology,
             slots: Vec::new(),
             numbers: BTreeMap::new(),
             lasting: 0,
-            zones: vec![0; board.zones],
+            zones: vec![0; table.zones],
             places: Vec::with_capacity(executors),
             shares: it.components.iter().map(|component| Share::new(component.executors.len(), slots)).collect(),
         }
     }
 
     /// Gives an executor of a component its place. The number of the slot.
-    pub fn seat(&mut self, board: &Board<'_>, at: At, component: usize, executor: ExecutorId) -> usize {
+    pub fn assign(
+        &mut self,
+        table: &CapacityTable<'_>,
+        at: SlotIndex,
+        component: usize,
+        executor: ExecutorId,
+    ) -> usize {
         let next = self.slots.len();
         let number = *self.numbers.entry(at).or_insert(next);
         if number == next {
             self.slots.push(Slot { at, counts: vec![0; self.shares.len()], all: 0 });
-            let room = &board.rooms[at.0];
+            let room = &table.workers[at.0];
             self.zones[room.zone] += 1;
             self.lasting += usize::from(room.worker.standing != Standing::Draining);
         }
@@ -86,19 +92,19 @@ impl Seats {
     }
 
     /// The same for the executors of a piece.
-    pub fn seat_all(&mut self, board: &Board<'_>, at: At, piece: &Piece, number: usize) -> usize {
+    pub fn assign_all(&mut self, table: &CapacityTable<'_>, at: SlotIndex, piece: &Piece, number: usize) -> usize {
         let mut slot = 0;
         for &component in &piece.members {
-            slot = self.seat(board, at, component, self.executor(board, component, number));
+            slot = self.assign(table, at, component, self.executor(table, component, number));
         }
         slot
     }
 
-    fn executor(&self, board: &Board<'_>, component: usize, number: usize) -> ExecutorId {
-        board.topologies[self.topology].1.components[component].executors[number]
+    fn executor(&self, table: &CapacityTable<'_>, component: usize, number: usize) -> ExecutorId {
+        table.topologies[self.topology].1.components[component].executors[number]
     }
 
-    pub fn has(&self, at: At) -> bool {
+    pub fn has(&self, at: SlotIndex) -> bool {
         self.numbers.contains_key(&at)
     }
 
@@ -113,7 +119,7 @@ impl Seats {
     }
 
     /// Whether one more of the component in this slot leaves room for an even spread.
-    pub fn is_even_with(&self, at: At, component: usize) -> bool {
+    pub fn is_even_with(&self, at: SlotIndex, component: usize) -> bool {
         let count = self.numbers.get(&at).map_or(0, |number| self.slots[*number].counts[component]);
         let share = &self.shares[component];
         count < share.floor || (count == share.floor && share.taken < share.extra)
@@ -126,11 +132,11 @@ impl Seats {
     }
 
     /// All places.
-    pub fn into_places(self, board: &Board<'_>) -> BTreeMap<ExecutorId, SlotId> {
+    pub fn into_places(self, table: &CapacityTable<'_>) -> BTreeMap<ExecutorId, SlotId> {
         let slots: Vec<_> = self
             .slots
             .iter()
-            .map(|slot| SlotId { worker: board.rooms[slot.at.0].name.clone(), number: slot.at.1 })
+            .map(|slot| SlotId { worker: table.workers[slot.at.0].name.clone(), number: slot.at.1 })
             .collect();
         self.places.into_iter().map(|(executor, number)| (executor, slots[number].clone())).collect()
     }

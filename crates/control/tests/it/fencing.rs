@@ -1,4 +1,4 @@
-//! The state remembers by which assignment slots have begun anew, so that what was lost to others doesn't go on with what it kept.
+//! Tests the slot history that fences processes whose executors were reassigned.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
-//! A cluster's new life, from a backup or from one survivor's disk: what it must not have in common with the life before.
+//! Disaster recovery: starts a new cluster epoch from a backup or a surviving master's disk.
 //!
-//! Whoever still obeys the old life has to know each decision of the new one for newer, and nothing of the one may be taken for something
-//! of the other. What was decided after the backup was taken, by masters that are lost, or in a life that began since, is not known here. So
-//! a life is numbered by when it begins, and the numbers that order its decisions start there: a microsecond each, which no life uses up.
+//! Workers that still follow the old epoch must see every decision of the new epoch as newer, and identifiers must not
+//! collide between epochs. Decisions made after the backup, by lost masters or in an intervening epoch, are unknown
+//! here. The epoch number is therefore derived from its start time, and so are the counters that order its decisions:
+//! one value per microsecond, which is more than any epoch uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::{Assignment, Line, Rebirth};
 /// How far a life begins at least beyond all that is known: that counts only where the clock is behind.
 const APART: u64 = 1_000_000;
 
-/// What a cluster's new life begins with.
+/// The parameters of a new cluster epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Birth {
     /// What it comes from.

@@ -1,4 +1,4 @@
-//! What is on each worker, and whether more may come to it.
+//! Computes each worker's resource usage and whether it can take more executors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,23 @@ use squall_types::topology::Resources;
 use super::{Places, Violation, components, is_drained};
 use crate::plan::{Component, Input, Topology};
 
-/// What is asked of a worker.
+/// The requirements that a worker must meet.
 #[derive(Clone, Copy)]
-pub(super) struct Wants<'a> {
+pub(super) struct Demand<'a> {
     pub needs: Resources,
     pub tags: &'a BTreeSet<String>,
 }
 
-impl<'a> Wants<'a> {
+impl<'a> Demand<'a> {
     /// What one executor of a component asks for.
     pub const fn of(component: &'a Component) -> Self {
         Self { needs: component.needs, tags: &component.tags }
     }
 }
 
-/// What is on one worker.
+/// The resources in use on one worker.
 #[derive(Default)]
-pub(super) struct Room<'a> {
+pub(super) struct WorkerUsage<'a> {
     cpu: u64,
     memory: u64,
     hard_cpu: bool,
@@ -33,21 +33,21 @@ pub(super) struct Room<'a> {
     slots: BTreeMap<u16, &'a TopologyName>,
 }
 
-/// What is on each worker.
-pub(super) struct Rooms<'a> {
+/// The resources in use on every worker.
+pub(super) struct ClusterUsage<'a> {
     pub input: &'a Input,
-    rooms: BTreeMap<&'a WorkerName, Room<'a>>,
-    nobody: Room<'a>,
+    usage: BTreeMap<&'a WorkerName, WorkerUsage<'a>>,
+    nobody: WorkerUsage<'a>,
 }
 
-impl<'a> Rooms<'a> {
+impl<'a> ClusterUsage<'a> {
     /// The executors that have these places, as far as `counts` says that they count.
     pub fn new(
         input: &'a Input,
         places: &Places<'a>,
         counts: impl Fn(&TopologyName, ExecutorId, &SlotId) -> bool,
     ) -> Self {
-        let mut rooms: BTreeMap<&'a WorkerName, Room<'a>> = BTreeMap::new();
+        let mut usage: BTreeMap<&'a WorkerName, WorkerUsage<'a>> = BTreeMap::new();
         for (name, assignment) in places {
             let Some(topology) = input.topologies.get(*name) else { continue };
             let component_of = components(topology);
@@ -55,19 +55,19 @@ impl<'a> Rooms<'a> {
                 let Some(component) = component_of.get(executor).filter(|_| counts(name, *executor, slot)) else {
                     continue;
                 };
-                rooms.entry(&slot.worker).or_default().put(name, topology, slot, component.needs);
+                usage.entry(&slot.worker).or_default().put(name, topology, slot, component.needs);
             }
         }
-        Self { input, rooms, nobody: Room::default() }
+        Self { input, usage, nobody: WorkerUsage::default() }
     }
 
     /// What is on a worker.
-    pub fn on(&self, worker: &WorkerName) -> &Room<'a> {
-        self.rooms.get(worker).unwrap_or(&self.nobody)
+    pub fn on(&self, worker: &WorkerName) -> &WorkerUsage<'a> {
+        self.usage.get(worker).unwrap_or(&self.nobody)
     }
 
     /// Whether more may be on a worker besides what is there, slots and the worker's standing apart: tags, foes, limits.
-    pub fn fits(&self, name: &TopologyName, topology: &Topology, wants: Wants<'_>, worker: &WorkerName) -> bool {
+    pub fn fits(&self, name: &TopologyName, topology: &Topology, wants: Demand<'_>, worker: &WorkerName) -> bool {
         let (Some(has), room) = (self.input.workers.get(worker), self.on(worker)) else { return false };
         let left = |capacity: u64, used: u64, needed: u32| used.saturating_add(u64::from(needed)) <= capacity;
         let cpu = left(has.cpu_percent, room.cpu, wants.needs.cpu_percent);
@@ -75,7 +75,7 @@ impl<'a> Rooms<'a> {
         wants.tags.is_subset(&has.tags)
             && (memory || !(room.hard_memory || topology.options.hard_memory))
             && (cpu || !(room.hard_cpu || topology.options.hard_cpu))
-            && self.foe_of(name, room).is_none()
+            && self.conflict_of(name, room).is_none()
     }
 
     /// Whether a worker takes more of a topology: into a slot that the topology has there, or into a free one if it may open one.
@@ -83,7 +83,7 @@ impl<'a> Rooms<'a> {
         &self,
         name: &TopologyName,
         topology: &Topology,
-        wants: Wants<'_>,
+        wants: Demand<'_>,
         worker: &WorkerName,
         may_open: bool,
     ) -> bool {
@@ -110,7 +110,7 @@ impl<'a> Rooms<'a> {
     }
 
     /// Topologies that keep apart and share a worker, each pair once.
-    pub fn foes(&self) -> Vec<Violation> {
+    pub fn conflicts(&self) -> Vec<Violation> {
         let mut found = Vec::new();
         for (worker, room) in self.lasting() {
             let names: BTreeSet<_> = room.slots.values().copied().collect();
@@ -124,11 +124,11 @@ impl<'a> Rooms<'a> {
         found
     }
 
-    fn lasting(&self) -> impl Iterator<Item = (&&'a WorkerName, &Room<'a>)> {
-        self.rooms.iter().filter(|(worker, _)| !is_drained(self.input, worker))
+    fn lasting(&self) -> impl Iterator<Item = (&&'a WorkerName, &WorkerUsage<'a>)> {
+        self.usage.iter().filter(|(worker, _)| !is_drained(self.input, worker))
     }
 
-    fn foe_of(&self, name: &TopologyName, room: &Room<'a>) -> Option<&'a TopologyName> {
+    fn conflict_of(&self, name: &TopologyName, room: &WorkerUsage<'a>) -> Option<&'a TopologyName> {
         room.slots.values().copied().find(|other| self.keep_apart(name, other))
     }
 
@@ -140,7 +140,7 @@ impl<'a> Rooms<'a> {
     }
 }
 
-impl<'a> Room<'a> {
+impl<'a> WorkerUsage<'a> {
     fn put(&mut self, name: &'a TopologyName, topology: &Topology, slot: &SlotId, needs: Resources) {
         self.cpu += u64::from(needs.cpu_percent);
         self.memory += u64::from(needs.memory_mib);

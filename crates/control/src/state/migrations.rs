@@ -1,7 +1,8 @@
-//! Changes of where executors are, while they run: step by step.
+//! Applies the steps of a live executor migration.
 //!
-//! Each step is an assignment of its own in the topology's chain. While a change is prepared, the assignment says where executors are, and the
-//! change where they will be; once it is switched to, the assignment says where they are now, and the change where they were.
+//! Each step is a separate assignment in the topology's chain. Before the switch, the assignment holds the source
+//! placement and the migration holds the target. After the switch, the assignment holds the target and the migration
+//! holds the source.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::{Done, Reply, State};
 use crate::command::{Advance, Assign};
 use crate::{Assignment, Refusal, Supported, What};
 
-/// A change of where a topology's executors are.
+/// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// How far it has come.

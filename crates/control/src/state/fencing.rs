@@ -1,10 +1,11 @@
-//! By which assignment each slot has begun anew with its topology.
+//! Records the slot history that the leader needs to fence stale processes and detect state loss.
 //!
-//! A slot that can't be reached, and whose executors come up elsewhere, may never hear of it. If it gets them back, what it has kept meanwhile is of
-//! another time. So the state remembers which assignment took something from a slot without a hand-over, or gave it something where it had nothing: a
-//! process there that knows only earlier ones is not to go on. Whoever leads can tell by what the process says that it knows.
+//! An unreachable slot may never learn that its executors were restarted elsewhere. If it gets them back, its keyed
+//! state is stale. The state therefore records the last assignment that took executors from a slot without a state
+//! transfer, or gave executors to an empty slot. A process that reports only earlier assignments must stop.
 //!
-//! It remembers, too, which life each slot has run last: if a slot lives another when a leader hears of it first, what the one before kept is lost.
+//! The state also records each slot's last incarnation. If a new leader first sees a different one, the previous
+//! incarnation's keyed state was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +15,24 @@ use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation, Topology
 use super::{Done, Reply, State};
 use crate::{Assignment, Supported};
 
-/// What is remembered of slots.
+/// The assignment that last reset each slot, and the slot's last incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Begun {
+pub(crate) struct SlotHistory {
     /// By which assignment each has begun anew with its topology.
     by: BTreeMap<TopologyName, BTreeMap<SlotId, AssignmentVersion>>,
     /// The life that each ran last.
-    ran: BTreeMap<SlotId, Ran>,
+    ran: BTreeMap<SlotId, LastIncarnation>,
 }
 
-/// A life of a topology's version.
+/// The incarnation and topology version that a slot last ran.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Ran {
+struct LastIncarnation {
     name: TopologyName,
     version: TopologyVersion,
     life: SlotIncarnation,
 }
 
-impl Begun {
+impl SlotHistory {
     pub(super) fn is_empty(&self) -> bool {
         self.by.is_empty() && self.ran.is_empty()
     }
@@ -100,7 +101,7 @@ impl State {
     ) -> Done {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         for (slot, life) in lives {
-            let ran = Ran { name: name.clone(), version, life: *life };
+            let ran = LastIncarnation { name: name.clone(), version, life: *life };
             self.begun.ran.insert(slot.clone(), ran);
         }
         self.let_go();

@@ -1,4 +1,4 @@
-//! Executors that a plan parts from those that they share a slot with.
+//! Finds co-located executors that a plan separates unnecessarily.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,20 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName, WorkerName};
 use squall_types::topology::Resources;
 
-use super::rooms::{Rooms, Wants};
+use super::usage::{ClusterUsage, Demand};
 use super::{Violation, lasting_slots};
 use crate::Assignment;
 use crate::plan::{Input, Plan, Topology};
 
 /// Units that a plan parts though a worker could take them whole, and executors that come to another place than the rest of their unit, which
 /// stays, though it could come there. What was parted before may stay so. Of units of the same components one is named.
-pub(super) fn torn(input: &Input, plan: &Plan, rooms: &Rooms<'_>) -> Vec<Violation> {
+pub(super) fn needlessly_split(input: &Input, plan: &Plan, usage: &ClusterUsage<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for (name, next) in &plan.assignments {
         let Some(topology) = input.topologies.get(name) else { continue };
         for members in topology.trees().into_iter().filter(|members| members.len() > 1) {
-            let tree = Tree { rooms, name, topology, next, members: &members, rejoined: OnceCell::new() };
-            found.extend(tree.torn());
+            let tree = Tree { usage, name, topology, next, members: &members, rejoined: OnceCell::new() };
+            found.extend(tree.needlessly_split());
         }
     }
     found
@@ -27,7 +27,7 @@ pub(super) fn torn(input: &Input, plan: &Plan, rooms: &Rooms<'_>) -> Vec<Violati
 
 /// Components whose executors of the same number belong into one slot.
 struct Tree<'a> {
-    rooms: &'a Rooms<'a>,
+    usage: &'a ClusterUsage<'a>,
     name: &'a TopologyName,
     topology: &'a Topology,
     next: &'a Assignment,
@@ -37,7 +37,7 @@ struct Tree<'a> {
 }
 
 impl Tree<'_> {
-    fn torn(&self) -> Option<Violation> {
+    fn needlessly_split(&self) -> Option<Violation> {
         let mut searched = false;
         for number in 0..self.topology.components[self.members[0]].executors.len() {
             let (before, after) = (self.slots(number, false), self.slots(number, true));
@@ -88,14 +88,14 @@ impl Tree<'_> {
         }
         let mut all = nothing;
         self.members.iter().for_each(|&it| add(&mut all, self.topology.components[it].needs));
-        let may_open = lasting_slots(self.rooms.input, self.next.places.values()).len() < self.topology.ceiling();
-        self.rooms.input.workers.keys().find(|worker| {
+        let may_open = lasting_slots(self.usage.input, self.next.places.values()).len() < self.topology.ceiling();
+        self.usage.input.workers.keys().find(|worker| {
             // What of the unit is there already needs no room twice.
             let has = there.get(*worker).unwrap_or(&nothing);
             let cpu_percent = all.cpu_percent.saturating_sub(has.cpu_percent);
             let memory_mib = all.memory_mib.saturating_sub(has.memory_mib);
-            let wants = Wants { needs: Resources { cpu_percent, memory_mib }, tags: &tags };
-            self.rooms.takes(self.name, self.topology, wants, worker, may_open)
+            let wants = Demand { needs: Resources { cpu_percent, memory_mib }, tags: &tags };
+            self.usage.takes(self.name, self.topology, wants, worker, may_open)
         })
     }
 
@@ -119,7 +119,7 @@ impl Tree<'_> {
             let component = &self.topology.components[member];
             let mut slots = slots.filter(|slot| slot.worker != after.worker);
             let takes =
-                |slot: &&SlotId| self.rooms.takes(self.name, self.topology, Wants::of(component), &slot.worker, false);
+                |slot: &&SlotId| self.usage.takes(self.name, self.topology, Demand::of(component), &slot.worker, false);
             slots.find(takes).map(|slot| (self.executor(member, number), &slot.worker))
         })
     }

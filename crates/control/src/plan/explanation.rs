@@ -1,4 +1,4 @@
-//! What [`explain`](super::explain) says.
+//! The result types of [`explain`](super::explain) and their display text.
 
 use std::fmt;
 
@@ -29,19 +29,19 @@ pub struct Explanation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// In one slot, or to be placed in one.
-    Together(Vec<Mate>),
+    Together(Vec<UnitMember>),
     /// Not all in one slot.
     Parted {
         /// The others.
-        mates: Vec<Mate>,
+        mates: Vec<UnitMember>,
         /// What keeps all workers from taking them together; none, if one could.
         nowhere: Option<Unplaced>,
     },
 }
 
-/// An executor that another belongs into one slot with.
+/// Another executor of the same unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mate {
+pub struct UnitMember {
     /// Its component.
     pub component: ComponentId,
     /// The executor.
@@ -86,7 +86,7 @@ pub enum Drawback {
     Name,
 }
 
-/// A number here, and at the best slot.
+/// A value at this slot and at the best slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Against<T> {
     /// Here.
@@ -104,7 +104,7 @@ pub struct Refused {
     pub why: KeptOff,
 }
 
-/// What keeps an executor off a worker. A later one says that nothing before it does.
+/// The first constraint that excludes a worker for an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeptOff {
     /// The worker takes no work.
@@ -223,8 +223,8 @@ impl Explanation {
 /// In words that follow the executor's name.
 impl fmt::Display for Unit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |f: &mut fmt::Formatter<'_>, mates: &[Mate], places: bool| {
-            mates.iter().enumerate().try_for_each(|(index, Mate { component, executor, at })| {
+        let list = |f: &mut fmt::Formatter<'_>, mates: &[UnitMember], places: bool| {
+            mates.iter().enumerate().try_for_each(|(index, UnitMember { component, executor, at })| {
                 write!(f, "{}{component} {executor}", if index == 0 { "" } else { ", " })?;
                 match at {
                     Some(at) if places => write!(f, " on {at}"),

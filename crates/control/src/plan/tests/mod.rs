@@ -1,3 +1,10 @@
+//! Planner tests and their shared fixture.
+
+mod colocation;
+mod explanations;
+mod histories;
+mod reasons;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
@@ -213,12 +220,12 @@ fn each_executor_without_a_place_says_what_stands_in_its_way() {
     full.settle();
     assert_eq!(full.reasons("b"), [Unplaced::NoFreeSlot { slots: 1 }].into());
 
-    let mut foes = world().workers(1, 2).topology("a", &[("spout", 1)]).topology("b", &[("spout", 1)]);
-    foes.edit("b", |it| {
+    let mut conflicts = world().workers(1, 2).topology("a", &[("spout", 1)]).topology("b", &[("spout", 1)]);
+    conflicts.edit("b", |it| {
         it.options.anti_affinity.insert("a".parse().unwrap());
     });
-    foes.settle();
-    assert_eq!(foes.reasons("b"), [Unplaced::AntiAffinity { worker: "w0".parse().unwrap() }].into());
+    conflicts.settle();
+    assert_eq!(conflicts.reasons("b"), [Unplaced::AntiAffinity { worker: "w0".parse().unwrap() }].into());
 
     let mut memory = world().workers(1, 1).topology("a", &[("spout", 1)]);
     memory.edit("a", |it| (it.options.hard_memory, it.components[0].needs.memory_mib) = (true, 9_000));
@@ -284,7 +291,7 @@ fn standing() -> impl Strategy<Value = Standing> {
 }
 
 /// A world, and what becomes of its workers in each of three steps.
-pub(super) fn history() -> impl Strategy<Value = (World, Vec<Vec<Standing>>)> {
+fn history() -> impl Strategy<Value = (World, Vec<Vec<Standing>>)> {
     let topology = (1_u16..6, prop::option::of(0_u16..6), 0_u32..4, any::<bool>(), any::<bool>(), any::<bool>());
     (1_usize..7, 1_u16..4, proptest::collection::vec(topology, 1..5)).prop_flat_map(|(workers, slots, topologies)| {
         let mut made = world().workers(workers, slots);

@@ -1,14 +1,14 @@
-//! Units: executors whose rows are to stay in one slot.
+//! Tests the placement of co-located executors.
 
 use std::collections::BTreeMap;
 
 use squall_types::cluster::{ExecutorId, SlotId};
 use squall_types::topology::{Component as Declared, Grouping, Input as Declares, Kind, StreamDecl};
 
-use super::tests::{World, world};
-use super::*;
+use super::{World, world};
 use crate::Unplaced;
 use crate::check::check;
+use crate::plan::*;
 
 /// A spout and two bolts behind it, three executors each, on three workers.
 fn placed() -> World {

@@ -1,21 +1,21 @@
-//! Why there is no place.
+//! Determines why an executor cannot be placed.
 
-use super::board::{Board, Obstacle, Room};
+use super::capacity::{CapacityTable, Obstacle, WorkerCapacity};
 use super::place::Placing;
 use super::units::Piece;
 use crate::Unplaced;
 
 /// What stands in the way of a piece: what the workers that come closest lack.
-pub(super) fn why_not(board: &Board<'_>, placing: &Placing<'_>, piece: &Piece) -> Unplaced {
+pub(super) fn why_not(table: &CapacityTable<'_>, placing: &Placing<'_>, piece: &Piece) -> Unplaced {
     let met: Vec<_> =
-        board.rooms.iter().filter_map(|room| Some((placing.obstacle(board, piece, room)?, room))).collect();
+        table.workers.iter().filter_map(|room| Some((placing.obstacle(table, piece, room)?, room))).collect();
     let Some(furthest) = met.iter().map(|(obstacle, _)| *obstacle).max() else { return Unplaced::NoWorkers };
-    let closest: Vec<&Room<'_>> =
+    let closest: Vec<&WorkerCapacity<'_>> =
         met.iter().filter(|(obstacle, _)| *obstacle == furthest).map(|(_, room)| *room).collect();
     match furthest {
         Obstacle::Standing => Unplaced::NoWorkers,
         Obstacle::Tags => Unplaced::NoWorkerWithTags(piece.tags.iter().cloned().collect()),
-        Obstacle::Foe => Unplaced::AntiAffinity { worker: closest[0].name.clone() },
+        Obstacle::AntiAffinity => Unplaced::AntiAffinity { worker: closest[0].name.clone() },
         Obstacle::NoFreeSlot => {
             Unplaced::NoFreeSlot { slots: closest.iter().map(|room| u32::from(room.worker.slots)).sum() }
         }

@@ -1,4 +1,4 @@
-//! A cluster's next life, from a backup or from one survivor: newer than whatever came before, and the same otherwise.
+//! Tests that disaster recovery starts a newer epoch and preserves the rest of the state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! Explanations say what the planner does.
+//! Tests that explanations agree with the planner's decisions.
 
 use proptest::prelude::*;
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 
-use super::tests::{World, history, world};
-use super::*;
+use super::{World, history, world};
+use crate::plan::*;
 
 /// Executors of all topologies.
 fn everyone(input: &Input) -> Vec<(TopologyName, ExecutorId)> {

@@ -1,4 +1,4 @@
-//! What is left where, while a plan is made.
+//! Tracks each worker's remaining slots, CPU and memory during planning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use squall_types::topology::Resources;
 use super::units::Piece;
 use super::{Input, Options, Standing, Topology, Worker};
 
-/// One worker, and what has been given to it so far.
-pub(super) struct Room<'a> {
+/// A worker and the resources allocated on it so far.
+pub(super) struct WorkerCapacity<'a> {
     pub name: &'a WorkerName,
     pub worker: &'a Worker,
     /// The number of its zone.
@@ -23,7 +23,7 @@ pub(super) struct Room<'a> {
     hard_memory: bool,
 }
 
-impl Room<'_> {
+impl WorkerCapacity<'_> {
     /// Whose the slot is.
     pub fn owner(&self, number: u16) -> Option<usize> {
         self.slots.iter().find(|(it, _)| *it == number).map(|(_, owner)| *owner)
@@ -75,20 +75,20 @@ impl Room<'_> {
     }
 }
 
-/// All workers, and all topologies. Both are numbered in the order of their names.
-pub(super) struct Board<'a> {
-    pub rooms: Vec<Room<'a>>,
+/// The capacity of all workers during planning. Workers and topologies are indexed in name order.
+pub(super) struct CapacityTable<'a> {
+    pub workers: Vec<WorkerCapacity<'a>>,
     pub topologies: Vec<(&'a TopologyName, &'a Topology)>,
     /// How many zones there are.
     pub zones: usize,
     by_name: BTreeMap<&'a WorkerName, usize>,
     /// Whom each topology shares no worker with, whichever of the two asks for it.
-    foes: Vec<BTreeSet<usize>>,
+    conflicts: Vec<BTreeSet<usize>>,
     /// Workers that may take work and have slots.
     pub takers: usize,
 }
 
-impl<'a> Board<'a> {
+impl<'a> CapacityTable<'a> {
     pub fn new(input: &'a Input) -> Self {
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
         for worker in input.workers.values() {
@@ -97,61 +97,70 @@ impl<'a> Board<'a> {
         }
         let room = |(name, worker): (&'a WorkerName, &'a Worker)| {
             let zone = zones[worker.zone.as_str()];
-            Room { name, worker, zone, slots: Vec::new(), cpu: 0, memory: 0, hard_cpu: false, hard_memory: false }
+            WorkerCapacity {
+                name,
+                worker,
+                zone,
+                slots: Vec::new(),
+                cpu: 0,
+                memory: 0,
+                hard_cpu: false,
+                hard_memory: false,
+            }
         };
         Self {
-            rooms: input.workers.iter().map(room).collect(),
+            workers: input.workers.iter().map(room).collect(),
             topologies: input.topologies.iter().collect(),
             zones: zones.len(),
             by_name: input.workers.keys().zip(0..).collect(),
-            foes: foes(input),
+            conflicts: conflicts(input),
             takers: input.workers.values().filter(|worker| worker.standing.takes() && worker.slots > 0).count(),
         }
     }
 
     /// The number of a worker.
-    pub fn room_of(&self, worker: &WorkerName) -> Option<usize> {
+    pub fn worker_index(&self, worker: &WorkerName) -> Option<usize> {
         self.by_name.get(worker).copied()
     }
 
     /// Gives an executor its place.
     pub fn put(&mut self, (room, number): (usize, u16), topology: usize, needs: Resources) {
         let options = &self.topologies[topology].1.options;
-        self.rooms[room].put(number, topology, needs, options);
+        self.workers[room].put(number, topology, needs, options);
     }
 
     /// The topology there that keeps this one away, or that this one keeps away from.
-    pub fn foe(&self, room: &Room<'a>, topology: usize) -> Option<&'a TopologyName> {
-        let foes = &self.foes[topology];
-        if foes.is_empty() {
+    pub fn conflict(&self, room: &WorkerCapacity<'a>, topology: usize) -> Option<&'a TopologyName> {
+        let conflicts = &self.conflicts[topology];
+        if conflicts.is_empty() {
             return None;
         }
         room.slots
             .iter()
             .map(|(_, owner)| *owner)
-            .filter(|owner| foes.contains(owner))
+            .filter(|owner| conflicts.contains(owner))
             .min()
             .map(|it| self.topologies[it].0)
     }
 
     /// Whether a piece may come to a worker, slots apart.
-    pub fn fits(&self, room: &Room<'a>, topology: usize, piece: &Piece) -> bool {
+    pub fn fits(&self, room: &WorkerCapacity<'a>, topology: usize, piece: &Piece) -> bool {
         self.shut(room, topology, &piece.tags).is_none() && self.full(room, topology, piece.needs).is_none()
     }
 
     /// What keeps executors that need these tags off a worker, however much room there is.
-    pub fn shut(&self, room: &Room<'a>, topology: usize, tags: &BTreeSet<String>) -> Option<Obstacle> {
+    pub fn shut(&self, room: &WorkerCapacity<'a>, topology: usize, tags: &BTreeSet<String>) -> Option<Obstacle> {
         if !room.worker.standing.takes() {
             Some(Obstacle::Standing)
         } else if !tags.is_subset(&room.worker.tags) {
             Some(Obstacle::Tags)
         } else {
-            self.foe(room, topology).map(|_| Obstacle::Foe)
+            self.conflict(room, topology).map(|_| Obstacle::AntiAffinity)
         }
     }
 
     /// What a worker has too little of, where that is a limit.
-    pub fn full(&self, room: &Room<'a>, topology: usize, needs: Resources) -> Option<Obstacle> {
+    pub fn full(&self, room: &WorkerCapacity<'a>, topology: usize, needs: Resources) -> Option<Obstacle> {
         let options = &self.topologies[topology].1.options;
         if !room.has_memory(needs, options) {
             Some(Obstacle::Memory)
@@ -163,30 +172,30 @@ impl<'a> Board<'a> {
     }
 }
 
-/// What keeps an executor off a worker, in the order in which it is looked for: a later one says that nothing before it stands in the way.
+/// A constraint that excludes a worker. Constraints are checked in this order, and the first failure is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
     Standing,
     Tags,
-    Foe,
+    AntiAffinity,
     NoFreeSlot,
     Ceiling,
     Memory,
     Cpu,
 }
 
-fn foes(input: &Input) -> Vec<BTreeSet<usize>> {
+fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
     let numbers: BTreeMap<&TopologyName, usize> = input.topologies.keys().zip(0..).collect();
-    let mut foes = vec![BTreeSet::new(); numbers.len()];
+    let mut conflicts = vec![BTreeSet::new(); numbers.len()];
     for (one, topology) in input.topologies.values().enumerate() {
         for other in topology.options.anti_affinity.iter().filter_map(|name| numbers.get(name).copied()) {
             if other != one {
-                foes[one].insert(other);
-                foes[other].insert(one);
+                conflicts[one].insert(other);
+                conflicts[other].insert(one);
             }
         }
     }
-    foes
+    conflicts
 }
 
 /// The order in which workers are asked: those in quarantine last.

@@ -1,4 +1,4 @@
-//! Whatever becomes of workers and topologies, plans keep every rule and settle at once.
+//! Property tests: after any sequence of cluster changes, plans are valid and converge in one step.
 
 use std::ops::Range;
 
@@ -8,17 +8,17 @@ use squall_types::TaskId;
 use squall_types::cluster::ExecutorId;
 use squall_types::topology::Resources;
 
-use super::tests::{World, world};
-use super::*;
+use super::{World, world};
 use crate::check::check;
+use crate::plan::*;
 
 /// What happens to one of the workers or topologies, whichever the number comes to.
 #[derive(Clone, Debug)]
-enum Happens {
+enum ClusterChange {
     Stands(usize, Standing),
     Slots(usize, u16),
     Has(usize, u64, u64),
-    Kept(usize, bool),
+    Retained(usize, bool),
     Lost(usize, bool),
     Tagged(usize, bool),
     Zone(usize, u8),
@@ -46,30 +46,30 @@ fn standings() -> impl Strategy<Value = Standing> {
     prop::sample::select(vec![Open, Open, Open, Quarantined, Draining, Draining, Unheard, Suspect, CutOff, Left, Dead])
 }
 
-fn happens() -> impl Strategy<Value = Happens> {
+fn happens() -> impl Strategy<Value = ClusterChange> {
     let (worker, topology, bit) = (0..WORKERS, 0..TOPOLOGIES, any::<bool>());
     let needs = (prop::sample::select(vec![0_u32, 10, 60, 150]), prop::sample::select(vec![0_u32, 128, 3_000]));
     let needs = needs.prop_map(|(cpu_percent, memory_mib)| Resources { cpu_percent, memory_mib });
     let place: Range<usize> = 0..3;
     prop_oneof![
-        6 => (worker.clone(), standings()).prop_map(|(it, standing)| Happens::Stands(it, standing)),
-        1 => (worker.clone(), 0_u16..4).prop_map(|(it, slots)| Happens::Slots(it, slots)),
-        2 => (worker.clone(), 0_u64..400, 0_u64..9_000).prop_map(|(it, cpu, memory)| Happens::Has(it, cpu, memory)),
-        1 => (worker.clone(), bit).prop_map(|(it, lost)| Happens::Lost(it, lost)),
-        1 => (worker.clone(), bit).prop_map(|(it, kept)| Happens::Kept(it, kept)),
-        1 => (worker.clone(), bit).prop_map(|(it, tagged)| Happens::Tagged(it, tagged)),
-        1 => (worker, 0_u8..3).prop_map(|(it, zone)| Happens::Zone(it, zone)),
-        2 => (topology.clone(), place.clone(), needs).prop_map(|(it, place, needs)| Happens::Needs(it, place, needs)),
-        1 => (topology.clone(), place.clone(), bit).prop_map(|(it, place, wants)| Happens::WantsTag(it, place, wants)),
-        2 => (topology.clone(), bit, bit).prop_map(|(it, cpu, memory)| Happens::Limits(it, cpu, memory)),
-        2 => (topology.clone(), 0_u32..4).prop_map(|(it, slots)| Happens::Ceiling(it, slots)),
-        2 => (topology.clone(), prop::option::of(topology.clone())).prop_map(|(it, other)| Happens::KeepsAway(it, other)),
-        1 => topology.clone().prop_map(Happens::Evenly),
-        2 => (topology.clone(), 1_usize..3, bit).prop_map(|(it, place, joined)| Happens::Joined(it, place, joined)),
-        3 => (topology.clone(), place, 2_u16..6).prop_map(|(it, place, count)| Happens::Parallelism(it, place, count)),
-        3 => (topology.clone(), 0_usize..3, 1_u16..6).prop_map(|(it, place, count)| Happens::Dealt(it, place, count)),
-        1 => topology.clone().prop_map(Happens::Ends),
-        1 => topology.prop_map(Happens::Comes),
+        6 => (worker.clone(), standings()).prop_map(|(it, standing)| ClusterChange::Stands(it, standing)),
+        1 => (worker.clone(), 0_u16..4).prop_map(|(it, slots)| ClusterChange::Slots(it, slots)),
+        2 => (worker.clone(), 0_u64..400, 0_u64..9_000).prop_map(|(it, cpu, memory)| ClusterChange::Has(it, cpu, memory)),
+        1 => (worker.clone(), bit).prop_map(|(it, lost)| ClusterChange::Lost(it, lost)),
+        1 => (worker.clone(), bit).prop_map(|(it, kept)| ClusterChange::Retained(it, kept)),
+        1 => (worker.clone(), bit).prop_map(|(it, tagged)| ClusterChange::Tagged(it, tagged)),
+        1 => (worker, 0_u8..3).prop_map(|(it, zone)| ClusterChange::Zone(it, zone)),
+        2 => (topology.clone(), place.clone(), needs).prop_map(|(it, place, needs)| ClusterChange::Needs(it, place, needs)),
+        1 => (topology.clone(), place.clone(), bit).prop_map(|(it, place, wants)| ClusterChange::WantsTag(it, place, wants)),
+        2 => (topology.clone(), bit, bit).prop_map(|(it, cpu, memory)| ClusterChange::Limits(it, cpu, memory)),
+        2 => (topology.clone(), 0_u32..4).prop_map(|(it, slots)| ClusterChange::Ceiling(it, slots)),
+        2 => (topology.clone(), prop::option::of(topology.clone())).prop_map(|(it, other)| ClusterChange::KeepsAway(it, other)),
+        1 => topology.clone().prop_map(ClusterChange::Evenly),
+        2 => (topology.clone(), 1_usize..3, bit).prop_map(|(it, place, joined)| ClusterChange::Joined(it, place, joined)),
+        3 => (topology.clone(), place, 2_u16..6).prop_map(|(it, place, count)| ClusterChange::Parallelism(it, place, count)),
+        3 => (topology.clone(), 0_usize..3, 1_u16..6).prop_map(|(it, place, count)| ClusterChange::Dealt(it, place, count)),
+        1 => topology.clone().prop_map(ClusterChange::Ends),
+        1 => topology.prop_map(ClusterChange::Comes),
     ]
 }
 
@@ -81,7 +81,7 @@ fn come(world: World, topology: usize) -> World {
     world.topology(&name(topology), &[("spout", 3), ("split", 3), ("count", 4)]).joined(&[&name(topology)])
 }
 
-fn happen(mut world: World, what: &Happens) -> World {
+fn happen(mut world: World, what: &ClusterChange) -> World {
     let worker = |world: &mut World, it: usize, change: &dyn Fn(&mut Worker)| {
         world.input.workers.values_mut().nth(it).into_iter().for_each(change);
     };
@@ -89,37 +89,41 @@ fn happen(mut world: World, what: &Happens) -> World {
         world.input.topologies.get_mut(&name(it).parse().unwrap()).into_iter().for_each(change);
     };
     match what {
-        Happens::Stands(it, standing) => worker(&mut world, *it, &|it| it.standing = *standing),
-        Happens::Slots(it, slots) => worker(&mut world, *it, &|it| it.slots = *slots),
-        Happens::Has(it, cpu, memory) => {
+        ClusterChange::Stands(it, standing) => worker(&mut world, *it, &|it| it.standing = *standing),
+        ClusterChange::Slots(it, slots) => worker(&mut world, *it, &|it| it.slots = *slots),
+        ClusterChange::Has(it, cpu, memory) => {
             worker(&mut world, *it, &|it| (it.cpu_percent, it.memory_mib) = (*cpu, *memory));
         }
-        Happens::Kept(it, kept) => worker(&mut world, *it, &|it| it.kept = kept.then_some(0).into_iter().collect()),
-        Happens::Lost(it, lost) => worker(&mut world, *it, &|it| it.lost = lost.then_some(0).into_iter().collect()),
-        Happens::Tagged(it, tagged) => worker(&mut world, *it, &|it| it.tags = gpu(*tagged)),
-        Happens::Zone(it, zone) => worker(&mut world, *it, &|it| it.zone = format!("zone-{zone}")),
-        Happens::Needs(it, place, needs) => topology(&mut world, *it, &|it| it.components[*place].needs = *needs),
-        Happens::WantsTag(it, place, wants) => {
+        ClusterChange::Retained(it, kept) => {
+            worker(&mut world, *it, &|it| it.kept = kept.then_some(0).into_iter().collect())
+        }
+        ClusterChange::Lost(it, lost) => {
+            worker(&mut world, *it, &|it| it.lost = lost.then_some(0).into_iter().collect())
+        }
+        ClusterChange::Tagged(it, tagged) => worker(&mut world, *it, &|it| it.tags = gpu(*tagged)),
+        ClusterChange::Zone(it, zone) => worker(&mut world, *it, &|it| it.zone = format!("zone-{zone}")),
+        ClusterChange::Needs(it, place, needs) => topology(&mut world, *it, &|it| it.components[*place].needs = *needs),
+        ClusterChange::WantsTag(it, place, wants) => {
             topology(&mut world, *it, &|it| it.components[*place].tags = gpu(*wants));
         }
-        Happens::Limits(it, cpu, memory) => {
+        ClusterChange::Limits(it, cpu, memory) => {
             topology(&mut world, *it, &|it| (it.options.hard_cpu, it.options.hard_memory) = (*cpu, *memory));
         }
-        Happens::Ceiling(it, slots) => topology(&mut world, *it, &|it| it.options.max_slots = *slots),
-        Happens::KeepsAway(it, other) => topology(&mut world, *it, &|it| {
+        ClusterChange::Ceiling(it, slots) => topology(&mut world, *it, &|it| it.options.max_slots = *slots),
+        ClusterChange::KeepsAway(it, other) => topology(&mut world, *it, &|it| {
             it.options.anti_affinity = other.map(|other| name(other).parse().unwrap()).into_iter().collect();
         }),
-        Happens::Evenly(it) => topology(&mut world, *it, &|it| it.evenly = true),
-        Happens::Joined(it, place, joined) => topology(&mut world, *it, &|it| {
+        ClusterChange::Evenly(it) => topology(&mut world, *it, &|it| it.evenly = true),
+        ClusterChange::Joined(it, place, joined) => topology(&mut world, *it, &|it| {
             it.components[*place].behind = joined.then(|| place - 1);
         }),
-        Happens::Parallelism(it, place, count) => topology(&mut world, *it, &|it| {
+        ClusterChange::Parallelism(it, place, count) => topology(&mut world, *it, &|it| {
             let first = 101 + 100 * u16::try_from(*place).unwrap();
             let executor = |task| ExecutorId { first: TaskId::new(task), last: TaskId::new(task) };
             it.components[*place].executors = (first..first + count).map(executor).collect();
             it.version = it.version.next();
         }),
-        Happens::Dealt(it, place, count) => topology(&mut world, *it, &|it| {
+        ClusterChange::Dealt(it, place, count) => topology(&mut world, *it, &|it| {
             let executors = &mut it.components[*place].executors;
             let (first, last) = (executors[0].first.get(), executors[executors.len() - 1].last.get());
             let tasks = last + 1 - first;
@@ -129,8 +133,8 @@ fn happen(mut world: World, what: &Happens) -> World {
                 |number| ExecutorId { first: TaskId::new(begin(number)), last: TaskId::new(begin(number + 1) - 1) };
             *executors = (0..count).map(executor).collect();
         }),
-        Happens::Ends(it) => drop(world.input.topologies.remove(&name(*it).parse().unwrap())),
-        Happens::Comes(it) => return come(world, *it),
+        ClusterChange::Ends(it) => drop(world.input.topologies.remove(&name(*it).parse().unwrap())),
+        ClusterChange::Comes(it) => return come(world, *it),
     }
     world
 }

@@ -1,14 +1,14 @@
-//! Each reason to move, and each to stay away, by itself.
+//! Tests each reason for moving an executor or leaving it unplaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use squall_types::cluster::{AssignmentVersion, SlotId, WorkerName};
 
-use super::tests::{World, world};
-use super::*;
+use super::{World, world};
 use crate::Unplaced;
 use crate::check::check;
+use crate::plan::*;
 
 /// Three workers of two slots, with `a` placed on all of them.
 fn placed() -> World {

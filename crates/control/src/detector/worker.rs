@@ -1,4 +1,4 @@
-//! One worker that is watched over.
+//! Tracks the liveness of one monitored worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,24 +9,24 @@ use super::flaps::Flaps;
 use super::{Known, Settings, Target};
 use crate::plan::Standing;
 
-/// Where a worker is, as far as can be told.
+/// The detector's view of whether a worker is alive.
 #[derive(Clone, Debug)]
-enum Life {
+enum Liveness {
     /// Nothing is wrong, as yet.
     Quiet,
     /// Silent, and being asked.
-    Suspect(Inquiry),
+    Suspect(ProbeResults),
     /// Silent for the whole time, but something of it answers, or nobody is left who could find it dead.
-    CutOff(Inquiry),
+    CutOff(ProbeResults),
     /// Silent, and nothing of it answers.
     Dead,
     /// It said goodbye.
     Left,
 }
 
-/// What came of asking.
+/// The results of probing a silent worker.
 #[derive(Clone, Debug)]
-struct Inquiry {
+struct ProbeResults {
     began: Duration,
     next: Duration,
     rounds: u64,
@@ -38,7 +38,7 @@ struct Inquiry {
     streamed: Option<Duration>,
 }
 
-impl Inquiry {
+impl ProbeResults {
     const fn new(now: Duration) -> Self {
         Self { began: now, next: now, rounds: 0, answers: BTreeMap::new(), denied: BTreeSet::new(), streamed: None }
     }
@@ -71,9 +71,9 @@ pub(super) enum Verdict {
     Dead,
 }
 
-/// One worker that is watched over.
+/// The detector's state for one worker.
 #[derive(Clone, Debug)]
-pub(super) struct Ward {
+pub(super) struct MonitoredWorker {
     incarnation: WorkerIncarnation,
     slots: BTreeSet<u16>,
     /// When it was heard last; before that, when its lease began.
@@ -83,12 +83,12 @@ pub(super) struct Ward {
     /// The latest moment at which a live worker had something from it, of those before its lease.
     witnessed: Option<Duration>,
     closed: Option<Duration>,
-    life: Life,
+    liveness: Liveness,
     lost: BTreeSet<u16>,
     flaps: Flaps,
 }
 
-impl Ward {
+impl MonitoredWorker {
     pub fn new(now: Duration, incarnation: WorkerIncarnation, slots: BTreeSet<u16>) -> Self {
         let known = Known { incarnation, strikes: 0 };
         Self { slots, leased: false, ..Self::leased(now, &known) }
@@ -102,7 +102,7 @@ impl Ward {
             leased: true,
             witnessed: None,
             closed: None,
-            life: Life::Quiet,
+            liveness: Liveness::Quiet,
             lost: BTreeSet::new(),
             flaps: Flaps::new(now, known.strikes),
         }
@@ -117,13 +117,13 @@ impl Ward {
     }
 
     pub const fn standing(&self) -> Standing {
-        match self.life {
-            Life::Quiet if self.leased => Standing::Unheard,
-            Life::Quiet => Standing::Open,
-            Life::Suspect(_) => Standing::Suspect,
-            Life::CutOff(_) => Standing::CutOff,
-            Life::Dead => Standing::Dead,
-            Life::Left => Standing::Left,
+        match self.liveness {
+            Liveness::Quiet if self.leased => Standing::Unheard,
+            Liveness::Quiet => Standing::Open,
+            Liveness::Suspect(_) => Standing::Suspect,
+            Liveness::CutOff(_) => Standing::CutOff,
+            Liveness::Dead => Standing::Dead,
+            Liveness::Left => Standing::Left,
         }
     }
 
@@ -139,12 +139,12 @@ impl Ward {
         incarnation: WorkerIncarnation,
         slots: BTreeSet<u16>,
     ) -> Option<(Duration, u32)> {
-        let died = matches!(self.life, Life::Dead);
-        let restarted = incarnation > self.incarnation && !self.leased && !matches!(self.life, Life::Left);
+        let died = matches!(self.liveness, Liveness::Dead);
+        let restarted = incarnation > self.incarnation && !self.leased && !matches!(self.liveness, Liveness::Left);
         self.incarnation = incarnation;
         self.slots = slots;
         (self.heard, self.leased, self.witnessed, self.closed) = (now, false, None, None);
-        self.life = Life::Quiet;
+        self.liveness = Liveness::Quiet;
         self.lost.clear();
         if died || restarted { self.flaps.count(now) } else { None }
     }
@@ -152,7 +152,7 @@ impl Ward {
     /// It says goodbye. Whether that is news.
     pub fn leave(&mut self) -> bool {
         self.lost.clear();
-        !matches!(std::mem::replace(&mut self.life, Life::Left), Life::Left)
+        !matches!(std::mem::replace(&mut self.liveness, Liveness::Left), Liveness::Left)
     }
 
     pub fn closed(&mut self, now: Duration) {
@@ -160,14 +160,14 @@ impl Ward {
     }
 
     pub fn answered(&mut self, now: Duration, target: Target) {
-        if let Life::Suspect(inquiry) | Life::CutOff(inquiry) = &mut self.life {
+        if let Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) = &mut self.liveness {
             inquiry.answers.insert(target, now);
             inquiry.denied.remove(&target);
         }
     }
 
     pub fn denied(&mut self, target: Target) {
-        if let Life::Suspect(inquiry) | Life::CutOff(inquiry) = &mut self.life {
+        if let Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) = &mut self.liveness {
             inquiry.denied.insert(target);
         }
     }
@@ -177,7 +177,7 @@ impl Ward {
         if self.leased {
             self.witnessed = self.witnessed.max(Some(moment));
         }
-        if let Life::Suspect(inquiry) | Life::CutOff(inquiry) = &mut self.life
+        if let Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) = &mut self.liveness
             && moment >= inquiry.began
         {
             inquiry.streamed = inquiry.streamed.max(Some(moment));
@@ -188,35 +188,35 @@ impl Ward {
         let silent = self.silent(now);
         let overdue = silent >= settings.dead_after;
         let cut = self.closed.is_some_and(|closed| now.saturating_sub(closed) >= settings.heartbeat);
-        match &self.life {
-            Life::Quiet if silent >= settings.dead_after / 2 || cut => {
-                self.life = Life::Suspect(Inquiry::new(now));
+        match &self.liveness {
+            Liveness::Quiet if silent >= settings.dead_after / 2 || cut => {
+                self.liveness = Liveness::Suspect(ProbeResults::new(now));
                 Verdict::Nothing
             }
-            Life::Suspect(inquiry) if overdue && inquiry.shows_life(now, settings.dead_after) => {
-                self.life = Life::CutOff(inquiry.clone());
+            Liveness::Suspect(inquiry) if overdue && inquiry.shows_life(now, settings.dead_after) => {
+                self.liveness = Liveness::CutOff(inquiry.clone());
                 Verdict::CutOff
             }
-            Life::Suspect(inquiry) | Life::CutOff(inquiry) if overdue && is_dead(inquiry, now, settings) => {
-                self.life = Life::Dead;
+            Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) if overdue && is_dead(inquiry, now, settings) => {
+                self.liveness = Liveness::Dead;
                 self.lost.clear();
                 Verdict::Dead
             }
-            Life::Suspect(inquiry) if overdue && inquiry.is_in_vain(now, settings) => {
-                self.life = Life::CutOff(inquiry.clone());
+            Liveness::Suspect(inquiry) if overdue && inquiry.is_in_vain(now, settings) => {
+                self.liveness = Liveness::CutOff(inquiry.clone());
                 Verdict::CutOff
             }
-            Life::CutOff(inquiry) => {
+            Liveness::CutOff(inquiry) => {
                 self.lost = lost(inquiry, &self.slots, now, settings);
                 Verdict::Nothing
             }
-            Life::Quiet | Life::Suspect(_) | Life::Dead | Life::Left => Verdict::Nothing,
+            Liveness::Quiet | Liveness::Suspect(_) | Liveness::Dead | Liveness::Left => Verdict::Nothing,
         }
     }
 
     /// The number of the round of probes that is due, if one is.
     pub fn round(&mut self, now: Duration, settings: &Settings) -> Option<u64> {
-        let (Life::Suspect(inquiry) | Life::CutOff(inquiry)) = &mut self.life else { return None };
+        let (Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry)) = &mut self.liveness else { return None };
         if now < inquiry.next {
             return None;
         }
@@ -232,14 +232,14 @@ impl Ward {
 }
 
 /// Nothing answered for the whole time, a live worker found the daemon silent too, and there was time to answer.
-fn is_dead(inquiry: &Inquiry, now: Duration, settings: &Settings) -> bool {
+fn is_dead(inquiry: &ProbeResults, now: Duration, settings: &Settings) -> bool {
     !inquiry.shows_life(now, settings.dead_after)
         && inquiry.denied.contains(&Target::Daemon)
         && now.saturating_sub(inquiry.began) > settings.answer_within()
 }
 
 /// Slots whose process is gone. While the daemon answers, it starts them again by itself.
-fn lost(inquiry: &Inquiry, slots: &BTreeSet<u16>, now: Duration, settings: &Settings) -> BTreeSet<u16> {
+fn lost(inquiry: &ProbeResults, slots: &BTreeSet<u16>, now: Duration, settings: &Settings) -> BTreeSet<u16> {
     let within = settings.dead_after;
     if !inquiry.silent_target(Target::Daemon, now, within) {
         return BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Whether a new version of a topology can read what the old one keeps by key.
+//! Checks whether a new topology version can read the old version's keyed state.
 
 use std::sync::Arc;
 
