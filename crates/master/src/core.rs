@@ -1,5 +1,6 @@
-//! What all parts of a master share once it has a cluster.
+//! State and handles shared by all parts of a master once it belongs to a cluster.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,88 +11,89 @@ use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, 
 use tokio::sync::{Semaphore, watch};
 
 use crate::blobs::BlobStore;
-use crate::bootstrap::matters::Matters;
+use crate::denials::Denials;
 use crate::env::Env;
 use crate::fault::{Answer, Fault};
-use crate::gate::Passage;
-use crate::leading::Leading;
+use crate::leader_handle::LeaderHandle;
 use crate::metrics::Metrics;
+use crate::request_context::RequestContext;
 use crate::shared::{Reading, Shared};
 use squall_daemon::{Peers, Prober};
 
-/// Which master this is.
+/// This master's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Me {
     pub id: RaftId,
     pub name: MasterName,
-    /// Where the others reach it.
+    /// The advertised address.
     pub address: String,
     pub cluster: ClusterId,
 }
 
 impl Me {
-    /// Asks another master who it is.
+    /// Builds a request for another master's identity.
     pub(crate) fn asks(&self) -> IdentifyRequest {
         IdentifyRequest { address: self.address.clone(), raft_id: self.id.get() }
     }
 }
 
-/// Where the leader is.
+/// The current leader, as this master sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Leader {
-    /// This master leads, and knows all that was ever committed.
+    /// This master leads and has applied all entries from earlier terms.
     Here,
-    /// Another does.
+    /// Another master leads.
     There { id: RaftId, address: String },
-    /// Nobody does, as far as this master knows.
+    /// No leader is known.
     Nobody,
 }
 
-/// What all parts of a master share.
+/// State and handles shared by all parts of a master.
 pub(crate) struct Core {
     pub me: Me,
     pub env: Env,
     pub log: Raft<Outcome>,
     pub shared: Shared,
     pub leader: watch::Receiver<Leader>,
-    /// There while this master leads.
-    pub leading: watch::Receiver<Option<Arc<Leading>>>,
+    /// Set while this master leads.
+    pub leading: watch::Receiver<Option<Arc<LeaderHandle>>>,
     pub peers: Peers,
-    /// Daemons of workers.
+    /// Connections to worker daemons.
     pub workers: Peers,
-    /// Sees whether workers and their slots are there.
+    /// Probes workers and their slots.
     pub prober: Prober,
     pub blobs: BlobStore,
-    /// What this master has for the leader to decide.
-    pub matters: Matters,
+    /// Denied calls that the leader has not recorded yet.
+    pub denials: Arc<Denials>,
+    pub data_dir: PathBuf,
     pub metrics: Metrics,
-    /// For one dry run at a time: each takes a copy of the state, and a processor.
+    /// Allows one dry run at a time, since each copies the state and occupies a CPU.
     pub dry_run: Semaphore,
 }
 
-/// What is asked of a change of the state, besides the command.
+/// Metadata proposed together with a command.
 #[derive(Clone, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct ProposalMeta {
     pub request: RequestId,
-    /// When, by the cluster's own time; none: a caller wants it, and the leader's clock says.
+    /// The cluster time of the proposal. `None` uses the leader's wall clock, as for client requests.
     pub at: Option<UnixMillis>,
     pub expected: Option<Revision>,
-    /// Who wants it; none: nobody was asked who they are, or the cluster itself wants it.
+    /// The authenticated user. `None` for anonymous callers and for the cluster itself.
     pub actor: Option<UserName>,
-    /// Where it came from; none: the cluster itself wants it.
+    /// The caller's address. `None` for the cluster itself.
     pub origin: Option<Line>,
 }
 
 impl Core {
-    /// The state now. Never held across an await.
+    /// Locks the state for reading. Never hold the guard across an await.
     pub(crate) fn read(&self) -> Reading<'_> {
         self.shared.read()
     }
 
-    /// Has a command decided and applied. The answer is the state machine's; a refusal is a fault.
-    pub(crate) async fn decide(&self, wish: Wish, command: Command) -> Answer<Outcome> {
+    /// Proposes a command and waits until it is applied. A refusal by the state machine is returned as an error.
+    pub(crate) async fn decide(&self, meta: ProposalMeta, command: Command) -> Answer<Outcome> {
         self.read().may_propose(&command)?;
-        let Wish { request, at, expected, actor, origin } = wish;
+        let ProposalMeta { request, at, expected, actor, origin } = meta;
         let at = at.unwrap_or_else(|| self.env.clock.now());
         let envelope = Envelope { request, at, actor, origin, expected, command };
         let bytes = Bytes::from(envelope.encode()?);
@@ -102,33 +104,33 @@ impl Core {
         }
     }
 
-    /// The cluster's own wish.
-    pub(crate) fn own(&self) -> Wish {
-        let at = self.own_time();
-        Wish { request: self.own_request(at), at: Some(at), expected: None, actor: None, origin: None }
+    /// Returns metadata for a command that the cluster issues itself.
+    pub(crate) fn own(&self) -> ProposalMeta {
+        let at = self.cluster_time();
+        ProposalMeta { request: self.own_request(at), at: Some(at), expected: None, actor: None, origin: None }
     }
 
-    /// What time it is for what the cluster itself wants. It reads the state, so it can't be asked while you do.
-    pub(crate) fn own_time(&self) -> UnixMillis {
-        self.shared.own_time()
+    /// Returns the cluster time. Takes the state lock, so do not call it while holding a read guard.
+    pub(crate) fn cluster_time(&self) -> UnixMillis {
+        self.shared.cluster_time()
     }
 
-    /// A request id of the cluster's own.
+    /// Generates a request id for a command that the cluster issues itself.
     pub(crate) fn own_request(&self, at: UnixMillis) -> RequestId {
         RequestId::new(at, u128::from_le_bytes(self.env.random.bytes()))
     }
 
-    /// A caller's wish that has no request id of its own.
-    pub(crate) fn on_behalf_of(&self, passage: Passage) -> Wish {
-        Wish { actor: passage.actor, origin: Some(passage.origin), ..self.own() }
+    /// Returns metadata for a call that carries no request id.
+    pub(crate) fn on_behalf_of(&self, context: RequestContext) -> ProposalMeta {
+        ProposalMeta { actor: context.actor, origin: Some(context.origin), ..self.own() }
     }
 
-    /// The same caller's wish as of now, after something that may have taken longer than request ids are good for.
-    pub(crate) fn afresh(&self, by: Wish) -> Wish {
-        Wish { actor: by.actor, origin: by.origin, ..self.own() }
+    /// Renews the request id and time after an operation that may have outlasted the id's validity.
+    pub(crate) fn renewed(&self, by: ProposalMeta) -> ProposalMeta {
+        ProposalMeta { actor: by.actor, origin: by.origin, ..self.own() }
     }
 
-    /// From here on the state is at least what it was when this was asked, on any master.
+    /// Waits until this master has applied everything committed before the call.
     pub(crate) async fn barrier(&self) -> Answer<Revision> {
         self.log.read_barrier().await.map_err(|error| {
             let grpc = match error {
@@ -139,17 +141,17 @@ impl Core {
         })
     }
 
-    /// What there is while this master leads.
-    pub(crate) fn leading(&self) -> Answer<Arc<Leading>> {
+    /// Returns the leader handle, or an error if this master is not the leader.
+    pub(crate) fn leading(&self) -> Answer<Arc<LeaderHandle>> {
         self.leading.borrow().clone().ok_or_else(|| self.not_proposed(&ProposeError::NotLeader { leader: None }))
     }
 
-    /// Whether this one leads, as far as this master knows.
+    /// Returns whether `id` is the leader known to this master.
     pub(crate) fn is_led_by(&self, id: Option<RaftId>) -> bool {
         id.is_some() && self.log.status().borrow().leader == id
     }
 
-    /// Where a master is reached.
+    /// Returns a member's address.
     pub(crate) fn address_of(&self, id: RaftId) -> Option<String> {
         self.read().members().get(&id).map(|member| member.seat.address.to_string())
     }

@@ -1,4 +1,4 @@
-//! What a master takes from the outside besides its configuration, so that the same code runs on a machine and in a simulation of many.
+//! Abstracts the clock, randomness, network and disks, so that the same code runs in production and in simulation.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -55,7 +55,7 @@ pub struct Env {
     pub planning: Planning,
     /// A bug to plant.
     #[cfg(feature = "simulation")]
-    pub planted: Option<crate::planted::Planted>,
+    pub planted: Option<crate::injected_bugs::Planted>,
 }
 
 impl Env {
@@ -111,7 +111,7 @@ impl Disks for Machine {
 fn close(file: &Path) {
     if let Err(error) = std::fs::set_permissions(file, Permissions::from_mode(0o600)) {
         let file = file.display();
-        tracing::warn!("others may be able to read {file}, where settings of topologies are: {error}; chmod it to 600");
+        tracing::warn!("cannot restrict access to {file}, which holds topology settings: {error}; chmod it to 600");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What ends a master, or keeps it from starting.
+//! Errors that stop a master or prevent it from starting.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::task::JoinError;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeError {
     /// It can't listen.
-    #[error("can't listen on {address}")]
+    #[error("cannot listen on {address}")]
     Listen {
         /// Where.
         address: SocketAddr,
@@ -22,10 +22,10 @@ pub enum NodeError {
         source: Arc<std::io::Error>,
     },
     /// Its log stopped.
-    #[error("the log has stopped")]
+    #[error("the Raft log has stopped")]
     Log(#[source] Arc<StopReason>),
     /// A part of it ended that never should.
-    #[error("{part} ended by itself{}", if *.panicked { ": it panicked" } else { "" })]
+    #[error("{part} stopped unexpectedly{}", if *.panicked { ": it panicked" } else { "" })]
     Part {
         /// Which.
         part: &'static str,
@@ -33,12 +33,10 @@ pub enum NodeError {
         panicked: bool,
     },
     /// Its packages can't be reached.
-    #[error("the packages on this master's disk can't be reached")]
+    #[error("cannot open this master's package store")]
     Packages(#[source] Arc<crate::blobs::BlobError>),
     /// Its disk is none of its cluster.
-    #[error(
-        "the data directory belongs to the cluster {ours}, and the masters that are listed to the cluster {theirs}"
-    )]
+    #[error("the data directory belongs to cluster {ours}, but the listed masters belong to cluster {theirs}")]
     Stray {
         /// The cluster on the disk.
         ours: ClusterId,
@@ -46,13 +44,13 @@ pub enum NodeError {
         theirs: ClusterId,
     },
     /// Its certificate is no use.
-    #[error("this master's certificate is no use")]
+    #[error("cannot use this master's certificate")]
     Certificate(#[source] Arc<crate::certs::MaterialError>),
     /// Monitoring can't be served.
-    #[error("monitoring can't be served")]
+    #[error("cannot serve the monitoring endpoints")]
     Monitoring(#[source] Arc<crate::http::NotServed>),
     /// What it serves calls with failed.
-    #[error("calls can't be served any more")]
+    #[error("the gRPC server failed")]
     Serve(#[source] Arc<tonic::transport::Error>),
 }
 
@@ -74,16 +72,19 @@ impl NodeError {
     pub fn next_step(&self) -> String {
         match self {
             Self::Listen { .. } => {
-                "see what else listens there, and end it: the others call this master there alone; one that has no cluster yet may take another address: listen".to_owned()
+                "stop the process that uses the address, because other masters know this one only by it; a master \
+                 that has no cluster yet can change `listen` instead"
+                    .to_owned()
             }
             Self::Log(reason) => reason.next_step(),
             Self::Packages(error) => error.next_step().to_owned(),
-            Self::Stray { .. } => "point `data_dir` to this master's own directory, or list the masters of its cluster; to give it to the others' \
-                               cluster, empty the directory, and let this master in with `squall masters replace NAME`"
+            Self::Stray { .. } => "set `data_dir` to this master's own directory, or list the masters of its cluster; \
+                 to join the listed cluster, empty the directory and run `squall masters replace \
+                 NAME`"
                 .to_owned(),
             Self::Certificate(error) => error.next_step().to_owned(),
             Self::Monitoring(error) => error.next_step().to_owned(),
-            Self::Part { .. } | Self::Serve(_) => "start the master again, and report this with its log".to_owned(),
+            Self::Part { .. } | Self::Serve(_) => "restart the master, and report this error with its log".to_owned(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What goes wrong in a call, on its way to the caller.
+//! The error type of gRPC handlers, and its conversion to a status.
 
 use squall_control::{Compacted, Refusal};
 use squall_proto::Failure;
@@ -29,7 +29,7 @@ impl Fault {
             tonic::Code::InvalidArgument,
             codes::BAD_REQUEST,
             cause,
-            "mend the request; the protos say what each field takes",
+            "fix the request; the proto files document each field",
         )
     }
 

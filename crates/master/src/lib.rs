@@ -1,32 +1,40 @@
-//! The master daemon: what holds a cluster's decisions, and answers for them.
+//! The master daemon, which stores the cluster's state and serves its API.
 //!
-//! Masters replicate decisions by Raft ([`squall_raft`]), make them by the pure cores of [`squall_control`], and serve them over gRPC
-//! ([`squall_proto`]). This crate is the shell around both: configuration, tokens, the packages' bytes, metrics.
+//! Masters make decisions with the pure functions of [`squall_control`], replicate them with [`squall_raft`] and serve
+//! them over gRPC ([`squall_proto`]). This crate adds the I/O, configuration, authentication, package storage and
+//! metrics.
 //!
-//! Invariants: no generated type passes beyond the services; no module reads the clock, the environment or randomness by itself where a
-//! decision depends on it, but takes them as arguments; nothing listens off loopback in plain text unless the configuration says so.
+//! Invariants: generated protobuf types never reach the replicated state; decisions take time, environment and
+//! randomness as arguments; plain text is served on non-loopback addresses only if the configuration allows it.
 
 pub mod blobs;
 mod bootstrap;
+mod cluster_time;
 pub mod config;
+mod convert;
 mod core;
+mod denials;
 mod env;
 mod error;
 mod fault;
-mod gate;
 mod health;
-mod leading;
+mod health_issues;
+#[cfg(feature = "simulation")]
+mod injected_bugs;
+mod leader;
+mod leader_handle;
+mod leadership;
 mod machine;
 pub mod metrics;
+mod middleware;
 mod node;
 pub mod offline;
-mod own_time;
 mod packages;
-#[cfg(feature = "simulation")]
-mod planted;
-mod reign;
+mod pending_reports;
+mod request_context;
 mod services;
 mod shared;
+mod soft_state;
 #[cfg(test)]
 mod testing;
 pub mod tokens;
@@ -34,8 +42,8 @@ pub mod tokens;
 pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
 pub use error::NodeError;
 #[cfg(feature = "simulation")]
-pub use leading::{BareLeader, Question};
-pub use node::{Node, Secured, run};
+pub use injected_bugs::Planted;
 #[cfg(feature = "simulation")]
-pub use planted::Planted;
+pub use leader::{BareLeader, Question};
+pub use node::{Node, Secured, run};
 use squall_daemon::{certs, http};

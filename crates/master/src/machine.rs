@@ -1,4 +1,4 @@
-//! The replicated state, as Raft's host drives it.
+//! Adapts the replicated cluster state to Raft's state machine interface.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,24 +9,24 @@ use squall_types::cluster::{ClusterId, RaftId, Revision, UnixMillis};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::own_time::OwnTime;
+use crate::cluster_time::ClusterTime;
 use crate::shared::Shared;
 
 /// What Raft's host applies commands to.
 pub(crate) struct Machine {
     state: Arc<RwLock<State>>,
     applied: watch::Sender<Revision>,
-    time: Arc<OwnTime>,
+    time: Arc<ClusterTime>,
     supported: Supported,
     #[cfg(feature = "simulation")]
-    crooked: Option<crate::planted::Crooked>,
+    crooked: Option<crate::injected_bugs::MachineBugs>,
 }
 
 impl Machine {
     pub(crate) fn new(state: State, supported: Supported) -> (Self, Shared) {
         let (sender, applied) = watch::channel(state.revision());
         let state = Arc::new(RwLock::new(state));
-        let time = Arc::<OwnTime>::default();
+        let time = Arc::<ClusterTime>::default();
         let machine = Self {
             state: state.clone(),
             applied: sender,
@@ -40,7 +40,7 @@ impl Machine {
 
     #[cfg(feature = "simulation")]
     pub(crate) fn with_planted(self, env: &crate::env::Env) -> Self {
-        Self { crooked: Some(crate::planted::Crooked::of(env)), ..self }
+        Self { crooked: Some(crate::injected_bugs::MachineBugs::of(env)), ..self }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -134,6 +134,6 @@ mod tests {
         while applied.elapsed() < Duration::from_millis(3) {
             std::hint::spin_loop();
         }
-        assert!(shared.own_time() > AT.plus(Duration::from_millis(1)));
+        assert!(shared.cluster_time() > AT.plus(Duration::from_millis(1)));
     }
 }

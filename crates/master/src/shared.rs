@@ -1,4 +1,4 @@
-//! The replicated state, as all parts of a master read it.
+//! Shares the replicated state between its one writer and its readers.
 
 use std::cell::Cell;
 use std::ops::Deref;
@@ -9,18 +9,18 @@ use squall_types::cluster::{Revision, UnixMillis};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::own_time::OwnTime;
+use crate::cluster_time::ClusterTime;
 
 /// The state that all parts of a master read. Only Raft's host changes it.
 #[derive(Clone)]
 pub(crate) struct Shared {
     state: Arc<RwLock<State>>,
     applied: watch::Receiver<Revision>,
-    time: Arc<OwnTime>,
+    time: Arc<ClusterTime>,
 }
 
 impl Shared {
-    pub(crate) fn new(state: Arc<RwLock<State>>, applied: watch::Receiver<Revision>, time: Arc<OwnTime>) -> Self {
+    pub(crate) fn new(state: Arc<RwLock<State>>, applied: watch::Receiver<Revision>, time: Arc<ClusterTime>) -> Self {
         Self { state, applied, time }
     }
 
@@ -31,7 +31,7 @@ impl Shared {
     }
 
     /// What time it is for what the cluster itself wants. It reads the state, so it can't be asked while you do.
-    pub(crate) fn own_time(&self) -> UnixMillis {
+    pub(crate) fn cluster_time(&self) -> UnixMillis {
         self.time.read(self.read().now(), Instant::now())
     }
 
@@ -63,7 +63,7 @@ struct Only;
 impl Only {
     fn new() -> Self {
         if cfg!(debug_assertions) {
-            assert!(!READS.replace(true), "the state is read while it is read");
+            assert!(!READS.replace(true), "nested read of the replicated state");
         }
         Self
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "the state is read while it is read")]
+    #[should_panic(expected = "nested read of the replicated state")]
     fn to_read_the_state_while_it_is_read_is_found_without_a_change_that_waits() {
         let shared = shared();
         let _held = shared.read();

@@ -1,4 +1,4 @@
-//! What the tests of decisions are made from: a state with a history, and a log at a moment.
+//! Test fixtures: a cluster state built from commands, and Raft statuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

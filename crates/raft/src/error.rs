@@ -1,4 +1,4 @@
-//! What can go wrong for those who ask, and what ends a host.
+//! Errors returned by Raft operations, and the reasons a host stops.
 
 use squall_types::cluster::RaftId;
 use squall_types::{Code, Retry, codes};
@@ -10,19 +10,19 @@ use crate::store::StorageError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Another master leads. The command was not and will not be applied.
-    #[error("this master doesn't lead")]
+    #[error("this master is not the leader")]
     NotLeader {
         /// Who does, if it is known.
         leader: Option<RaftId>,
     },
     /// Leadership was lost while the command was under way: it may be applied yet, or never.
-    #[error("leadership was lost while the command was under way; it may have been applied or not")]
+    #[error("leadership was lost while the command was in flight; it may or may not have been applied")]
     Unknown,
     /// Too many commands are under way. This one was not applied.
-    #[error("too many commands are under way")]
+    #[error("too many commands in flight")]
     Overloaded,
     /// The command is larger than the log takes.
-    #[error("the command has {size} bytes; at most {limit} fit into the log")]
+    #[error("the command is {size} bytes, over the log entry limit of {limit}")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
@@ -30,7 +30,7 @@ pub enum ProposeError {
         limit: usize,
     },
     /// The host has stopped. Whether the command is applied is not known.
-    #[error("this master's log has stopped")]
+    #[error("this master's Raft log has stopped")]
     Stopped,
 }
 
@@ -38,13 +38,13 @@ pub enum ProposeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader has answered in time.
-    #[error("no leader has confirmed the read in time")]
+    #[error("timed out waiting for a leader to confirm the read")]
     NoLeader,
     /// Too many reads are waiting.
     #[error("too many reads are waiting")]
     Overloaded,
     /// The host has stopped.
-    #[error("this master's log has stopped")]
+    #[error("this master's Raft log has stopped")]
     Stopped,
 }
 
@@ -52,31 +52,31 @@ pub enum ReadError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Another master leads.
-    #[error("this master doesn't lead")]
+    #[error("this master is not the leader")]
     NotLeader {
         /// Who does, if it is known.
         leader: Option<RaftId>,
     },
     /// An earlier change is still under way.
-    #[error("another change of the members is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// They are not as the caller has seen them.
-    #[error("the members have changed since they were looked at")]
+    #[error("the membership has changed since it was read")]
     Changed,
     /// There is no such member.
-    #[error("{id} is no member")]
+    #[error("{id} is not a member")]
     UnknownMember {
         /// Who was meant.
         id: RaftId,
     },
     /// There is such a member already, by id or by name.
-    #[error("{id} is a member already")]
+    #[error("{id} is already a member")]
     AlreadyMember {
         /// The member there is.
         id: RaftId,
     },
     /// Only a learner can be promoted.
-    #[error("{id} is no learner")]
+    #[error("{id} is not a learner")]
     NotALearner {
         /// Who was meant.
         id: RaftId,
@@ -90,7 +90,7 @@ pub enum ChangeError {
         behind: u64,
     },
     /// Too few of the voters that would be left are alive.
-    #[error("only {alive} of the {voters} voters that would be left are alive")]
+    #[error("only {alive} of the {voters} remaining voters are alive")]
     WouldLoseQuorum {
         /// How many are alive.
         alive: usize,
@@ -98,22 +98,22 @@ pub enum ChangeError {
         voters: usize,
     },
     /// The leader can't remove itself.
-    #[error("{id} leads")]
+    #[error("{id} is the leader")]
     Leads {
         /// The leader.
         id: RaftId,
     },
     /// The id was a member's before. Ids are never used again.
-    #[error("{id} was a member before")]
+    #[error("{id} was removed from the cluster and cannot rejoin")]
     IdUsedBefore {
         /// The id.
         id: RaftId,
     },
     /// Leadership was lost while the change was under way.
-    #[error("leadership was lost while the change was under way; it may have been made or not")]
+    #[error("leadership was lost during the membership change; it may or may not have been applied")]
     Unknown,
     /// The host has stopped.
-    #[error("this master's log has stopped")]
+    #[error("this master's Raft log has stopped")]
     Stopped,
 }
 
@@ -121,22 +121,22 @@ pub enum ChangeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// Another master leads.
-    #[error("this master doesn't lead")]
+    #[error("this master is not the leader")]
     NotLeader {
         /// Who does, if it is known.
         leader: Option<RaftId>,
     },
     /// No other voter is alive; or the one that was named isn't, or is no voter.
-    #[error("there is no voter alive to hand leadership to")]
+    #[error("no live voter can take over leadership")]
     NoTarget,
     /// The other one didn't take over in time. This one leads on.
-    #[error("{to} didn't take over in time")]
+    #[error("timed out transferring leadership to {to}")]
     TimedOut {
         /// Who should have.
         to: RaftId,
     },
     /// The host has stopped.
-    #[error("this master's log has stopped")]
+    #[error("this master's Raft log has stopped")]
     Stopped,
 }
 
@@ -144,21 +144,21 @@ pub enum TransferError {
 #[derive(Debug, thiserror::Error)]
 pub enum StopReason {
     /// The disk failed.
-    #[error("the log can't be used")]
+    #[error("Raft storage failed")]
     Storage(#[source] StorageError),
     /// The state machine can't go on.
-    #[error("a committed entry can't be applied")]
+    #[error("cannot apply a committed entry")]
     Machine(#[source] Fatal),
     /// Something that can't be was: a defect, or memory that flips bits. What is on disk is what was there before.
-    #[error("Raft met a state that can't be: {what}")]
+    #[error("Raft invariant violated: {what}")]
     Defect {
         /// What it said.
         what: String,
     },
 }
 
-const STOPPED: &str = "look at this master's log for why it stopped, and start it again";
-const FIND_LEADER: &str = "try again; every master forwards to the leader once there is one";
+const STOPPED: &str = "check this master's log output for the cause, then restart it";
+const FIND_LEADER: &str = "try again; any master forwards the call once a leader is elected";
 
 impl ProposeError {
     /// What an operator looks up.
@@ -176,9 +176,11 @@ impl ProposeError {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => FIND_LEADER,
-            Self::Unknown => "try again with the same request id: a command that was applied is answered, not repeated",
-            Self::Overloaded => "try again after a pause",
-            Self::TooLarge { .. } => "send less at once: packages belong into blobs, and descriptions are kept small",
+            Self::Unknown => "try again with the same request id; a command is never applied twice",
+            Self::Overloaded => "try again later",
+            Self::TooLarge { .. } => {
+                "send a smaller command: upload packages as blobs, and keep topology descriptions small"
+            }
             Self::Stopped => STOPPED,
         }
     }
@@ -205,8 +207,8 @@ impl ReadError {
     /// What to do about it.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::NoLeader => "see that a majority of the masters runs and can reach each other, then try again",
-            Self::Overloaded => "try again after a pause",
+            Self::NoLeader => "check that a majority of the masters is running and connected, then try again",
+            Self::Overloaded => "try again later",
             Self::Stopped => STOPPED,
         }
     }
@@ -257,18 +259,18 @@ impl ChangeError {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => FIND_LEADER,
-            Self::InProgress => "wait until the earlier change is made, and try again",
-            Self::Changed => "see `squall masters` for who is a member now, and try again",
-            Self::UnknownMember { .. } => "see `squall masters` for who is a member",
+            Self::InProgress => "wait for the earlier change to finish, then try again",
+            Self::Changed => "check the current members with `squall masters`, then try again",
+            Self::UnknownMember { .. } => "list the members with `squall masters`",
             Self::AlreadyMember { .. } => {
-                "see `squall masters`; a master that lost its disk comes back by `squall masters replace`"
+                "check `squall masters`; if the master lost its disk, use `squall masters replace`"
             }
-            Self::NotALearner { .. } => "see `squall masters` for who is a learner",
-            Self::NotCaughtUp { .. } => "wait until it has caught up, and try again",
+            Self::NotALearner { .. } => "list the learners with `squall masters`",
+            Self::NotCaughtUp { .. } => "wait for the learner to catch up, then try again",
             Self::WouldLoseQuorum { .. } => "start the other masters first, or add one",
-            Self::Leads { .. } => "hand leadership over first: `squall masters transfer`",
-            Self::IdUsedBefore { .. } => "start that master on an empty data directory: it draws a new id",
-            Self::Unknown => "see `squall masters` for whether the change was made",
+            Self::Leads { .. } => "transfer leadership first: `squall masters transfer`",
+            Self::IdUsedBefore { .. } => "start that master on an empty data directory to give it a new id",
+            Self::Unknown => "check with `squall masters` whether the change was applied",
             Self::Stopped => STOPPED,
         }
     }
@@ -307,8 +309,8 @@ impl TransferError {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => FIND_LEADER,
-            Self::NoTarget => "see `squall masters` for which voters are alive",
-            Self::TimedOut { .. } => "see in `squall masters` how far that master is behind, and try again",
+            Self::NoTarget => "check with `squall masters` which voters are alive",
+            Self::TimedOut { .. } => "check that master's lag with `squall masters`, then try again",
             Self::Stopped => STOPPED,
         }
     }
@@ -335,8 +337,8 @@ impl StopReason {
             Self::Storage(error) => error.next_step().to_owned(),
             Self::Machine(fatal) => fatal.next_step.clone(),
             Self::Defect { .. } => {
-                "start the master again; if it stops again, replace it: `squall masters replace`, on an empty data directory; \
-                 and report this"
+                "restart the master and report this error; if it stops again, start it on an empty data directory \
+                 and run `squall masters replace`"
                     .to_owned()
             }
         }

@@ -1,4 +1,4 @@
-//! What others hold of a host.
+//! The handle through which other tasks use a Raft host.
 
 use std::sync::Arc;
 
@@ -125,9 +125,9 @@ impl<R: Send + 'static> Raft<R> {
 
     /// The cluster has begun a new life without this host's members: from now on it is none of them, and has no part in what the others of
     /// the old life decide.
-    pub async fn outlived(&self) {
+    pub async fn fence(&self) {
         // A host that has stopped has no part in anything.
-        let _ = self.inputs.send(Input::Outlived).await;
+        let _ = self.inputs.send(Input::Fence).await;
     }
 
     /// Stops the host as it is, without handing anything over, and waits until it has.

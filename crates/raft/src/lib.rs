@@ -1,22 +1,23 @@
-//! Hosts [`raft`] 0.7: what makes three masters one.
+//! Replicates the masters' state with [`raft`] 0.7.
 //!
-//! The crate `raft` decides who leads and what is committed, and does no I/O. This crate gives it a loop, a disk, peers and a state machine:
+//! The `raft` crate elects leaders and commits entries, but does no I/O. This crate adds an event loop, storage, a
+//! transport and the state machine interface:
 //!
 //! ```text
-//!  handle ──commands──►┌──────────────────────┐──batches──► disk's thread (redb, one transaction and one fsync a batch)
+//!  handle ──commands──►┌──────────────────────┐──batches──► disk's thread (redb, one transaction and one fsync each)
 //!  peers  ──messages──►│ one task owns Host:  │◄──durable──
-//!  ticks  ────────────►│ Raft, log's mirror,  │──messages──► a stream a peer, bounded queues
+//!  ticks  ────────────►│ Raft, log's mirror,  │──messages──► a stream per peer, bounded queues
 //!                      │ state machine        │──snapshots─► a call each, in chunks
 //!                      └──────────────────────┘
 //! ```
 //!
 //! Invariants:
-//! - nothing that a follower promises leaves before what it rests on is durable; a leader may send before its own disk has it;
-//! - entries, vote and commit of one turn are one transaction, so the disk never holds a state that memory hadn't;
-//! - reads of the log never touch the disk: the log since the last snapshot, and a tail before it, is mirrored in memory;
-//! - an id is one disk's life: a wiped disk comes back as another member, so it can't vote twice in a term;
-//! - what can't be trusted is not voted from: damage, another cluster's or master's disk, a newer format end the host with a code;
-//! - no byte from the network is decoded by `protobuf` 2: messages are taken apart by our own types and put together again.
+//! - a follower acknowledges only durable data; a leader may send entries before its own write completes;
+//! - one turn's entries, vote and commit index are one transaction, so the disk holds only states that memory held;
+//! - log reads never touch the disk: entries since the last snapshot, and a tail before it, are mirrored in memory;
+//! - a Raft id belongs to one disk: a wiped disk rejoins as a new member, so it cannot vote twice in a term;
+//! - corruption, another cluster's or master's disk, or a newer format stops the host with an error code;
+//! - `protobuf` 2 never decodes network input: messages are parsed into our own types and then rebuilt.
 
 mod error;
 mod handle;
@@ -37,7 +38,7 @@ pub use error::{ChangeError, ProposeError, ReadError, StopReason, TransferError}
 pub use handle::{OnTerms, Raft, Terms};
 pub use host::Keeping;
 #[cfg(feature = "planted")]
-pub use host::planted::Planted;
+pub use host::injected_bugs::Planted;
 pub use machine::{Applied, Fatal, StateMachine};
 pub use members::{Member, Members, Standing};
 pub use network::{Dial, RaftService};

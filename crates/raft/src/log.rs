@@ -1,4 +1,4 @@
-//! The log as Raft reads it: all in memory, so that no read waits for a disk.
+//! An in-memory mirror of the Raft log, so that reads never wait for the disk.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -116,7 +116,7 @@ impl Log {
     /// Appends, in place of all from the first one's index on.
     pub(crate) fn append(&mut self, entries: &[eraftpb::Entry]) {
         let Some(start) = entries.first().map(|entry| entry.index) else { return };
-        assert!((self.first..=self.last() + 1).contains(&start), "Raft appends within the log, or right behind it");
+        assert!((self.first..=self.last() + 1).contains(&start), "Raft appends without leaving a gap");
         let kept = usize::try_from(start - self.first).expect("the log is in memory");
         self.bytes -= self.entries.drain(kept..).map(|entry| size(&entry)).sum::<usize>();
         self.bytes += entries.iter().map(size).sum::<usize>();

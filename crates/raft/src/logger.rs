@@ -1,4 +1,4 @@
-//! What Raft says, passed on to `tracing`.
+//! Forwards the `raft` crate's log output to `tracing`.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What is replicated, as the host sees it.
+//! The interface of the replicated state machine.
 
 use std::error::Error;
 
@@ -51,7 +51,7 @@ pub struct Applied<R> {
 
 /// A state machine that can't go on.
 #[derive(Debug, thiserror::Error)]
-#[error("the entry can't be applied")]
+#[error("cannot apply the entry")]
 pub struct Fatal {
     /// What an operator looks up.
     pub code: Code,

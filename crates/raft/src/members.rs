@@ -1,4 +1,4 @@
-//! Who the masters are, as the log has decided it.
+//! The committed cluster membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 

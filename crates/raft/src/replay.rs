@@ -1,4 +1,4 @@
-//! What a disk's log comes to without a majority's word: for the one survivor of a cluster that has lost its others.
+//! Replays a log without a quorum, to recover a cluster from its last surviving master.
 
 use raft::eraftpb::EntryType;
 use squall_types::cluster::{Revision, Term};
@@ -38,7 +38,7 @@ pub fn replay<M: StateMachine>(contents: &Contents, machine: &mut M) -> Result<O
     let mut members = image.members;
     let mut last = start;
     for entry in log.entries.iter().filter(|entry| entry.index > start.get()) {
-        let damaged = || StopReason::Storage(StorageError::Damaged { what: "the log", flaw: Flaw::Content });
+        let damaged = || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: Flaw::Content });
         let entry = entry_from_store(entry.clone()).ok_or_else(damaged)?;
         last = Revision::new(entry.index);
         match entry.get_entry_type() {

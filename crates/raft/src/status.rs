@@ -1,4 +1,4 @@
-//! What a host knows of itself and of the others.
+//! A host's role, health and replication progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

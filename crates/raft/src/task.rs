@@ -1,4 +1,4 @@
-//! The shell: one task that owns a host, and does what it says.
+//! The task that owns a host and performs its I/O.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub struct Settings {
     pub keeping: Keeping,
     /// A bug to plant.
     #[cfg(feature = "planted")]
-    pub planted: Option<crate::host::planted::Planted>,
+    pub planted: Option<crate::host::injected_bugs::Planted>,
 }
 
 /// A host that runs.
@@ -91,10 +91,10 @@ async fn watch_over(
 }
 
 fn words(panicked: tokio::task::JoinError) -> String {
-    let Ok(panic) = panicked.try_into_panic() else { return "its task was ended from outside".to_owned() };
+    let Ok(panic) = panicked.try_into_panic() else { return "the Raft task was cancelled".to_owned() };
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
-        .unwrap_or_else(|| "a panic without words".to_owned())
+        .unwrap_or_else(|| "panic without a message".to_owned())
 }
 
 struct Shell<M: StateMachine> {
@@ -145,7 +145,7 @@ impl<M: StateMachine> Shell<M> {
     }
 
     fn durable(written: Option<Written>) -> Result<Input<M::Reply>, StopReason> {
-        let gone = || StopReason::Defect { what: "the disk's thread is gone".to_owned() };
+        let gone = || StopReason::Defect { what: "the disk writer thread has exited".to_owned() };
         Ok(Input::Written(written.ok_or_else(gone)?.map_err(StopReason::Storage)?))
     }
 

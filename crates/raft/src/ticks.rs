@@ -1,4 +1,4 @@
-//! Raft's time, in ticks, without being woken for each of them.
+//! Counts Raft ticks without waking for each one.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Raft's messages to and from the wire, field by field.
+//! Converts Raft messages to and from the wire format, validating each field.
 
 use protobuf::{Message as _, ProtobufEnum as _};
 use raft::eraftpb;
@@ -6,10 +6,10 @@ use squall_proto::internal as wire;
 
 use crate::store;
 
-/// A message from the network that is none.
+/// A malformed message from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message makes no sense: {0}")]
-pub(crate) struct Nonsense(&'static str);
+#[error("invalid Raft message: {0}")]
+pub(crate) struct InvalidMessage(&'static str);
 
 /// The most entries in one message: more than Raft ever sends.
 const MOST_ENTRIES: usize = 65_536;
@@ -61,16 +61,18 @@ fn meta_to_wire(meta: &eraftpb::SnapshotMetadata) -> wire::SnapshotMeta {
 }
 
 /// What came between two members, as Raft takes it. A snapshot's data comes apart from it.
-pub(crate) fn from_wire(from: u64, to: u64, message: wire::Message) -> Result<eraftpb::Message, Nonsense> {
-    let kind =
-        i32::try_from(message.r#type).ok().and_then(eraftpb::MessageType::from_i32).ok_or(Nonsense("its type"))?;
+pub(crate) fn from_wire(from: u64, to: u64, message: wire::Message) -> Result<eraftpb::Message, InvalidMessage> {
+    let kind = i32::try_from(message.r#type)
+        .ok()
+        .and_then(eraftpb::MessageType::from_i32)
+        .ok_or(InvalidMessage("unknown message type"))?;
     if is_local(kind) {
-        return Err(Nonsense("its type is for a host's own use"));
+        return Err(InvalidMessage("local-only message type"));
     }
     if message.entries.len() > MOST_ENTRIES
         || message.entries.windows(2).any(|pair| pair[1].index != pair[0].index.wrapping_add(1))
     {
-        return Err(Nonsense("its entries"));
+        return Err(InvalidMessage("invalid entries"));
     }
     check_shape(kind, &message)?;
     let mut raft = eraftpb::Message::default();
@@ -95,7 +97,7 @@ pub(crate) fn from_wire(from: u64, to: u64, message: wire::Message) -> Result<er
 }
 
 /// What Raft takes for granted of a message, and would panic without.
-fn check_shape(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), Nonsense> {
+fn check_shape(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), InvalidMessage> {
     let first = message.entries.first();
     let fits = match kind {
         eraftpb::MessageType::MsgReadIndex => message.entries.len() == 1,
@@ -103,17 +105,17 @@ fn check_shape(kind: eraftpb::MessageType, message: &wire::Message) -> Result<()
         _ => true,
     };
     if !fits {
-        return Err(Nonsense("its entries don't belong to its type"));
+        return Err(InvalidMessage("entries are not allowed for this message type"));
     }
     check_numbers(kind, message)
 }
 
 /// Raft takes a message without a term for one of its own host, adds to terms and indices, and finds term 0 wherever its log doesn't reach.
-fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), Nonsense> {
+fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), InvalidMessage> {
     const MOST: u64 = 1 << 62;
     let wire::Message { term, log_term, index, commit, commit_term, request_snapshot, reject_hint, .. } = *message;
     if [term, log_term, index, commit, commit_term, request_snapshot, reject_hint].iter().any(|number| *number > MOST) {
-        return Err(Nonsense("its numbers"));
+        return Err(InvalidMessage("number out of range"));
     }
     let fits = match kind {
         // Passed on to the leader as it is, which Raft does without a term alone.
@@ -128,7 +130,7 @@ fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<
         }
         _ => term > 0,
     };
-    if fits { Ok(()) } else { Err(Nonsense("its terms")) }
+    if fits { Ok(()) } else { Err(InvalidMessage("inconsistent terms")) }
 }
 
 /// Types that a host sends to itself; from outside they would steer it.
@@ -151,23 +153,25 @@ fn meta_from_wire(meta: wire::SnapshotMeta) -> eraftpb::SnapshotMetadata {
     raft
 }
 
-fn entry_from_wire(entry: wire::Entry) -> Result<eraftpb::Entry, Nonsense> {
-    let kind =
-        i32::try_from(entry.r#type).ok().and_then(eraftpb::EntryType::from_i32).ok_or(Nonsense("an entry's type"))?;
+fn entry_from_wire(entry: wire::Entry) -> Result<eraftpb::Entry, InvalidMessage> {
+    let kind = i32::try_from(entry.r#type)
+        .ok()
+        .and_then(eraftpb::EntryType::from_i32)
+        .ok_or(InvalidMessage("unknown entry type"))?;
     let mut raft = eraftpb::Entry { term: entry.term, index: entry.index, ..Default::default() };
     raft.set_entry_type(kind);
     raft.data = match kind {
         eraftpb::EntryType::EntryNormal => entry.data,
         // Raft decodes these with protobuf 2, so they are made anew from what our own decoder understood.
         eraftpb::EntryType::EntryConfChangeV2 => conf_change_anew(&entry.data)?,
-        eraftpb::EntryType::EntryConfChange => return Err(Nonsense("an entry's type, which isn't used")),
+        eraftpb::EntryType::EntryConfChange => return Err(InvalidMessage("unsupported entry type")),
     };
     raft.context = entry.context;
     Ok(raft)
 }
 
-fn conf_change_anew(data: &[u8]) -> Result<bytes::Bytes, Nonsense> {
-    const CHANGE: Nonsense = Nonsense("a change of members");
+fn conf_change_anew(data: &[u8]) -> Result<bytes::Bytes, InvalidMessage> {
+    const CHANGE: InvalidMessage = InvalidMessage("malformed membership change");
     let parsed = <wire::ConfChangeV2 as prost::Message>::decode(data).map_err(|_| CHANGE)?;
     let mut change = eraftpb::ConfChangeV2::default();
     let enumerated = |value: u32| i32::try_from(value).map_err(|_| CHANGE);

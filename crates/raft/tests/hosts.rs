@@ -200,6 +200,6 @@ async fn another_masters_disk_is_refused() {
     node.raft.clone().shutdown().await;
     assert!(node.stop().await.is_none());
     let refused = RedbDisk::open(&file, &name(2)).err().unwrap();
-    assert_eq!(refused.to_string(), "the data directory is that of master m1, and this is m2");
+    assert_eq!(refused.to_string(), "the data directory belongs to master m1, not m2");
     assert!(folder.path().exists());
 }

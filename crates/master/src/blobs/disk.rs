@@ -1,4 +1,4 @@
-//! What the store needs of a disk.
+//! The disk interface of the package store.
 
 use std::future::Future;
 use std::io;

@@ -1,4 +1,4 @@
-//! Why a package can't be kept, or not be given.
+//! Errors from storing and reading packages.
 
 use std::io::{self, ErrorKind};
 
@@ -11,10 +11,10 @@ use crate::config::Size;
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
     /// The disk is full.
-    #[error("there is no room on this master's disk for package {}", .0.short())]
+    #[error("not enough disk space on this master for package {}", .0.short())]
     NoRoom(BlobId, #[source] io::Error),
     /// The bytes aren't those that the name is the hash of.
-    #[error("what was uploaded as package {} has another SHA-256: {found}", wanted.short())]
+    #[error("checksum mismatch for package {}: the upload has SHA-256 {found}", wanted.short())]
     Mismatch {
         /// The name.
         wanted: BlobId,
@@ -22,10 +22,10 @@ pub enum BlobError {
         found: BlobId,
     },
     /// What is on the disk isn't what was put there.
-    #[error("package {} is damaged on this master's disk; the damaged copy was removed", .0.short())]
+    #[error("package {} is corrupt on this master's disk; the corrupt copy was removed", .0.short())]
     Damaged(BlobId),
     /// An upload starts elsewhere than where the last one stopped.
-    #[error("an upload of package {} goes on at byte {received}, not at {offset}", id.short())]
+    #[error("the upload of package {} must resume at byte {received}, not {offset}", id.short())]
     Offset {
         /// Which package.
         id: BlobId,
@@ -35,7 +35,7 @@ pub enum BlobError {
         offset: u64,
     },
     /// More came than was announced, or less.
-    #[error("package {} was announced with {announced} bytes, and {received} came", id.short())]
+    #[error("size mismatch for package {}: expected {announced} bytes, received {received}", id.short())]
     Length {
         /// Which package.
         id: BlobId,
@@ -45,13 +45,13 @@ pub enum BlobError {
         received: u64,
     },
     /// Somebody else is at it.
-    #[error("package {} is being uploaded already", .0.short())]
+    #[error("package {} is already being uploaded", .0.short())]
     Busy(BlobId),
     /// It isn't here.
-    #[error("this master doesn't have package {}", .0.short())]
+    #[error("package {} not found on this master", .0.short())]
     Missing(BlobId),
     /// It is larger than is taken.
-    #[error("package {} has {size} bytes, and {limit} is the most", id.short())]
+    #[error("package {} is {size} bytes, over the limit of {limit}", id.short())]
     TooLarge {
         /// Which package.
         id: BlobId,
@@ -61,7 +61,7 @@ pub enum BlobError {
         limit: Size,
     },
     /// The disk does something else than it should.
-    #[error("this master's disk refuses")]
+    #[error("disk I/O failed on this master")]
     Disk(#[source] io::Error),
 }
 
@@ -91,24 +91,20 @@ impl BlobError {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::NoRoom(..) => {
-                "make room under data_dir of that master: kill topologies that nobody needs, or give it a larger disk"
+            Self::NoRoom(..) => "free space in that master's data_dir: kill unused topologies, or use a larger disk",
+            Self::Mismatch { .. } => {
+                "upload the package again; if the error repeats, check whether the file changes during the upload"
             }
-            Self::Mismatch { .. } => "upload it again; if that says the same, the file is changed while it is read",
-            Self::Damaged(_) => {
-                "try again: another master has it, and this one fetches it from there; look at this disk"
-            }
+            Self::Damaged(_) => "try again: this master fetches a new copy from another master; also check its disk",
             Self::Offset { .. } | Self::Length { .. } => {
-                "ask for what was received, and go on from there; or start again"
+                "query the number of bytes received and resume from there, or restart the upload"
             }
             Self::Busy(_) => "wait for the other upload, then try again",
-            Self::Missing(_) => {
-                "squall blobs lists what the cluster has; what nothing refers to is collected after an hour"
-            }
+            Self::Missing(_) => "list packages with `squall blobs`; unreferenced packages are deleted after an hour",
             Self::TooLarge { .. } => {
-                "make it smaller (a release build, stripped), or raise limits.package on all masters"
+                "shrink the package (use a stripped release build), or raise limits.package on all masters"
             }
-            Self::Disk(_) => "look at the disk under data_dir, and into the system's log",
+            Self::Disk(_) => "check the disk that holds data_dir, and the system log",
         }
     }
 

@@ -1,4 +1,4 @@
-//! A folder of the real file system.
+//! Implements the package store's disk interface on a local directory.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};

@@ -1,10 +1,10 @@
-//! The packages' bytes on this master's disk, each under the SHA-256 of its content.
+//! Stores packages on this master's disk, each named by the SHA-256 of its content.
 //!
-//! An upload goes into `ID.part`; only when all of it is there, hashed and on the disk does it get its name. What the disk held when the
-//! master started is hashed once more before it is first given out.
+//! An upload is written to `ID.part` and renamed once it is complete, verified and synced. A package found at startup
+//! is verified again before it is first served.
 //!
-//! Invariants: under a blob's name there are its bytes or nothing; one upload of a blob at a time; a broken upload can go on where it
-//! stopped; a full disk costs the upload that filled it, and nothing else.
+//! Invariants: a published file is complete; a package has one upload at a time; an interrupted upload can resume; a
+//! full disk fails only the upload that filled it.
 
 mod disk;
 mod error;
@@ -17,5 +17,5 @@ mod transfer;
 pub use disk::{BlobDisk, DiskFuture};
 pub use error::BlobError;
 pub use files::FileDisk;
-pub use store::{BlobStore, Kept};
+pub use store::{BlobStore, StoredBlob};
 pub use transfer::{Download, Upload};

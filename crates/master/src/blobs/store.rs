@@ -1,4 +1,4 @@
-//! The store: which packages are here.
+//! Indexes the packages on this master and starts uploads and downloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,9 +24,9 @@ pub struct BlobStore {
     pub(super) index: Arc<Mutex<Index>>,
 }
 
-/// A package that is here.
+/// A package in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoredBlob {
     /// Which.
     pub id: BlobId,
     /// How many bytes.
@@ -77,15 +77,15 @@ impl BlobStore {
     }
 
     /// All whole packages.
-    pub fn list(&self) -> Vec<Kept> {
-        self.lock().whole.iter().map(|(&id, whole)| Kept { id, size: whole.size }).collect()
+    pub fn list(&self) -> Vec<StoredBlob> {
+        self.lock().whole.iter().map(|(&id, whole)| StoredBlob { id, size: whole.size }).collect()
     }
 
     /// What there is of packages whose upload broke off.
-    pub fn broken_off(&self) -> Vec<Kept> {
+    pub fn broken_off(&self) -> Vec<StoredBlob> {
         let index = self.lock();
         let parts = index.parts.iter().filter(|(id, _)| !index.busy.contains(id));
-        parts.map(|(&id, &size)| Kept { id, size }).collect()
+        parts.map(|(&id, &size)| StoredBlob { id, size }).collect()
     }
 
     /// The size of a package, if it is here as a whole.
@@ -187,7 +187,7 @@ impl BlobStore {
 
     fn gone(&self, id: BlobId) {
         self.lock().whole.remove(&id);
-        tracing::warn!("package {} is on this disk no more, or not as it was; it is fetched again", id.short());
+        tracing::warn!("package {} is missing or modified on disk and will be fetched again", id.short());
     }
 
     /// Hashes a file up to `length`; how much there was.

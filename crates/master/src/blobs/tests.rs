@@ -1,3 +1,5 @@
+//! Tests of the package store, including crashes and full disks.
+
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
@@ -231,7 +233,7 @@ async fn what_the_disk_has_lost_is_here_no_more() {
     assert_eq!(store.size(id(&lost)), None, "whoever reads it finds out");
     assert_eq!(store.size(id(&short)), Some(4_000));
     store.look().await.unwrap();
-    assert_eq!(store.list(), [Kept { id: id(&kept), size: 5_000 }]);
+    assert_eq!(store.list(), [StoredBlob { id: id(&kept), size: 5_000 }]);
     put(&store, &lost).await.unwrap();
     assert_eq!(get(&store, id(&lost), 0).await.unwrap(), lost);
 }
@@ -285,7 +287,7 @@ async fn what_a_broken_upload_left_can_be_given_up_and_one_under_way_can_t() {
     upload.finish().await.unwrap();
     store.remove(id(b"xy")).await.unwrap();
     drop(begin().await);
-    assert_eq!(store.broken_off(), [Kept { id: id(b"xy"), size: 1 }]);
+    assert_eq!(store.broken_off(), [StoredBlob { id: id(b"xy"), size: 1 }]);
     store.give_up(id(b"xy")).await;
     assert_eq!((store.broken_off(), store.received(id(b"xy")), disk.names()), (Vec::new(), 0, Vec::new()));
     put(&store, b"xy").await.unwrap();

@@ -1,4 +1,4 @@
-//! A package on its way in, or out.
+//! Streams a package into or out of the store.
 
 use bytes::Bytes;
 use squall_daemon::Sha256;
@@ -107,7 +107,7 @@ impl Upload {
     pub(super) async fn discard(&mut self) {
         self.keep = false;
         if let Err(error) = self.store.disk.remove(part(self.id)).await {
-            tracing::warn!(%error, blob = %self.id.short(), "what an upload left can't be removed");
+            tracing::warn!(%error, blob = %self.id.short(), "cannot remove a partial upload");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! Who forms a new cluster, and who doesn't: decided from what the listed masters answer, without doing anything.
+//! Decides from the listed masters' responses whether to form a cluster, join one or wait. Does no I/O.
 //!
-//! Why it is safe: a disk holds one cluster at most, for good; a seed names the life of each disk that may take it; and a majority of the
-//! disks that a seed names has to hold it before anything can be decided in its cluster. So of two seeds one can't come to life, whatever
-//! is lost, late or restarted. That only the first of the list writes one, and only if all others say that they are empty and have the same
-//! list, keeps it from coming to two seeds at all.
+//! Safety: a disk only ever holds one cluster, a seed names the Raft id of every disk that may accept it, and a
+//! majority of those disks must hold the seed before anything commits. So at most one of two seeds can become a
+//! cluster, despite lost messages, delays and restarts. To avoid a second seed altogether, only the first listed master
+//! creates one, and only if all others are empty and have the same list.
 //!
-//! Why no lost disk is its end: nobody joins a cluster in which nothing was decided. Its founders wait to be brought the seed, by whoever has
-//! it. So a cluster that masters belong to has its first state on one of their disks, or on a majority.
+//! Disk loss: no master joins a cluster that has committed nothing. Founders instead wait for the seed from any master
+//! that has it. So the initial state of a cluster with members is on one of their disks, or on a majority.
 
 use std::collections::BTreeMap;
 
@@ -81,16 +81,16 @@ pub(crate) enum Decision {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Waiting {
     /// Some haven't answered.
-    #[error("{} of the listed masters did not answer: {}", .0.len(), .0.join(", "))]
+    #[error("{} of the listed masters did not respond: {}", .0.len(), .0.join(", "))]
     Silent(Vec<String>),
     /// All are empty; the first of the list is to form the cluster.
-    #[error("{first} is the first of the list, and has to form the cluster")]
+    #[error("waiting for {first}, the first listed master, to form the cluster")]
     First {
         /// Its address.
         first: String,
     },
     /// Another was given another list.
-    #[error("{at} was given another list of masters: {}", listed.join(", "))]
+    #[error("{at} has a different list of masters: {}", listed.join(", "))]
     OtherList {
         /// Whose list differs.
         at: String,
@@ -98,7 +98,7 @@ pub(crate) enum Waiting {
         listed: Vec<String>,
     },
     /// None of the listed is this one.
-    #[error("none of the listed masters is this one, and none of them knows a cluster")]
+    #[error("this master is not in its list of masters, and no listed master belongs to a cluster")]
     NotListed,
     /// Two of the listed are the same.
     #[error("{one} and {other} are the same master")]
@@ -109,7 +109,7 @@ pub(crate) enum Waiting {
         other: String,
     },
     /// Two of the listed have the same name.
-    #[error("{one} and {other} are both called {name}")]
+    #[error("{one} and {other} are both named {name}")]
     Namesakes {
         /// One of them.
         one: String,
@@ -119,13 +119,13 @@ pub(crate) enum Waiting {
         name: MasterName,
     },
     /// A cluster is being founded, with this one.
-    #[error("{at} has founded a cluster with this master, which is to be brought its first state")]
+    #[error("{at} formed a cluster that includes this master; waiting for the initial state")]
     Seed {
         /// Who has it.
         at: String,
     },
     /// There is a cluster, and this disk is no member of it: it is a new master, or one that has lost its disk.
-    #[error("{at} knows the cluster {cluster}, and this master's disk is no member of it")]
+    #[error("{at} belongs to cluster {cluster}, but this master is not a member")]
     Stranger {
         /// Who knows it.
         at: String,
@@ -150,17 +150,17 @@ impl Waiting {
     /// What an operator can do about it.
     pub(crate) fn next_step(&self) -> String {
         match self {
-            Self::Silent(_) => "start them, and see that they can be reached".to_owned(),
-            Self::First { .. } => "wait; or look at that master's log for what it waits for".to_owned(),
-            Self::Seed { .. } => "wait; or see that the others can reach this master".to_owned(),
+            Self::Silent(_) => "start those masters and check that they are reachable".to_owned(),
+            Self::First { .. } => "wait, or check that master's log".to_owned(),
+            Self::Seed { .. } => "wait, or check that the other masters can reach this one".to_owned(),
             Self::OtherList { .. } => "give all masters the same list, in the same order".to_owned(),
-            Self::NotListed => "list where this master is reached, the same on all masters".to_owned(),
+            Self::NotListed => "add this master's advertised address to the list on every master".to_owned(),
             Self::Twice { .. } => "list each master once".to_owned(),
-            Self::Namesakes { .. } => "give each master a name of its own".to_owned(),
+            Self::Namesakes { .. } => "give each master a unique name".to_owned(),
             Self::Stranger { lost: Some(name), .. } => {
                 format!("if this master has lost its disk: squall masters replace {name}")
             }
-            Self::Stranger { address, lost: None, .. } => format!("to let it in: squall masters add {address}"),
+            Self::Stranger { address, lost: None, .. } => format!("to add this master: squall masters add {address}"),
             Self::TwoClusters { .. } => "list masters of one cluster only".to_owned(),
         }
     }
@@ -170,7 +170,7 @@ impl Waiting {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SeedRefused {
     /// It names other disks.
-    #[error("the seed does not name this disk's life {0}")]
+    #[error("the seed does not include this master's Raft id {0}")]
     NotNamed(RaftId),
 }
 

@@ -1,29 +1,28 @@
-//! How masters come to their cluster: they form it, they are seeded, or they are let in.
+//! Cluster bootstrap: a new master forms a cluster, receives its seed, or is added to an existing one.
 
-mod belonging;
+mod cluster_check;
 mod core;
-pub(crate) mod matters;
 mod search;
+mod seeding;
 mod service;
-mod sowing;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 use squall_types::cluster::{MasterName, RaftId};
 
-pub(crate) use belonging::stray;
+pub(crate) use cluster_check::stray;
 pub(crate) use core::{Formation, Founder, Identity};
 pub(crate) use search::{Found, Offer, Search};
+pub(crate) use seeding::distribute_seed;
 pub(crate) use service::FormationService;
-pub(crate) use sowing::sow;
 pub(crate) use wire::identity;
 #[cfg(test)]
 pub(crate) use wire::seed;
 
-/// Which master this is, before it has a cluster.
+/// This master's identity before it has a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Myself {
+pub(crate) struct LocalMaster {
     pub id: RaftId,
     pub name: MasterName,
     /// Where the others reach it.

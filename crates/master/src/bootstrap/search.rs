@@ -1,4 +1,4 @@
-//! An empty master's search for its cluster: asks, tells what it waits for, and comes back with what it found.
+//! Polls the listed masters until an empty master has a cluster, and reports the reason while it waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::core::{Decision, Formation, Identity, Seed};
-use super::{Myself, wire};
+use super::{LocalMaster, wire};
 use crate::certs::{End, TlsFault};
 use crate::http::Readiness;
 use squall_daemon::Peers;
@@ -42,7 +42,7 @@ pub(crate) enum Found {
 
 /// Searches until there is a cluster.
 pub(crate) struct Search<'a> {
-    pub me: &'a Myself,
+    pub me: &'a LocalMaster,
     pub formation: Formation,
     pub peers: &'a Peers,
     pub offers: mpsc::Receiver<Offer>,
@@ -90,7 +90,7 @@ impl Search<'_> {
             Ok((seed, state)) if state.cluster() == seed.cluster => Some(Found::Seeded { seed, state, answer }),
             Ok(_) => {
                 // Whoever offered it may have gone; nothing depends on the answer.
-                let _ = answer.send(Err("its state is another cluster's".to_owned()));
+                let _ = answer.send(Err("the seed's state belongs to another cluster".to_owned()));
                 None
             }
             Err(why) => {
@@ -124,14 +124,14 @@ impl Search<'_> {
         let again = told.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= REMIND);
         if again {
             tracing::info!("no cluster yet: {text}");
-            self.readiness.send_replace(Readiness::NotReady { reason: format!("it has no cluster yet: {text}") });
+            self.readiness.send_replace(Readiness::NotReady { reason: format!("no cluster yet: {text}") });
             *told = Some((text, Instant::now()));
         }
     }
 }
 
 /// What a master says of itself; or why it doesn't, if that lies with how the two speak to each other.
-pub(super) async fn ask(peers: &Peers, at: &str, me: &Myself) -> Result<Identity, Option<TlsFault>> {
+pub(super) async fn ask(peers: &Peers, at: &str, me: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
     let mut client = FormationClient::new(peers.channel(at));
     let request = internal::IdentifyRequest { address: me.address.clone(), raft_id: me.id.get() };
     let answer = tokio::time::timeout(ANSWER, client.identify(request)).await.map_err(|_| None)?;

@@ -1,4 +1,4 @@
-//! The service `Formation`: answers who this master is, and takes a seed.
+//! The `Formation` gRPC service: identifies this master and accepts a seed.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,15 +8,15 @@ use squall_types::cluster::RaftId;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
-use super::Myself;
-use super::matters::Waiting;
+use super::LocalMaster;
 use super::search::Offer;
 use crate::core::{Core, Leader};
+use crate::pending_reports::PendingReports;
 
 /// Answers other masters before there is a cluster, and afterwards.
 #[derive(Clone)]
 pub(crate) struct FormationService {
-    pub me: Arc<Myself>,
+    pub me: Arc<LocalMaster>,
     pub supported: Supported,
     pub offers: mpsc::Sender<Offer>,
     /// There once this master has a cluster.
@@ -38,7 +38,8 @@ impl Formation for FormationService {
             Leader::Nobody => String::new(),
         });
         let asked_by_leader = core.filter(|core| core.is_led_by(asker));
-        let Waiting { denials, wanted, lost } = asked_by_leader.map(|core| core.matters.of(core)).unwrap_or_default();
+        let PendingReports { denials, wanted, lost } =
+            asked_by_leader.map(|core| PendingReports::of(core)).unwrap_or_default();
         let knows_you = status.as_ref().zip(asker).is_some_and(|(status, asker)| status.members.get(asker).is_some());
         let undecided = status.as_ref().is_some_and(squall_raft::Status::is_undecided);
         let member_there = status.as_ref().and_then(|status| {
@@ -69,12 +70,12 @@ impl Formation for FormationService {
         let (answer, answered) = oneshot::channel();
         let offer = Offer { request: request.into_inner(), answer };
         if self.formed.get().is_some() || self.offers.send(offer).await.is_err() {
-            return Ok(refused("this master has a cluster".to_owned()));
+            return Ok(refused("this master already belongs to a cluster".to_owned()));
         }
         Ok(match answered.await {
             Ok(Ok(())) => Response::new(internal::SeedResponse { accepted: true, reason: String::new() }),
             Ok(Err(reason)) => refused(reason),
-            Err(_) => refused("this master has found another cluster".to_owned()),
+            Err(_) => refused("this master has joined another cluster".to_owned()),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Masters that form a cluster over a network that loses anything, while any of them is restarted at any time.
+//! Tests cluster formation under message loss and arbitrary restarts.
 
 use std::collections::BTreeSet;
 

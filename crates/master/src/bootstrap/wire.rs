@@ -1,26 +1,26 @@
-//! What masters say to each other while they form a cluster, to and from the wire.
+//! Converts bootstrap messages to and from protobuf.
 
 use squall_proto::internal;
 use squall_types::cluster::{ClusterId, Epoch, FeatureLevel, RaftId};
 
 use super::core::{Founder, Identity, Seed};
 
-/// Why a message makes no sense.
+/// A malformed message from a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("its {0} makes no sense")]
-pub(crate) struct Nonsense(&'static str);
+#[error("invalid {0}")]
+pub(crate) struct InvalidMessage(&'static str);
 
 /// The most masters that a list or a seed may have.
 const MOST: usize = 64;
 
 /// What a master says of itself.
-pub(crate) fn identity(answer: internal::Identity) -> Result<Identity, Nonsense> {
+pub(crate) fn identity(answer: internal::Identity) -> Result<Identity, InvalidMessage> {
     if answer.listed.len() > MOST {
-        return Err(Nonsense("list"));
+        return Err(InvalidMessage("list"));
     }
     Ok(Identity {
-        id: RaftId::new(answer.raft_id).ok_or(Nonsense("raft id"))?,
-        name: answer.name.parse().map_err(|_| Nonsense("name"))?,
+        id: RaftId::new(answer.raft_id).ok_or(InvalidMessage("raft id"))?,
+        name: answer.name.parse().map_err(|_| InvalidMessage("name"))?,
         cluster: ClusterId::new(answer.cluster_id),
         epoch: Epoch::new(answer.epoch),
         knows_asker: answer.knows_you,
@@ -31,18 +31,18 @@ pub(crate) fn identity(answer: internal::Identity) -> Result<Identity, Nonsense>
     })
 }
 
-pub(crate) fn seed(request: &internal::SeedRequest) -> Result<Seed, Nonsense> {
+pub(crate) fn seed(request: &internal::SeedRequest) -> Result<Seed, InvalidMessage> {
     if request.members.len() > MOST {
-        return Err(Nonsense("list"));
+        return Err(InvalidMessage("list"));
     }
     let founder = |member: &internal::SeedMember| {
         Ok(Founder {
-            id: RaftId::new(member.raft_id).ok_or(Nonsense("raft id"))?,
-            name: member.name.parse().map_err(|_| Nonsense("name"))?,
+            id: RaftId::new(member.raft_id).ok_or(InvalidMessage("raft id"))?,
+            name: member.name.parse().map_err(|_| InvalidMessage("name"))?,
             address: member.address.clone(),
         })
     };
-    let cluster = ClusterId::new(request.cluster_id).ok_or(Nonsense("cluster id"))?;
+    let cluster = ClusterId::new(request.cluster_id).ok_or(InvalidMessage("cluster id"))?;
     Ok(Seed { cluster, founders: request.members.iter().map(founder).collect::<Result<_, _>>()? })
 }
 

@@ -1,4 +1,4 @@
-//! A master's configuration: its settings, their defaults and its rules, over what all daemons share.
+//! Master configuration: settings, defaults and validation, built on the daemons' shared configuration code.
 
 mod model;
 mod rules;

@@ -1,4 +1,4 @@
-//! The configuration itself, typed.
+//! The typed master configuration and its defaults.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -101,7 +101,7 @@ impl MasterConfig {
     pub fn called(&self, bound: SocketAddr) -> MasterName {
         self.name.clone().unwrap_or_else(|| {
             let name = name_of(&self.advertised(bound), PORT);
-            MasterName::new(&name).expect("a host's letters are a name's, and it is short enough")
+            MasterName::new(&name).expect("a sanitised, truncated host is a valid name")
         })
     }
 

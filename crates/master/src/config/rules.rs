@@ -1,4 +1,4 @@
-//! What a master's settings must keep together.
+//! Validates constraints between master settings.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Every setting of a master.
+//! The table of master settings and their descriptions.
 
 use std::path::PathBuf;
 
@@ -28,44 +28,39 @@ impl Configured for MasterConfig {
 squall_daemon::settings! {
     MasterConfig;
     "name", name, Some("\"master-1\""),
-        "What this master is called. Unset: the host where others reach it, with the port if that isn't 7400.";
+        "Name of this master. Unset: its advertised host, plus the port if that is not 7400.";
     "listen", listen, None,
-        "Where it listens for gRPC: an address of this machine. Port 0 lets the system choose.";
+        "Local address to listen on for gRPC. Port 0 picks a free port.";
     "advertise", advertise, Some("\"master-1.example.org:7400\""),
-        "Where other masters, workers and clients reach it. Unset: where it listens.";
+        "Address that other masters, workers and clients connect to. Unset: the listen address.";
     "masters", masters, None,
-        "All masters that form the cluster, this one too; the same list on each, in the same order. Empty: a cluster of one. It counts \
-         only while the disk is empty: later members come by `squall masters add`.";
+        "Initial masters of the cluster, including this one, in the same order on every master. Empty: a single-master cluster. Sets the membership only while the data directory is empty; add later members with `squall masters add`.";
     "data_dir", data_dir, Some("\"/var/lib/squall/master\""),
-        "Where it keeps what must survive it. Unset: under the service's state directory, `/var/lib/squall` for root, the user's data \
-         directory for others.";
+        "Directory for persistent data. Unset: under the service's state directory, `/var/lib/squall` for root, or the user's data directory.";
     "insecure", insecure, None,
-        "Lets it be reached from other machines in plain text and without tokens: whoever reaches the port owns the cluster. It is said \
-         at each start.";
+        "Allow remote connections without TLS or tokens. Anyone who can reach the port controls the cluster. Logs a warning at every start.";
     "hold_level", hold_level, Some("3"),
-        "The highest feature level that this master takes part in; the cluster's rises to what all masters take part in, and never falls. \
-         Set to the level of before while masters are upgraded, it keeps the way back open. Unset: the newest that this build knows.";
+        "Highest feature level that this master enables. The cluster's level rises to the highest that all masters enable, and never falls. Pin the previous level during an upgrade to keep rollback possible. Unset: the newest level of this build.";
     "http.listen", http.listen, None,
-        "Where `/metrics`, `/healthz` and `/readyz` are served. With `tls.cert` they speak HTTPS alone. An empty text: nowhere.";
+        "Address that serves `/metrics`, `/healthz` and `/readyz`. HTTPS only if `tls.cert` is set. An empty string disables it.";
     "tls.cert", tls.cert, Some("\"/etc/squall/master.crt\""),
         "This master's certificate (`squall certs issue`), in PEM.";
     "tls.key", tls.key, Some("\"/etc/squall/master.key\""),
-        "Its private key, in PEM.";
+        "The certificate's private key, in PEM.";
     "tls.ca", tls.ca, Some("\"/etc/squall/ca.crt\""),
-        "The authority that signs for this cluster, in PEM. Peers whose certificate it hasn't signed are refused.";
+        "The cluster's CA certificate, in PEM. Peer certificates that it has not signed are rejected.";
     "tokens.required", tokens.required, Some("true"),
-        "Whether callers must show a token or a certificate. Unset: off loopback they must, unless `insecure` is set.";
+        "Require callers to present a token or certificate. Unset: required on non-loopback addresses, unless `insecure` is set.";
     "workers.heartbeat", workers.heartbeat, None,
-        "How often a worker beats, and is answered.";
+        "Interval between worker heartbeats.";
     "workers.dead_after", workers.dead_after, None,
-        "How long a worker may be silent before it is declared dead, once its neighbours can't reach it either.";
+        "Time without a heartbeat before a worker is declared dead, provided that other workers cannot reach it either.";
     "limits.message", limits.message, None,
-        "The longest message that is taken.";
+        "Maximum size of a gRPC message.";
     "limits.package", limits.package, None,
-        "The largest package that is taken.";
+        "Maximum size of a package.";
     "limits.streams", limits.streams, None,
-        "The most calls open at once on one connection.";
+        "Maximum number of concurrent calls on one connection.";
     "limits.in_flight", limits.in_flight, None,
-        "The most requests under way at once, of all clients together; one address can have half of them. More are refused, and may be tried \
-         again.";
+        "Maximum number of requests in flight across all clients; one address may use half. Further requests are rejected and can be retried.";
 }

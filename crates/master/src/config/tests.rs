@@ -1,3 +1,5 @@
+//! Tests of loading, validating and documenting the master configuration.
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -1,14 +1,15 @@
-//! What is said of a cluster, of one moment.
+//! Tests of cluster status and health issues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use squall_control::Command;
+use squall_control::{Command, Stride, Undone};
 use squall_raft::Standing as Vote;
 use squall_types::cluster::{ClusterId, Revision};
 
 use super::*;
-use crate::leading::Seen;
+use crate::health_issues::{losses, undone};
+use crate::soft_state::{Roots, SlotReports};
 use crate::testing::{History, blob, id, leading, slot, topology, voters, worker};
 
 fn me() -> Me {
@@ -16,7 +17,7 @@ fn me() -> Me {
 }
 
 fn view(workers: &[(&str, Standing)]) -> View {
-    let seen = |standing| Seen {
+    let seen = |standing| WorkerView {
         standing,
         silent: Duration::ZERO,
         lost: std::collections::BTreeSet::new(),
@@ -30,7 +31,7 @@ fn view(workers: &[(&str, Standing)]) -> View {
 /// Everything that is said: how bad, about what, under which code.
 fn said(history: &History, raft: &Status, view: Option<&View>, stale: bool) -> Vec<(v1::Health, String, String)> {
     let me = me();
-    let status = Known { me: &me, state: &history.state, raft, view, stale, now: history.now }.status();
+    let status = ClusterSnapshot { me: &me, state: &history.state, raft, view, stale, now: history.now }.status();
     let worst = status.concerns.iter().map(v1::Concern::health).max().unwrap_or(v1::Health::Green);
     assert_eq!(status.health(), worst);
     assert!(status.concerns.iter().all(|it| !it.cause.is_empty() && !it.next_step.is_empty()), "{status:?}");
@@ -120,7 +121,8 @@ fn without_a_leader_it_is_red_and_names_the_way_on() {
     (raft.role, raft.leader, raft.progress) = (Role::Follower, None, [].into());
     assert_eq!(said(&history, &raft, None, true), [concern(v1::Health::Red, "cluster", "SQ6521")]);
     let me = me();
-    let known = Known { me: &me, state: &history.state, raft: &raft, view: None, stale: true, now: history.now };
+    let known =
+        ClusterSnapshot { me: &me, state: &history.state, raft: &raft, view: None, stale: true, now: history.now };
     assert!(known.concerns()[0].next_step.contains("squall masters recover"));
     raft.role = Role::Removed;
     assert_eq!(said(&history, &raft, None, true), [concern(v1::Health::Red, "master m1", "SQ6527")]);
@@ -167,14 +169,14 @@ fn state_that_was_lost_is_a_concern_for_ten_minutes() {
     let lost = || losses(&history.state, history.now, None);
     assert_eq!(lost(), []);
     let command =
-        crate::leading::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &Reported::default())
+        crate::leader::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &SlotReports::default())
             .unwrap();
     history.done(command.clone());
     history.done(command);
     let shown = losses(&history.state, history.now, Some(&topology("words")));
     let [concern] = shown.as_slice() else { panic!("{shown:?}") };
     assert_eq!((concern.subject.as_str(), concern.code.as_str()), ("topology words", "SQ8013"));
-    assert!(concern.cause.contains("2 times, the last: count in slot w1/0"), "{}", concern.cause);
+    assert!(concern.cause.contains("2 times, most recently: count in slot w1/0"), "{}", concern.cause);
     assert_eq!(losses(&history.state, history.now, Some(&topology("others"))), []);
     history.now = history.now.plus(std::time::Duration::from_secs(601));
     assert_eq!(losses(&history.state, history.now, None), []);
@@ -187,7 +189,7 @@ fn a_topology_answers_for_no_other_that_had_its_name() {
     history.submits("words", None);
     history.assigns("words", &[slot("w1", 0)]);
     let lost =
-        crate::leading::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &Reported::default());
+        crate::leader::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &SlotReports::default());
     history.done(lost.unwrap());
     history.upgrades("words", &[slot("w1", 1)]);
     history.steps("words", Stride::Undo(Undone::Lost(slot("w1", 1))));

@@ -1,3 +1,5 @@
+//! Tests of metric names, help texts and registries.
+
 use super::*;
 
 /// One of each, so that all families show.

@@ -1,4 +1,4 @@
-//! Keeps the gauges that monitoring reads near what is.
+//! Keeps the master's gauges and readiness up to date.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use tonic_health::server::HealthReporter;
 
 use crate::core::{Core, Leader};
 use crate::http::Readiness;
-use crate::leading::View;
 use crate::metrics::{Kind, Metrics};
+use crate::soft_state::View;
 
 /// How often.
 const ROUND: Duration = Duration::from_secs(1);
@@ -93,13 +93,13 @@ pub(super) async fn tell_readiness(core: Arc<Core>, readiness: watch::Sender<Rea
         let removed = status.borrow_and_update().role == Role::Removed;
         if removed && !was_removed {
             let code = codes::MASTER_REMOVED;
-            tracing::error!(%code, "this master is no member of its cluster any more: squall status --connect {} says what to do", core.me.address);
+            tracing::error!(%code, "this master is no longer a member of its cluster: squall status --connect {} shows what to do", core.me.address);
         }
         was_removed = removed;
         let now = match &*leader.borrow_and_update() {
-            _ if removed => not_ready("it is no member of its cluster any more"),
+            _ if removed => not_ready("this master is no longer a member of its cluster"),
             Leader::Here | Leader::There { .. } => Readiness::Ready,
-            Leader::Nobody => not_ready("no master leads"),
+            Leader::Nobody => not_ready("the masters have no leader"),
         };
         let serves = if now == Readiness::Ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         // First: who has waited until it is ready finds it serving.

@@ -1,9 +1,9 @@
-//! A master as a whole: what it listens on, what it runs, how it ends.
+//! Starts, supervises and stops a master's listeners and tasks.
 
 mod gauges;
-mod life;
 #[cfg(feature = "simulation")]
-mod look;
+mod inspect;
+mod lifecycle;
 mod monitoring;
 mod run;
 mod serve;
@@ -19,19 +19,18 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 
-use crate::bootstrap::matters::Matters;
-use crate::bootstrap::{FormationService, Myself};
+use crate::bootstrap::{FormationService, LocalMaster};
 use crate::certs::{Client, Material, Server, TimeProvider};
 use crate::config::MasterConfig;
 use crate::core::{Core, Leader};
 use crate::env::Env;
 use crate::error::{NodeError, chain};
-use crate::gate::{Gate, Limits, Security};
 use crate::http::Readiness;
-use crate::leading::Settings;
+use crate::leader::Settings;
 use crate::metrics::Metrics;
-use life::Life;
-pub(crate) use life::blobs as packages_of;
+use crate::middleware::{Limits, Middleware, Security};
+use lifecycle::Lifecycle;
+pub(crate) use lifecycle::blobs as packages_of;
 pub use run::run;
 use squall_daemon::{Peers, Prober};
 
@@ -89,12 +88,12 @@ impl Node {
         let listening = env.network.bind(config.listen).await;
         let (address, incoming) =
             listening.map_err(|source| NodeError::Listen { address: config.listen, source: Arc::new(source) })?;
-        let blobs = life::blobs(&config, &env).await?;
+        let blobs = lifecycle::blobs(&config, &env).await?;
         let name = config.called(address);
         let store = store::Store::open(&config, &name, &env)?;
         let me = Arc::new(myself(&config, address, &name, store.id()));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
-        let starting = Readiness::NotReady { reason: "it has only just started".to_owned() };
+        let starting = Readiness::NotReady { reason: "still starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
         let (offers, offered) = mpsc::channel(8);
         let formed = Arc::new(OnceLock::new());
@@ -110,21 +109,20 @@ impl Node {
         let monitoring = monitoring.bind(config.http.listen).await?;
         let message = usize::try_from(config.limits.message.get()).unwrap_or(usize::MAX);
         let limits = Limits { in_flight: config.limits.in_flight as usize, message };
-        let gate = Arc::new(Gate::new(is_ready.clone(), security, limits, metrics.clone()));
+        let middleware = Arc::new(Middleware::new(is_ready.clone(), security, limits, metrics.clone()));
         let supported = config.supported();
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::NotServing).await;
-        let matters = Matters { denials: gate.denials(), data_dir: config.data_dir.clone() };
         let served = serve::Served {
             server: secured.server,
-            gate: gate.clone(),
+            middleware: middleware.clone(),
             formation: FormationService { me: me.clone(), supported, offers, formed: formed.clone() },
             metrics: metrics.clone(),
             streams: config.limits.streams,
             message,
             stop: stop.clone(),
         };
-        let life = Life {
+        let lifecycle = Lifecycle {
             me,
             store,
             peers: Peers::new(env.network.clone(), secured.client),
@@ -132,11 +130,11 @@ impl Node {
             workers: Peers::new(env.network.clone(), secured.probes),
             env,
             blobs,
-            matters,
+            data_dir: config.data_dir.clone(),
             metrics,
             supported,
             settings: Settings { heartbeat: config.workers.heartbeat, dead_after: config.workers.dead_after },
-            gate,
+            middleware,
             formed: formed.clone(),
             readiness: readiness.clone(),
             offered,
@@ -146,7 +144,7 @@ impl Node {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(served.run(incoming, health_service));
-        tasks.spawn(life.run());
+        tasks.spawn(lifecycle.run());
         let monitored = monitoring.as_ref().map(monitoring::Bound::address);
         if let Some(monitoring) = monitoring {
             tasks.spawn(monitoring.run(stop.clone()));
@@ -205,9 +203,9 @@ impl Node {
         if let Some(core) = self.formed.get() {
             let handed_over = core.log.clone().shutdown();
             match tokio::time::timeout(FAREWELL, handed_over).await {
-                Ok(Some(next)) => tracing::info!("this master has handed leadership over to {}", called(core, next)),
+                Ok(Some(next)) => tracing::info!("transferred leadership to {}", called(core, next)),
                 Ok(None) => {}
-                Err(_) => tracing::warn!("the log did not stop in time"),
+                Err(_) => tracing::warn!("timed out stopping the Raft log"),
             }
         }
         self.stop.cancel();
@@ -232,11 +230,11 @@ fn called(core: &Core, master: RaftId) -> String {
     core.read().members().get(&master).map_or_else(|| master.to_string(), |it| it.seat.name.to_string())
 }
 
-fn myself(config: &MasterConfig, address: SocketAddr, name: &MasterName, id: RaftId) -> Myself {
+fn myself(config: &MasterConfig, address: SocketAddr, name: &MasterName, id: RaftId) -> LocalMaster {
     let advertised = config.advertised(address).to_string();
     let listed: Vec<_> = config.masters.iter().map(ToString::to_string).collect();
     let listed = if listed.is_empty() { vec![advertised.clone()] } else { listed };
-    Myself { id, name: name.clone(), listed, address: advertised }
+    LocalMaster { id, name: name.clone(), listed, address: advertised }
 }
 
 /// Sees the end of each part; the first that fails ends all.
@@ -250,8 +248,8 @@ async fn supervise(
         let failed = match ended {
             Ok(Ok(())) if stop.is_cancelled() => None,
             Ok(Err(error)) => Some(error),
-            Ok(Ok(())) => Some(NodeError::part("a part of the master", Ok(()))),
-            Err(error) => Some(NodeError::part("a part of the master", Err(error))),
+            Ok(Ok(())) => Some(NodeError::part("a master task", Ok(()))),
+            Err(error) => Some(NodeError::part("a master task", Err(error))),
         };
         if let (Some(error), Ok(())) = (failed, &outcome) {
             tracing::error!(code = %error.code(), "{}; next: {}", chain(&error), error.next_step());

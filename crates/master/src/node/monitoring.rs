@@ -1,4 +1,4 @@
-//! What monitoring asks for, on a port of its own.
+//! Serves the metrics and health endpoints on a separate port.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! A master from its configuration to its end, as `squall master` runs it.
+//! Runs a master from configuration to shutdown, for `squall master`.
 
 use std::sync::Arc;
 

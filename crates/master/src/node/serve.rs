@@ -1,4 +1,4 @@
-//! Connections come in, are found out about, and get the services behind the gate.
+//! Accepts connections, identifies their peers and serves the gRPC services through the middleware.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::bootstrap::FormationService;
 use crate::certs::Server;
 use crate::env::Incoming;
 use crate::error::NodeError;
-use crate::gate::{Gate, GateLayer};
 use crate::metrics::{Kind, Metrics};
+use crate::middleware::{Middleware, MiddlewareLayer};
 
 /// After what silence a client is asked whether it lives, and how long it may take to say so.
 const KEEPALIVE: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_millis(200);
 /// What is served.
 pub(super) struct Served {
     pub server: Server,
-    pub gate: Arc<Gate>,
+    pub middleware: Arc<Middleware>,
     pub formation: FormationService,
     pub metrics: Metrics,
     pub streams: u32,
@@ -34,7 +34,7 @@ pub(super) struct Served {
 
 impl Served {
     pub(super) async fn run<H: Health>(self, incoming: Incoming, health: HealthServer<H>) -> Result<(), NodeError> {
-        let Self { server, gate, formation, metrics, streams, message, stop } = self;
+        let Self { server, middleware, formation, metrics, streams, message, stop } = self;
         let reflection = squall_proto::reflection(squall_proto::DESCRIPTORS);
         let formation = FormationServer::new(formation).max_decoding_message_size(message);
         let refused = metrics.refused.get_or_create(&Kind { kind: "api" }).clone();
@@ -42,7 +42,7 @@ impl Served {
             refused.inc();
         };
         let serving = Grpc::builder()
-            .layer(GateLayer(gate))
+            .layer(MiddlewareLayer(middleware))
             .max_concurrent_streams(streams)
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))

@@ -1,4 +1,4 @@
-//! A master's log on its disk: opened before anything else, and given to Raft's host once there is a cluster.
+//! Opens the Raft log at startup, and starts the Raft host on it once the master has a cluster.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use squall_raft::{Contents, Dial, Disk, Identity, Member, Running, Settings, Sto
 use squall_types::cluster::{ClusterId, MasterName, RaftId};
 use tonic::transport::Channel;
 
-use crate::bootstrap::{Founder, Myself};
+use crate::bootstrap::{Founder, LocalMaster};
 use crate::config::MasterConfig;
 use crate::env::Env;
 use crate::error::NodeError;
@@ -29,9 +29,9 @@ impl Store {
         if let Some(identity) = contents.identity.clone() {
             return Ok(Self { disk, contents, identity });
         }
-        let id = RaftId::new(env.random.number() | 1).expect("an odd number isn't 0");
+        let id = RaftId::new(env.random.number() | 1).expect("an odd number is not 0");
         #[cfg(feature = "simulation")]
-        let id = crate::planted::used_id(env, name).unwrap_or(id);
+        let id = crate::injected_bugs::used_id(env, name).unwrap_or(id);
         let identity = Identity { name: name.clone(), id, cluster: None };
         let mut store = Self { disk, contents, identity: identity.clone() };
         store.write(Batch { identity: Some(identity), ..Batch::default() })?;
@@ -70,7 +70,7 @@ impl Store {
     /// Hands it over to Raft's host.
     pub(super) fn start(
         self,
-        me: &Myself,
+        me: &LocalMaster,
         env: &Env,
         peers: Peers,
         machine: Machine,
@@ -84,7 +84,7 @@ impl Store {
             keeping: env.keeping,
             #[cfg(feature = "simulation")]
             planted: env.planted.and_then(|bug| match bug {
-                crate::planted::Planted::Log(bug) => Some(bug),
+                crate::injected_bugs::Planted::Log(bug) => Some(bug),
                 _ => None,
             }),
         };

@@ -1,4 +1,4 @@
-//! The disk itself: what is on it, and what is to be.
+//! Reads and rewrites a stopped master's data directory.
 
 use std::collections::BTreeSet;
 use std::fs::File;

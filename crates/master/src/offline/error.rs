@@ -1,4 +1,4 @@
-//! Why a cluster's next life isn't begun.
+//! Errors from restoring or recovering a cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,10 +14,10 @@ use crate::error::NodeError;
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
     /// The file is no backup that this build can read.
-    #[error("the file is no backup that this release can read")]
+    #[error("the file is not a backup that this release can read")]
     NotABackup(#[source] DecodeError),
     /// There is a cluster on the disk.
-    #[error("{} belongs to the cluster {cluster}, and a backup is restored to an empty data directory only", data_dir.display())]
+    #[error("{} already belongs to cluster {cluster}; restoring a backup requires an empty data directory", data_dir.display())]
     NotEmpty {
         /// Where.
         data_dir: PathBuf,
@@ -25,13 +25,13 @@ pub enum OfflineError {
         cluster: ClusterId,
     },
     /// There is no cluster on the disk.
-    #[error("{} has no state of a cluster that one could go on from", data_dir.display())]
+    #[error("{} contains no cluster state to recover", data_dir.display())]
     NothingToRecover {
         /// Where.
         data_dir: PathBuf,
     },
     /// The cluster has a leader.
-    #[error("the cluster {cluster} lives: the master at {at} answers, and {leader} leads")]
+    #[error("cluster {cluster} is still running: the master at {at} reports {leader} as the leader")]
     Lives {
         /// The cluster.
         cluster: ClusterId,
@@ -41,7 +41,7 @@ pub enum OfflineError {
         leader: String,
     },
     /// A master that is named belongs to another cluster.
-    #[error("the master at {at} belongs to the cluster {theirs}, and this is {ours}")]
+    #[error("the master at {at} belongs to cluster {theirs}, not {ours}")]
     OtherCluster {
         /// Which.
         at: String,
@@ -51,7 +51,7 @@ pub enum OfflineError {
         ours: ClusterId,
     },
     /// The data directory can't be made.
-    #[error("{} can't be made", data_dir.display())]
+    #[error("cannot create {}", data_dir.display())]
     NotMade {
         /// Where.
         data_dir: PathBuf,
@@ -59,7 +59,7 @@ pub enum OfflineError {
         source: io::Error,
     },
     /// The log as it was can't be kept.
-    #[error("the log as it is can't be copied to {}", to.display())]
+    #[error("cannot copy the existing Raft log to {}", to.display())]
     NotKept {
         /// Where to.
         to: PathBuf,
@@ -111,26 +111,21 @@ impl OfflineError {
             Self::NotABackup(DecodeError::NewerFormat { .. } | DecodeError::NewerLevel { .. }) => {
                 "restore it with the release that wrote it, or a newer one".to_owned()
             }
-            Self::NotABackup(_) => {
-                "take another backup: a file that `squall masters backup` wrote, as a whole".to_owned()
-            }
+            Self::NotABackup(_) => "use a complete file written by `squall masters backup`".to_owned(),
             Self::NotEmpty { .. } => {
-                "name an empty data directory with --data-dir; or, if what is there can go, move it away yourself"
+                "pass an empty directory as --data-dir, or move the existing data away if it is no longer needed"
                     .to_owned()
             }
             Self::NothingToRecover { .. } => {
-                "name the data directory of a master that was a member; if there is none: squall masters restore FILE"
-                    .to_owned()
+                "use the data directory of a former member; if none is left: squall masters restore FILE".to_owned()
             }
             Self::Lives { leader, .. } => format!(
-                "ask it with --connect {leader}: a single lost disk is made good with `squall masters replace NAME`; to go back to a \
-                 backup, stop all masters first"
+                "reach the cluster with --connect {leader}; recover from a single lost disk with `squall masters \
+                 replace NAME`; to restore a backup, stop all masters first"
             ),
-            Self::OtherCluster { .. } => {
-                "correct the list of masters, or take the disk or the backup of that cluster".to_owned()
-            }
+            Self::OtherCluster { .. } => "correct the list of masters, or use that cluster's disk or backup".to_owned(),
             Self::NotMade { .. } | Self::NotKept { .. } => {
-                "see who may write there, and whether the disk has room".to_owned()
+                "check the directory's permissions and the free disk space".to_owned()
             }
             Self::Disk(error) => error.next_step().to_owned(),
             Self::Log(reason) => reason.next_step(),

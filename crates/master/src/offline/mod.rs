@@ -1,8 +1,7 @@
-//! What is done to a master's disk while no master runs on it: a cluster's next life is begun, out of a backup or of one survivor's disk.
+//! Disaster recovery on a stopped master: starts a new cluster epoch from a backup or from a surviving disk.
 //!
-//! Invariants: nothing is written before all that can speak against it was looked at; what is written takes the place of what was there in
-//! one step, or not at all; the new life has a raft id, an epoch, revisions and assignments that no earlier one can have had; and while
-//! other members of the cluster have a leader, none is begun.
+//! Invariants: all checks run before the first write; the data is replaced atomically; the new Raft id, epoch,
+//! revisions and assignments cannot collide with earlier ones; recovery is refused while other members have a leader.
 
 mod disk;
 mod error;
@@ -155,7 +154,7 @@ impl Offline<'_> {
     async fn begin(&self, found: Found, by: Rebirth) -> Result<Begun, OfflineError> {
         let Found { disk, members: before, term, state, heard } = found;
         let (name, address) = (self.name(), self.address());
-        let id = RaftId::new(self.env.random.number() | 1).expect("an odd number isn't 0");
+        let id = RaftId::new(self.env.random.number() | 1).expect("an odd number is not 0");
         let packages = packages(self, &state).await?;
         let known_until = state.now();
         let birth = Birth {

@@ -1,4 +1,4 @@
-//! The cluster's other masters: while they have a leader nothing is lost that a rebirth could bring back, and much that it would take away.
+//! Queries the other masters before disaster recovery, which would discard committed data if they still have a leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Copies of packages: on a majority's disks before an upload is answered, on all disks soon after, on none when nothing needs them.
+//! Replicates packages to a majority before an upload returns and to all masters later, and deletes unused copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use squall_types::cluster::{BlobId, RaftId};
 use squall_types::codes;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::blobs::{BlobError, Kept};
-use crate::core::{Core, Wish};
+use crate::blobs::{BlobError, StoredBlob};
+use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
-use crate::gate::FORWARDED;
+use crate::middleware::FORWARDED;
 
 /// How long the others may take to fetch what was uploaded.
 const SPREAD: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ pub(super) async fn known(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
 }
 
 /// Brings a package that is here onto a majority's disks, and into the index.
-pub(super) async fn spread(core: &Arc<Core>, by: Wish, id: BlobId, size: u64) -> Answer<()> {
+pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size: u64) -> Answer<()> {
     let (others, voters) = {
         let state = core.read();
         let voters: Vec<_> =
@@ -85,7 +85,7 @@ pub(super) async fn spread(core: &Arc<Core>, by: Wish, id: BlobId, size: u64) ->
             match asked.next().await {
                 Some((member, Ok(()))) => drop(held_by.insert(member)),
                 Some((member, Err(fault))) => {
-                    tracing::warn!("{member} did not fetch package {}: {}", id.short(), fault.failure().cause);
+                    tracing::warn!("{member} failed to fetch package {}: {}", id.short(), fault.failure().cause);
                 }
                 None => break,
             }
@@ -97,23 +97,23 @@ pub(super) async fn spread(core: &Arc<Core>, by: Wish, id: BlobId, size: u64) ->
         return Err(too_few(id, held_by.len(), needed));
     }
     let command = Command::StoreBlob { id, size, held_by };
-    core.decide(core.afresh(by), command).await.map(|_| ())
+    core.decide(core.renewed(by), command).await.map(|_| ())
 }
 
 /// Has a member fetch a package from here.
 async fn ask(core: &Core, member: RaftId, id: BlobId, size: u64) -> Answer<()> {
-    let address = core.address_of(member).ok_or_else(|| Fault::field("member", "it is none any more"))?;
+    let address = core.address_of(member).ok_or_else(|| Fault::field("member", "no longer a member of the cluster"))?;
     let request = FetchRequest { id: id.to_string(), size, from: core.me.address.clone() };
     let fetched = PackagesClient::new(core.peers.channel(&address)).fetch(request).await;
     fetched.map(|_| ()).map_err(|status| {
         let cause = status.message().to_owned();
-        Fault::new(status.code(), codes::BLOB_ON_TOO_FEW_DISKS, cause, "see that master's log")
+        Fault::new(status.code(), codes::BLOB_ON_TOO_FEW_DISKS, cause, "check that master's log")
     })
 }
 
 fn too_few(id: BlobId, held: usize, needed: usize) -> Fault {
-    let cause = format!("package {} is on {held} disks, and has to be on {needed}", id.short());
-    let next_step = "see squall masters: a majority has to run, and to have room on their disks; then try again";
+    let cause = format!("package {} is stored on {held} of the required {needed} masters", id.short());
+    let next_step = "check `squall masters`: a majority must be running and have free disk space; then try again";
     Fault::new(tonic::Code::Unavailable, codes::BLOB_ON_TOO_FEW_DISKS, cause, next_step)
 }
 
@@ -135,8 +135,8 @@ pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Ans
 }
 
 fn broken(id: BlobId, from: &str, status: &tonic::Status) -> Fault {
-    let cause = format!("package {} can't be fetched from {from}: {}", id.short(), status.message());
-    Fault::new(tonic::Code::Unavailable, codes::BLOB_MISSING, cause, "see that master's log and its disk")
+    let cause = format!("cannot fetch package {} from {from}: {}", id.short(), status.message());
+    Fault::new(tonic::Code::Unavailable, codes::BLOB_MISSING, cause, "check that master's log and disk")
 }
 
 /// A package that is on other masters' disks and not on this one's yet, straight from one of them.
@@ -217,7 +217,7 @@ async fn copy(core: &Core, missing: Missing) -> bool {
         Err(fault) => Err(fault),
     };
     if let Err(fault) = &held {
-        tracing::debug!("{member} still lacks package {}: {}", id.short(), fault.failure().cause);
+        tracing::debug!("{member} is still missing package {}: {}", id.short(), fault.failure().cause);
     }
     held.is_ok()
 }
@@ -228,8 +228,8 @@ struct Idle(BTreeMap<BlobId, (u64, Instant)>);
 
 impl Idle {
     /// Takes in what lies there now. Says what has for long.
-    fn old(&mut self, now: Instant, idle: &[Kept]) -> Vec<BlobId> {
-        let known = |kept: &Kept| self.0.get(&kept.id).filter(|(size, _)| *size == kept.size).copied();
+    fn old(&mut self, now: Instant, idle: &[StoredBlob]) -> Vec<BlobId> {
+        let known = |kept: &StoredBlob| self.0.get(&kept.id).filter(|(size, _)| *size == kept.size).copied();
         let idle = idle.iter().map(|kept| (kept.id, known(kept).unwrap_or((kept.size, now)))).collect();
         self.0 = idle;
         let old = self.0.iter().filter(|(_, (_, since))| now.duration_since(*since) >= KEPT);
@@ -246,7 +246,7 @@ pub(crate) async fn sweep(core: Arc<Core>) {
     loop {
         rounds.tick().await;
         if let Err(error) = core.blobs.look().await {
-            tracing::warn!(code = %error.code(), "the packages on this master's disk can't be looked through: {error}");
+            tracing::warn!(code = %error.code(), "cannot scan this master's package store: {error}");
         }
         let mut here = core.blobs.list();
         {
@@ -256,12 +256,12 @@ pub(crate) async fn sweep(core: Arc<Core>) {
         let now = Instant::now();
         for id in unnamed.old(now, &here) {
             match core.blobs.remove(id).await {
-                Ok(()) => tracing::info!("package {} is no longer needed, and was removed", id.short()),
-                Err(error) => tracing::warn!(code = %error.code(), "package {} can't be removed: {error}", id.short()),
+                Ok(()) => tracing::info!("removed unused package {}", id.short()),
+                Err(error) => tracing::warn!(code = %error.code(), "cannot remove package {}: {error}", id.short()),
             }
         }
         for id in broken_off.old(now, &core.blobs.broken_off()) {
-            tracing::info!("the upload of package {} broke off long ago: what had come is given up", id.short());
+            tracing::info!("discarding the abandoned upload of package {}", id.short());
             core.blobs.give_up(id).await;
         }
     }
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn what_lies_on_the_disk_for_nothing_is_old_once_it_has_not_grown_for_long() {
         let (mut idle, begun) = (Idle::default(), Instant::now());
-        let kept = |number, size| Kept { id: blob(number), size };
+        let kept = |number, size| StoredBlob { id: blob(number), size };
         let half = KEPT / 2;
         assert_eq!(idle.old(begun, &[kept(1, 10), kept(2, 10), kept(3, 10)]), []);
         assert_eq!(idle.old(begun + half, &[kept(1, 10), kept(2, 11)]), []);

@@ -1,6 +1,6 @@
-//! Packages on their way between callers' streams, this master's disk, and the other masters' disks.
+//! Transfers packages between clients, this master's store and other masters.
 //!
-//! Invariant: the index names a package only once a majority of the voters has it on disk.
+//! Invariant: a package enters the index only after a majority of voters has stored it.
 
 mod copies;
 mod parts;
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use squall_types::cluster::BlobId;
 
 use crate::blobs::BlobError;
-use crate::core::{Core, Wish};
+use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
 use parts::Part;
 
 /// Takes a package from a caller's stream, unless the cluster has it: then nothing of it needs come.
 pub(crate) async fn put_unless_there<T: Part>(
     core: &Arc<Core>,
-    by: Wish,
+    by: ProposalMeta,
     id: BlobId,
     size: u64,
     parts: &mut Parts<T>,
@@ -41,7 +41,7 @@ struct Upload {
 }
 
 /// Takes a package from a caller's stream. Returns once a majority has it.
-async fn put<T: Part>(core: &Arc<Core>, by: Wish, upload: Upload, parts: &mut Parts<T>) -> Answer<u64> {
+async fn put<T: Part>(core: &Arc<Core>, by: ProposalMeta, upload: Upload, parts: &mut Parts<T>) -> Answer<u64> {
     let Upload { id, size, offset } = upload;
     if core.blobs.size(id) != Some(size) {
         let mut upload = core.blobs.upload(id, size, offset).await?;

@@ -1,4 +1,4 @@
-//! A caller's stream of a header and then bytes.
+//! Reads a client stream that consists of a header followed by chunks.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl<T: Part> Parts<T> {
     pub(crate) async fn header(&mut self) -> Answer<T::Header> {
         match self.next().await? {
             Some(Split::Header(header)) => Ok(header),
-            Some(Split::Chunk(_)) | None => Err(Fault::field("part", "the first message has the header")),
+            Some(Split::Chunk(_)) | None => Err(Fault::field("part", "the first message must contain the header")),
         }
     }
 
@@ -66,7 +66,7 @@ impl<T: Part> Parts<T> {
     pub(crate) async fn chunk(&mut self) -> Answer<Option<Bytes>> {
         match self.next().await? {
             Some(Split::Chunk(chunk)) => Ok(Some(chunk)),
-            Some(Split::Header(_)) => Err(Fault::field("part", "only the first message has a header")),
+            Some(Split::Header(_)) => Err(Fault::field("part", "only the first message may contain a header")),
             None => Ok(None),
         }
     }
@@ -74,8 +74,8 @@ impl<T: Part> Parts<T> {
     async fn next(&mut self) -> Answer<Option<Split<T::Header>>> {
         let message = tokio::time::timeout(PATIENCE, self.0.message()).await;
         let message =
-            message.map_err(|_| Fault::field("part", format!("nothing came for {} s", PATIENCE.as_secs())))?;
-        match message.map_err(|status| Fault::field("part", format!("the stream broke: {}", status.message())))? {
+            message.map_err(|_| Fault::field("part", format!("no data received for {} s", PATIENCE.as_secs())))?;
+        match message.map_err(|status| Fault::field("part", format!("the stream failed: {}", status.message())))? {
             None => Ok(None),
             Some(message) => message.split().map(Some).ok_or_else(|| Fault::field("part", "the message is empty")),
         }

@@ -1,4 +1,4 @@
-//! The service `Blobs`, and the masters' own `Packages`.
+//! The public `Blobs` gRPC service and the internal `Packages` service.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{Parts, Upload, copies, put};
 use crate::blobs::{BlobError, Download};
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
-use crate::gate::FORWARDED;
+use crate::middleware::FORWARDED;
 use crate::services::read;
 use crate::tokens::{Caller, Denied};
 
@@ -34,7 +34,7 @@ impl Blobs for BlobsService {
         &self,
         request: Request<Streaming<v1::PutBlobRequest>>,
     ) -> Result<Response<v1::PutBlobResponse>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let mut parts = Parts::new(request.into_inner());
         let header = parts.header().await?;
         let id: BlobId = read::parsed("header.id", &header.id)?;
@@ -49,7 +49,7 @@ impl Blobs for BlobsService {
         if header.offset != 0 && header.offset != received {
             return Ok(Response::new(v1::PutBlobResponse { id: id.to_string(), size: header.size, received }));
         }
-        let by = self.0.on_behalf_of(passage);
+        let by = self.0.on_behalf_of(context);
         let upload = Upload { id, size: header.size, offset: header.offset };
         let received = put(&self.0, by, upload, &mut parts).await?;
         Ok(Response::new(v1::PutBlobResponse { id: id.to_string(), size: header.size, received }))
@@ -57,7 +57,7 @@ impl Blobs for BlobsService {
 
     async fn get(&self, request: Request<v1::GetBlobRequest>) -> Result<Response<Chunks>, Status> {
         let forwarded = request.metadata().contains_key(FORWARDED);
-        let caller = read::passage(&request)?.caller;
+        let caller = read::context(&request)?.caller;
         let request = request.into_inner();
         let id: BlobId = read::parsed("id", &request.id)?;
         self.may_have(&caller, id).await?;
@@ -77,7 +77,7 @@ impl Blobs for BlobsService {
     }
 
     async fn list(&self, request: Request<v1::ListBlobsRequest>) -> Result<Response<v1::ListBlobsResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
+        let stale = read::context(&request)?.stale;
         if !stale {
             self.0.barrier().await?;
         }
@@ -120,7 +120,7 @@ fn runs(state: &State, worker: &WorkerName, id: BlobId) -> bool {
 
 /// Nobody has it, as far as the cluster knows.
 fn unknown(id: BlobId) -> Fault {
-    let next_step = "squall blobs lists what the cluster has; what nothing refers to is collected after an hour";
+    let next_step = "list packages with `squall blobs`; unreferenced packages are deleted after an hour";
     Fault::new(tonic::Code::NotFound, codes::UNKNOWN_BLOB, Refusal::UnknownBlob(id), next_step)
 }
 

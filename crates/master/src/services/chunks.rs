@@ -1,4 +1,4 @@
-//! Bytes, cut into messages.
+//! Splits bytes into a stream of messages.
 
 use std::pin::Pin;
 

@@ -1,4 +1,4 @@
-//! The service `Cluster`.
+//! The `Cluster` gRPC service: status, events, and administration of masters, workers and tokens.
 
 use std::sync::Arc;
 
@@ -9,11 +9,12 @@ use squall_types::codes;
 use tonic::{Request, Response, Status};
 
 use super::watch::{self, Events};
-use super::{chunks, members, read, show, why};
-use crate::core::{Core, Wish};
+use super::{chunks, members, read, why};
+use crate::convert;
+use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
-use crate::health::Known;
-use crate::leading::Flows;
+use crate::health::ClusterSnapshot;
+use crate::soft_state::Flows;
 use crate::tokens::Secret;
 
 /// Answers what operators ask about the cluster itself.
@@ -26,15 +27,15 @@ impl ClusterService {
         request: Request<T>,
         command: impl FnOnce(T) -> Answer<(Option<v1::Mutation>, Command)>,
     ) -> Result<Response<v1::Applied>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let (mutation, command) = command(request.into_inner())?;
-        let outcome = self.0.decide(read::wish(mutation, passage)?, command).await?;
-        Ok(Response::new(show::applied(&outcome)))
+        let outcome = self.0.decide(read::meta(mutation, context)?, command).await?;
+        Ok(Response::new(convert::applied(&outcome)))
     }
 
     /// Shows what is known: to a linearizable read if there is a leader, as of now and marked if there is none.
     // A closure: what a method's own name stands for is not general enough in lifetimes.
-    async fn known<T>(&self, stale: bool, show: impl FnOnce(&Known<'_>) -> T) -> Answer<T> {
+    async fn known<T>(&self, stale: bool, show: impl FnOnce(&ClusterSnapshot<'_>) -> T) -> Answer<T> {
         let view = if stale {
             None
         } else {
@@ -43,9 +44,9 @@ impl ClusterService {
         };
         let raft = self.0.log.status().borrow().clone();
         // Before the state is read: it looks there too, and who waits to write would stop both.
-        let now = self.0.own_time();
+        let now = self.0.cluster_time();
         let state = self.0.read();
-        Ok(show(&Known { me: &self.0.me, state: &state, raft: &raft, view: view.as_ref(), stale, now }))
+        Ok(show(&ClusterSnapshot { me: &self.0.me, state: &state, raft: &raft, view: view.as_ref(), stale, now }))
     }
 
     fn named(&self, name: &str) -> Answer<RaftId> {
@@ -54,21 +55,21 @@ impl ClusterService {
     }
 
     /// To whom leadership was transferred by this request before, if it was.
-    async fn transferred(&self, wish: &Wish) -> Answer<Option<RaftId>> {
+    async fn transferred(&self, meta: &ProposalMeta) -> Answer<Option<RaftId>> {
         self.0.barrier().await?;
         let state = self.0.read();
-        let Some(revision) = state.answered(wish.request, self.0.env.clock.now())? else { return Ok(None) };
+        let Some(revision) = state.answered(meta.request, self.0.env.clock.now())? else { return Ok(None) };
         let mut events = state.events_since(revision)?;
         let to = events.find_map(|event| match event.what {
-            What::Audited(Audit::LeadershipTransferred { to }) if event.request == Some(wish.request) => Some(to),
+            What::Audited(Audit::LeadershipTransferred { to }) if event.request == Some(meta.request) => Some(to),
             _ => None,
         });
         Ok(Some(to.unwrap_or(self.0.me.id)))
     }
 
     /// Puts on record what has been done without a command.
-    async fn audit(&self, passage: crate::gate::Passage, audit: Audit) -> Answer<()> {
-        self.0.decide(self.0.on_behalf_of(passage), Command::Audit(audit)).await.map(|_| ())
+    async fn audit(&self, context: crate::request_context::RequestContext, audit: Audit) -> Answer<()> {
+        self.0.decide(self.0.on_behalf_of(context), Command::Audit(audit)).await.map(|_| ())
     }
 }
 
@@ -78,15 +79,15 @@ impl Cluster for ClusterService {
     type BackupStream = chunks::Chunks<v1::BackupChunk>;
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
-        let status = self.known(stale, |known: &Known<'_>| known.status()).await?;
+        let stale = read::context(&request)?.stale;
+        let status = self.known(stale, |known: &ClusterSnapshot<'_>| known.status()).await?;
         let (now_ms, release) = (self.0.env.clock.now().get(), env!("CARGO_PKG_VERSION").to_owned());
         Ok(Response::new(v1::StatusResponse { now_ms, release, ..status }))
     }
 
     async fn workers(&self, request: Request<v1::WorkersRequest>) -> Result<Response<v1::WorkersResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
-        Ok(Response::new(self.known(stale, |known: &Known<'_>| known.workers()).await?))
+        let stale = read::context(&request)?.stale;
+        Ok(Response::new(self.known(stale, |known: &ClusterSnapshot<'_>| known.workers()).await?))
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -96,7 +97,7 @@ impl Cluster for ClusterService {
     async fn undrain(&self, request: Request<v1::UndrainRequest>) -> Result<Response<v1::Applied>, Status> {
         let worker: WorkerName = read::parsed("worker", &request.get_ref().worker)?;
         let opened = self.change(request, |it| Ok((it.mutation, Command::Undrain(worker.clone())))).await?;
-        let now = self.0.own_time();
+        let now = self.0.cluster_time();
         let quarantine = self.0.read().worker(&worker).and_then(|it| it.quarantine);
         // A command of its own, for masters of all releases have to make the same of the one above.
         if quarantine.is_some_and(|it| now < it.until) {
@@ -110,61 +111,61 @@ impl Cluster for ClusterService {
         let is_heard = self.0.leading()?.view().await?.is_heard(&worker);
         // What runs there speaks against it first.
         if is_heard && self.0.read().slots_on(&worker).next().is_none() {
-            let cause = format!("worker {worker} can't be forgotten: its daemon runs");
-            let next_step =
-                "it would be back at once: end it first (SIGTERM), which moves its work, and forget it then";
+            let cause = format!("cannot forget worker {worker}: its daemon is running");
+            let next_step = "stop the daemon first (SIGTERM), which migrates its executors; a running daemon would register \
+                 again at once";
             return Err(Fault::new(tonic::Code::FailedPrecondition, codes::WORKER_IN_USE, cause, next_step).into());
         }
         self.change(request, |it| Ok((it.mutation, Command::ForgetWorker(worker)))).await
     }
 
     async fn masters(&self, request: Request<v1::MastersRequest>) -> Result<Response<v1::MastersResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
-        Ok(Response::new(self.known(stale, |known: &Known<'_>| known.masters()).await?))
+        let stale = read::context(&request)?.stale;
+        Ok(Response::new(self.known(stale, |known: &ClusterSnapshot<'_>| known.masters()).await?))
     }
 
     async fn add_master(&self, request: Request<v1::AddMasterRequest>) -> Result<Response<v1::Applied>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
-        let wish = read::wish(request.mutation, passage)?;
-        Ok(Response::new(members::add(&self.0, &wish, &request.address).await?))
+        let meta = read::meta(request.mutation, context)?;
+        Ok(Response::new(members::add(&self.0, &meta, &request.address).await?))
     }
 
     async fn remove_master(&self, request: Request<v1::RemoveMasterRequest>) -> Result<Response<v1::Applied>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
-        let wish = read::wish(request.mutation, passage)?;
+        let meta = read::meta(request.mutation, context)?;
         let name = read::parsed("name", &request.name)?;
-        Ok(Response::new(members::remove(&self.0, &wish, &name).await?))
+        Ok(Response::new(members::remove(&self.0, &meta, &name).await?))
     }
 
     async fn replace_master(
         &self,
         request: Request<v1::ReplaceMasterRequest>,
     ) -> Result<Response<v1::Applied>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
-        let wish = read::wish(request.mutation, passage)?;
+        let meta = read::meta(request.mutation, context)?;
         let name = read::parsed("name", &request.name)?;
-        Ok(Response::new(members::replace(&self.0, &wish, &name).await?))
+        Ok(Response::new(members::replace(&self.0, &meta, &name).await?))
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
-        let wish = read::wish(request.mutation, passage)?;
+        let meta = read::meta(request.mutation, context)?;
         let to = if request.to.is_empty() { None } else { Some(self.named(&request.to)?) };
-        members::as_seen(&self.0, &wish)?;
-        let to = match self.transferred(&wish).await? {
+        members::as_seen(&self.0, &meta)?;
+        let to = match self.transferred(&meta).await? {
             // It is done, if this is the one that was to lead; if not, it is done again.
             Some(before) => before,
             None => {
                 let to = members::transfer_target(&self.0, to)?;
                 // Written while this master still can.
-                self.0.decide(wish, Command::Audit(Audit::LeadershipTransferred { to })).await?;
+                self.0.decide(meta, Command::Audit(Audit::LeadershipTransferred { to })).await?;
                 to
             }
         };
@@ -177,19 +178,19 @@ impl Cluster for ClusterService {
     }
 
     async fn why(&self, request: Request<v1::WhyRequest>) -> Result<Response<v1::WhyResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
+        let stale = read::context(&request)?.stale;
         let request = request.into_inner();
         let topology: TopologyName = read::parsed("topology", &request.topology)?;
         let now = self.0.env.clock.now();
         let flows =
             if stale { Flows::default() } else { self.0.leading()?.counted(Some(topology.clone())).await?.flows };
-        let why = |known: &Known<'_>| why::why(known, &topology, &request.executor, now, &flows);
+        let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows);
         Ok(Response::new(self.known(stale, why).await??))
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        let passage = read::passage(&request)?;
-        self.audit(passage, Audit::BackupTaken).await?;
+        let context = read::context(&request)?;
+        self.audit(context, Audit::BackupTaken).await?;
         self.0.barrier().await?;
         let bytes = self.0.read().encode();
         Ok(Response::new(chunks::of(bytes.into(), |data| v1::BackupChunk { data })))
@@ -199,22 +200,22 @@ impl Cluster for ClusterService {
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
         let role = read::role(request.role())?;
-        let wish = read::wish(request.mutation, passage)?;
+        let meta = read::meta(request.mutation, context)?;
         let random = &self.0.env.random;
         let secret = Secret::new(random.bytes());
         let id = TokenId::new(random.number());
         let expires_at = Some(request.expires_at_ms).filter(|at| *at > 0).map(UnixMillis::new);
         let user = read::parsed("user", &request.user)?;
         let token = NewToken { id, user, role, hash: secret.hash(), expires_at };
-        let outcome = self.0.decide(wish, Command::CreateToken(token)).await?;
+        let outcome = self.0.decide(meta, Command::CreateToken(token)).await?;
         if outcome.repeated {
             return Err(repeated_token().into());
         }
         Ok(Response::new(v1::CreateTokenResponse {
-            applied: Some(show::applied(&outcome)),
+            applied: Some(convert::applied(&outcome)),
             token: secret.reveal().to_owned(),
             id: id.to_string(),
         }))
@@ -226,9 +227,9 @@ impl Cluster for ClusterService {
         let token = |(id, token): (TokenId, &squall_control::Token)| v1::Token {
             id: id.to_string(),
             user: token.user.to_string(),
-            role: show::role(token.role).into(),
+            role: convert::role(token.role).into(),
             created_at_ms: token.created_at.get(),
-            expires_at_ms: show::millis(token.expires_at),
+            expires_at_ms: convert::millis(token.expires_at),
         };
         Ok(Response::new(v1::TokensResponse { tokens: state.tokens().map(token).collect() }))
     }
@@ -239,11 +240,11 @@ impl Cluster for ClusterService {
 }
 
 fn repeated_token() -> Fault {
-    let cause = "this request made a token before; its secret was shown then, and is nowhere any more";
+    let cause = "this request already created a token, and its secret cannot be shown again";
     Fault::new(
         tonic::Code::AlreadyExists,
         codes::TOKEN_TAKEN,
         cause,
-        "revoke that token, and ask for a new one with a new request id",
+        "revoke that token, and create another with a new request id",
     )
 }

@@ -1,4 +1,4 @@
-//! What a change costs a topology that runs, in words.
+//! Describes how a planned change disrupts a running topology.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use squall_control::{Assignment, Deployed, State};
 use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::duration;
 
-use crate::leading::is_same_tasks;
+use crate::leader::is_same_tasks;
 
 /// A new version beside the old one.
 pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> String {
@@ -14,21 +14,21 @@ pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> Strin
     let until =
         if keeps.is_zero() { "the switch".to_owned() } else { format!("{} after the switch", duration::format(keeps)) };
     format!(
-        "{}: {slots} more slot(s) until {until}; spouts stop for as long as it takes to finish what is under way, and to hand over what is kept \
-         by key; tuples that aren't done after 10 s fail",
+        "{}: {slots} more slot(s) until {until}; spouts pause while in-flight tuples finish and keyed state is \
+         transferred; tuples still in flight after 10 s fail",
         old.name(),
     )
 }
 
 /// A new version where the old one was.
 pub(crate) fn in_place(old: &Deployed) -> String {
-    format!("{}: it stands still from when its processes end until the new ones run, and begins empty", old.name())
+    format!("{}: processing stops until the new processes are running, and state starts empty", old.name())
 }
 
 /// The end of a topology.
 pub(crate) fn kill(topology: &Deployed) -> String {
     let wait = duration::format(topology.shape().checked().topology().message_timeout);
-    format!("{}: what is under way has {wait} to finish, unless the kill says otherwise", topology.name())
+    format!("{}: in-flight tuples have {wait} to finish, unless the kill sets another wait", topology.name())
 }
 
 /// Other places for executors; nothing, if none that runs has to move.
@@ -37,7 +37,8 @@ pub(crate) fn places(before: &State, after: &State, name: &TopologyName, goal: &
     let now = old.assignment().filter(|now| !now.places.is_empty())?;
     if old.current().version == new.current().version && is_same_tasks(new, now, goal) {
         let moves = goal.places.iter().filter(|(executor, slot)| now.places.get(*executor) != Some(*slot)).count();
-        let text = "executor(s) move while they run; no tuple is lost: those for them wait while what they keep by key goes over";
+        let text =
+            "executor(s) move while they run; no tuple is lost: their input waits while keyed state is transferred";
         return (moves > 0).then(|| format!("{name}: {moves} {text}"));
     }
     Some(in_place(old))
@@ -67,6 +68,6 @@ mod tests {
         let said = costs(&history, &other).unwrap();
         assert!(said.starts_with("one: ") && said.contains("move while they run"), "{said}");
         other.topology = other.topology.next();
-        assert!(costs(&history, &other).unwrap().contains("stands still"), "it is of another version");
+        assert!(costs(&history, &other).unwrap().contains("processing stops"), "it is of another version");
     }
 }

@@ -1,4 +1,4 @@
-//! What a change would do, without doing it: the change is applied to a copy of the state, and the planner is asked about that.
+//! Previews a change by applying it to a copy of the state and running the planner on the copy.
 
 use std::sync::Arc;
 
@@ -8,15 +8,17 @@ use squall_proto::v1::{self, plan_request::What};
 use squall_types::cluster::{RequestId, TopologyName, UnixMillis};
 use squall_types::codes;
 
-use super::upgrade::{self, How, Placed};
-use super::{costs, read, rebalance, show, state_moves};
+use super::upgrade::{self, Placed, UpgradeOptions};
+use super::{costs, read, rebalance, state_moves};
+use crate::convert;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
-use crate::leading::{View, planner_input, sound};
+use crate::leader::{planner_input, sound};
+use crate::soft_state::View;
 
 /// What would happen.
 pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanResponse> {
-    let _alone = core.dry_run.acquire().await.expect("nobody closes it");
+    let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
     let view = core.leading()?.view().await?;
     let (at, requests) = (core.env.clock.now(), [core.own().request, core.own().request]);
     let state = core.read().clone();
@@ -52,7 +54,7 @@ fn planned(
     apply(&mut changed, command.clone(), first, at)?;
     if let Command::Kill { name, .. } = command {
         if let Some(topology) = state.topology(&name) {
-            (ends, costs) = (ended(topology, "its topology ends"), vec![costs::kill(topology)]);
+            (ends, costs) = (ended(topology, "its topology is killed"), vec![costs::kill(topology)]);
         }
         // Its end, which is what a plan of it is to show.
         apply(&mut changed, Command::FinishKill(name), second, at)?;
@@ -85,11 +87,11 @@ struct Versioned {
     name: TopologyName,
     to: Target,
     has_program: bool,
-    how: How,
+    how: UpgradeOptions,
 }
 
 impl Versioned {
-    fn submitted(submit: Submit, has_program: bool, how: How) -> Self {
+    fn submitted(submit: Submit, has_program: bool, how: UpgradeOptions) -> Self {
         Self { name: submit.name.clone(), to: Target::Submitted(submit), has_program, how }
     }
 
@@ -106,7 +108,7 @@ impl Versioned {
 fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
     match what {
         What::Submit(header) => {
-            let how = How::of(header.options.as_ref());
+            let how = UpgradeOptions::of(header.options.as_ref());
             let has_program = !header.package.is_empty();
             let (submit, _) = read::submit(header.clone())?;
             // The package comes with the submit itself.
@@ -120,7 +122,12 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
         What::Rollback(request) => {
             let (name, to) = read::earlier(request)?;
             let has_program = upgrade::has_package(state, &name, to);
-            Ok(Some(Versioned { name, to: Target::Earlier(to), has_program, how: How::back(request.in_place) }))
+            Ok(Some(Versioned {
+                name,
+                to: Target::Earlier(to),
+                has_program,
+                how: UpgradeOptions::back(request.in_place),
+            }))
         }
         What::Kill(_) | What::Drain(_) => Ok(None),
     }
@@ -129,7 +136,8 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
 /// What a new version in place would lose.
 fn lost_in_place(state: &State, version: &Versioned) -> Vec<v1::StateMove> {
     let topology = state.topology(&version.name).filter(|_| version.how.update);
-    topology.map_or_else(Vec::new, |it| state_moves::lost(it, "its processes end first: it begins empty"))
+    topology
+        .map_or_else(Vec::new, |it| state_moves::lost(it, "the old processes stop first, so the state starts empty"))
 }
 
 /// What a rollback would do that undoes an upgrade: the new version ends, and with it what it has counted.
@@ -138,9 +146,9 @@ fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::Pla
     let Some((_, old)) = upgrade::to_undo(state, &name, to, false)? else { return Ok(None) };
     let (Some(topology), Some(beside)) = (state.topology(&name), state.beside(&name)) else { return Ok(None) };
     let new = if beside.is_new() { beside.other() } else { topology };
-    let runs = |version| format!("version {} ends, and version {version} goes on", new.current().version);
+    let runs = |version| format!("version {} stops, and version {version} continues", new.current().version);
     // Until the switch nothing has been counted in the new version.
-    let since = format!("version {old} goes on from what it kept at the switch");
+    let since = format!("version {old} resumes from its state at the switchover");
     let states = if beside.is_new() { Vec::new() } else { state_moves::lost(new, &since) };
     let (revision, moves) = (state.revision().get(), ended(new, &runs(old)));
     Ok(Some(v1::PlanResponse { revision, moves, states, ..v1::PlanResponse::default() }))
@@ -150,7 +158,7 @@ fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::Pla
 fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> Answer<v1::PlanResponse> {
     let Placed { candidate, assignment, plan } = upgrade::place(state, view, upgrade, at)?;
     if !assignment.unplaced.is_empty() {
-        let unplaced = show::count(assignment.unplaced.len());
+        let unplaced = convert::count(assignment.unplaced.len());
         return Err(Refusal::NoRoomBeside { name: upgrade.name.clone(), unplaced }.into());
     }
     let old = state.topology(&upgrade.name);
@@ -159,16 +167,16 @@ fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> An
         Target::Earlier(to) => old.and_then(|it| it.earlier_version(*to).ok()),
         Target::Submitted(_) => None,
     };
-    let again = again.map_or_else(String::new, |it| format!(", which is version {} again,", it.version));
+    let again = again.map_or_else(String::new, |it| format!(", a copy of version {},", it.version));
     let to = format!("{}{again}", candidate.current().version);
     let moved = assignment.places.iter().map(|(executor, slot)| v1::Move {
         topology: upgrade.name.to_string(),
-        component: show::component(&candidate, *executor),
+        component: convert::component(&candidate, *executor),
         first_task: executor.first.get().into(),
         last_task: executor.last.get().into(),
         from: None,
-        to: Some(show::slot(slot)),
-        reason: format!("version {to} is started beside version {from}, which ends once it does well"),
+        to: Some(convert::slot(slot)),
+        reason: format!("version {to} starts alongside version {from}, which stops once the new version is healthy"),
     });
     let mut others = plan;
     others.assignments.retain(|name, _| !name.is_beside());
@@ -197,7 +205,7 @@ fn command(what: What) -> Answer<Command> {
 
 /// What a version gives up that ends.
 fn ended(topology: &Deployed, reason: &str) -> Vec<v1::Move> {
-    let executors = show::executors(topology).into_iter().filter(|executor| executor.slot.is_some());
+    let executors = convert::executors(topology).into_iter().filter(|executor| executor.slot.is_some());
     let end = |executor: v1::Executor| v1::Move {
         topology: topology.name().to_string(),
         component: executor.component,
@@ -216,8 +224,8 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
         let Some(topology) = state.topology(name) else { continue };
         unplaced.extend(assignment.unplaced.iter().map(|(id, reason)| v1::Executor {
             slot: None,
-            reason: Some(show::unplaced(topology, *id, reason)),
-            ..show::executor(topology, *id)
+            reason: Some(convert::unplaced(topology, *id, reason)),
+            ..convert::executor(topology, *id)
         }));
     }
     let concern = |stuck: &plan::Stuck| {
@@ -227,7 +235,7 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
             health: v1::Health::Amber.into(),
             subject: format!("worker {}", stuck.slot.worker),
             code: codes::UNPLACED.to_string(),
-            cause: format!("executor {} of {} would stay there: {cause}", stuck.executor, stuck.topology),
+            cause: format!("executor {} of {} would stay on the worker: {cause}", stuck.executor, stuck.topology),
             next_step: next_step.to_owned(),
         }
     };
@@ -242,7 +250,7 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
 
 /// The component of an executor that a topology has.
 fn component_of(topology: &Deployed, it: &v1::Move) -> String {
-    let executors = show::executors(topology).into_iter();
+    let executors = convert::executors(topology).into_iter();
     let same = |executor: &v1::Executor| (executor.first_task, executor.last_task) == (it.first_task, it.last_task);
     executors.into_iter().find(same).map_or_else(String::new, |executor| executor.component)
 }
@@ -253,8 +261,8 @@ fn shown(change: &Move) -> v1::Move {
         component: change.component.as_ref().map_or_else(String::new, ToString::to_string),
         first_task: change.executor.first.get().into(),
         last_task: change.executor.last.get().into(),
-        from: change.from.as_ref().map(show::slot),
-        to: change.to.as_ref().map(show::slot),
+        from: change.from.as_ref().map(convert::slot),
+        to: change.to.as_ref().map(convert::slot),
         reason: change.reason.to_string(),
     }
 }
@@ -281,12 +289,12 @@ mod tests {
         assert!(!planned.moves.is_empty() && planned.states.is_empty(), "{planned:?}");
         for ended in planned.moves {
             assert_eq!((ended.from.map(|slot| slot.number), ended.to), (Some(1), None));
-            assert_eq!(ended.reason, "version 2 ends, and version 1 goes on");
+            assert_eq!(ended.reason, "version 2 stops, and version 1 continues");
         }
         [Stride::Drain, Stride::Hand, Stride::Switch].into_iter().for_each(|stride| history.steps("words", stride));
         let planned = undone(&history).unwrap().unwrap();
-        assert_eq!(planned.moves[0].reason, "version 2 ends, and version 1 goes on");
-        assert_eq!(planned.states[0].text, "version 1 goes on from what it kept at the switch");
+        assert_eq!(planned.moves[0].reason, "version 2 stops, and version 1 continues");
+        assert_eq!(planned.states[0].text, "version 1 resumes from its state at the switchover");
         history.steps("words", Stride::Undo(Undone::ByHand));
         assert!(undone(&history).is_err(), "it is being undone");
     }

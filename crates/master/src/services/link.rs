@@ -1,4 +1,4 @@
-//! The service `WorkerLink`: one stream from each worker, to the leader.
+//! The `WorkerLink` gRPC service: one stream between each worker and the leader.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::read;
+use crate::convert::message;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
-use crate::gate::Passage;
-use crate::leading::{Attached, Leading, Link, Said, Witnessed};
+use crate::leader_handle::{Attached, LeaderHandle, LeaderMessage, Link, Witnessed};
+use crate::request_context::RequestContext;
 use crate::tokens::{Caller, Denied};
 
 /// How long a worker may take to say who it is.
@@ -46,8 +47,8 @@ impl WorkerLink for LinkService {
     async fn link(&self, request: Request<Streaming<v1::WorkerMessage>>) -> Result<Response<Down>, Status> {
         let leading = self.0.leading()?;
         let (down, downward) = mpsc::channel(DOWN);
-        let passage = read::passage(&request)?;
-        let serving = Serving { core: self.0.clone(), leading, passage, up: request.into_inner(), down };
+        let context = read::context(&request)?;
+        let serving = Serving { core: self.0.clone(), leading, context, up: request.into_inner(), down };
         // Dropped with the stream: a worker that goes away takes this with it.
         let served = futures_util::stream::once(serving.run())
             .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
@@ -69,8 +70,8 @@ fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
 /// One worker's stream.
 struct Serving {
     core: Arc<Core>,
-    leading: Arc<Leading>,
-    passage: Passage,
+    leading: Arc<LeaderHandle>,
+    context: RequestContext,
     up: Streaming<v1::WorkerMessage>,
     down: mpsc::Sender<v1::MasterMessage>,
 }
@@ -79,7 +80,7 @@ impl Serving {
     async fn run(mut self) -> Answer<()> {
         let hello = self.hello().await?;
         let worker: WorkerName = read::parsed("hello.name", &hello.name)?;
-        may_be(&self.passage.caller, &worker)?;
+        may_be(&self.context.caller, &worker)?;
         let registration = registration(&hello)?;
         let (reports, witnessed) = (reports(&hello.reports)?, witnessed(&hello.witnessed)?);
         self.belongs(&hello)?;
@@ -94,16 +95,17 @@ impl Serving {
             () = replaced.cancelled() => Err(replaced_by_another()),
         };
         // A leader that is none any more needs not be told.
-        let _ = self.leading.say(Said::Closed(link)).await;
+        let _ = self.leading.send(LeaderMessage::Closed(link)).await;
         ended
     }
 
     async fn hello(&mut self) -> Answer<v1::Hello> {
-        let first =
-            tokio::time::timeout(HELLO, self.up.message()).await.map_err(|_| out_of_turn("a worker said no hello"))?;
+        let first = tokio::time::timeout(HELLO, self.up.message())
+            .await
+            .map_err(|_| out_of_turn("the worker did not send a hello message"))?;
         match first.ok().flatten().and_then(|message| message.kind) {
             Some(Kind::Hello(hello)) => Ok(hello),
-            Some(_) | None => Err(out_of_turn("a worker's first word was no hello")),
+            Some(_) | None => Err(out_of_turn("the worker's first message was not a hello")),
         }
     }
 
@@ -124,13 +126,13 @@ impl Serving {
             Some(known) => Err(Refusal::StaleWorker { name, known, given }.into()),
             None => {
                 let command = Command::RegisterWorker { name, registration: registration.clone() };
-                self.core.decide(self.core.on_behalf_of(self.passage.clone()), command).await
+                self.core.decide(self.core.on_behalf_of(self.context.clone()), command).await
             }
         };
         if let Err(fault) = &decided
             && fault.code() == codes::STALE_WORKER
         {
-            self.leading.say(Said::TurnedAway(worker.clone(), fault.failure().cause.clone())).await?;
+            self.leading.send(LeaderMessage::TurnedAway(worker.clone(), fault.failure().cause.clone())).await?;
         }
         decided.map(|_| ())
     }
@@ -157,8 +159,8 @@ impl Serving {
                 () = self.leading.over() => return Err(self.core.leading().err().unwrap_or_else(|| out_of_turn("another leader has taken over"))),
             };
             let Ok(Some(message)) = next else { return Ok(()) };
-            let said = match message.kind.ok_or_else(|| out_of_turn("a worker said nothing"))? {
-                Kind::Hello(_) => return Err(out_of_turn("a worker said hello twice")),
+            let said = match message.kind.ok_or_else(|| out_of_turn("the worker sent an empty message"))? {
+                Kind::Hello(_) => return Err(out_of_turn("the worker sent a second hello")),
                 Kind::Heartbeat(beat) => {
                     let settled = beat.leaving && self.leading.is_settled(&self.core.read(), &link.worker);
                     let answer = v1::MasterHeartbeat { number: beat.number, settled };
@@ -166,19 +168,15 @@ impl Serving {
                     let _ = self.down.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
                     let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
                     let concerns = beat.concerns.into_iter().take(MOST_CONCERNS).collect();
-                    Said::Beat { link: link.clone(), reports, concerns, witnessed, leaving: beat.leaving }
+                    LeaderMessage::Beat { link: link.clone(), reports, concerns, witnessed, leaving: beat.leaving }
                 }
-                Kind::Stats(stats) => Said::Stats { link: link.clone(), stats },
-                Kind::ProbeResult(result) => Said::Probed { id: result.id, answered: result.answered },
-                Kind::Goodbye(_) => Said::Goodbye(link.clone()),
+                Kind::Stats(stats) => LeaderMessage::Stats { link: link.clone(), stats },
+                Kind::ProbeResult(result) => LeaderMessage::Probed { id: result.id, answered: result.answered },
+                Kind::Goodbye(_) => LeaderMessage::Goodbye(link.clone()),
             };
-            self.leading.say(said).await?;
+            self.leading.send(said).await?;
         }
     }
-}
-
-pub(crate) fn message(kind: v1::master_message::Kind) -> v1::MasterMessage {
-    v1::MasterMessage { kind: Some(kind) }
 }
 
 pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
@@ -190,7 +188,7 @@ pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
         address: read::parsed("hello.address", &hello.address)?,
         zone: read::parsed("hello.zone", &hello.zone)?,
         tags: tags.collect::<Answer<_>>()?,
-        slots: slots.ok_or_else(|| Fault::field("hello.slots", format!("a worker has at most {MOST_SLOTS}")))?,
+        slots: slots.ok_or_else(|| Fault::field("hello.slots", format!("the limit per worker is {MOST_SLOTS}")))?,
         capacity: Capacity { cpu_percent: capacity.cpu_percent, memory_mib: capacity.memory_mib },
     })
 }
@@ -198,12 +196,12 @@ pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
 /// Slots as reported, checked.
 pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<v1::SlotReport>> {
     if reports.len() > MOST_SLOTS {
-        return Err(Fault::field("reports", format!("a worker has at most {MOST_SLOTS} slots")));
+        return Err(Fault::field("reports", format!("a worker may have at most {MOST_SLOTS} slots")));
     }
     for report in reports {
         Line::new(&report.address).map_err(|error| Fault::field("reports.address", error))?;
         if !report.certificate.is_empty() && Fingerprint::read(&report.certificate).is_none() {
-            return Err(Fault::field("reports.certificate", "it is no SHA-256"));
+            return Err(Fault::field("reports.certificate", "not a SHA-256 fingerprint"));
         }
     }
     Ok(reports.to_vec())
@@ -212,7 +210,7 @@ pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<v1::SlotReport>>
 /// What a worker says of others, checked.
 pub(super) fn witnessed(said: &[v1::Witnessed]) -> Answer<Vec<Witnessed>> {
     if said.len() > MOST_WITNESSED {
-        return Err(Fault::field("witnessed", format!("at most {MOST_WITNESSED} others are taken")));
+        return Err(Fault::field("witnessed", format!("at most {MOST_WITNESSED} workers may be listed")));
     }
     let one = |it: &v1::Witnessed| -> Answer<Witnessed> {
         let worker = read::parsed("witnessed.worker", &it.worker)?;
@@ -226,21 +224,21 @@ fn out_of_turn(cause: &str) -> Fault {
         tonic::Code::InvalidArgument,
         codes::LINK_OUT_OF_TURN,
         cause,
-        "run workers and masters of releases that fit together",
+        "run compatible releases on workers and masters",
     )
 }
 
 /// One that a worker gave up may arrive after the one that it keeps: it has to call again, for this one isn't listened to any more.
 fn replaced_by_another() -> Fault {
-    let cause = "another stream of this worker has taken the place of this one";
-    let next_step = "wait: the worker calls again";
+    let cause = "a newer stream from this worker replaced this one";
+    let next_step = "wait for the worker to reconnect";
     Fault::new(tonic::Code::Aborted, codes::LINK_OUT_OF_TURN, cause, next_step)
 }
 
 fn stranger(theirs: &str, ours: ClusterId) -> Fault {
-    let cause = format!("the worker belongs to the cluster {}, and this is {ours}", Line::lossy(theirs));
-    let next_step =
-        "give the worker the masters of its own cluster; or, to move it here, start it on an empty data directory";
+    let cause = format!("the worker belongs to cluster {}, not {ours}", Line::lossy(theirs));
+    let next_step = "configure the worker with its own cluster's masters; or, to move it to this cluster, start it on an \
+         empty data directory";
     Fault::new(tonic::Code::FailedPrecondition, codes::LINK_OUT_OF_TURN, cause, next_step)
 }
 

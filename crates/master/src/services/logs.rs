@@ -1,5 +1,4 @@
-//! What a topology's slots wrote, read from the workers where they are, and handed on as it comes. Nothing is kept here but what a slow caller
-//! lets wait.
+//! Streams a topology's logs from its workers to the caller, buffering only while the caller is slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -17,7 +16,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::{read, show};
+use super::read;
+use crate::convert;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
 
@@ -37,7 +37,7 @@ pub(crate) type Lines = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Statu
 pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<Lines> {
     let name: TopologyName = read::parsed("name", &request.name)?;
     if request.components.len() > MOST_COMPONENTS {
-        return Err(Fault::field("components", format!("at most {MOST_COMPONENTS} can be named")));
+        return Err(Fault::field("components", format!("at most {MOST_COMPONENTS} components may be listed")));
     }
     core.barrier().await?;
     {
@@ -47,7 +47,7 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
         for component in &request.components {
             if !checked.components().iter().any(|it| it.id.as_str() == component) {
                 let cause = format!("components: {name} has no component {component}");
-                let next_step = format!("squall describe {name} lists those that it has");
+                let next_step = format!("squall describe {name} lists the components");
                 return Err(Fault::new(tonic::Code::InvalidArgument, codes::BAD_REQUEST, cause, next_step));
             }
         }
@@ -85,7 +85,7 @@ impl Reading {
                         let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
                         let notice = follow(&core, &slot, way, asked, &mut marks, &lines).await.err();
                         if let Some(notice) = notice {
-                            let slot = Some(show::slot(&slot));
+                            let slot = Some(convert::slot(&slot));
                             let _ = lines.send(Ok(v1::LogsResponse { slot, notice, ..Default::default() })).await;
                         }
                         (slot, marks)
@@ -116,7 +116,7 @@ impl Reading {
 
     /// Slots where its files still are, though it may run elsewhere now: a version that was gone back from is read there. None, if only some
     /// components are wanted: which ran there isn't known any more.
-    async fn left(&self) -> Answer<Vec<(SlotId, Way)>> {
+    async fn left(&self) -> Answer<Vec<(SlotId, WorkerEndpoint)>> {
         if !self.request.components.is_empty() {
             return Ok(Vec::new());
         }
@@ -126,7 +126,7 @@ impl Reading {
             let Some(it) = self.core.read().worker(&worker).map(|it| it.registration.address.to_string()) else {
                 continue;
             };
-            let way = Way { address: it, ticket: Some(ticket) };
+            let way = WorkerEndpoint { address: it, ticket: Some(ticket) };
             let (core, topology) = (self.core.clone(), self.name.to_string());
             asked.spawn(async move {
                 let found = tokio::time::timeout(LOOK, find(&core, &way, topology)).await;
@@ -140,12 +140,12 @@ impl Reading {
     }
 
     /// The topology's slots that are wanted, each with the way to its worker.
-    async fn slots(&self) -> Answer<BTreeMap<SlotId, Way>> {
+    async fn slots(&self) -> Answer<BTreeMap<SlotId, WorkerEndpoint>> {
         let tickets = self.core.leading()?.view().await?.tickets;
         let state = self.core.read();
         // One that was killed while it was followed has none.
         let Some(topology) = state.topology(&self.name) else { return Ok(BTreeMap::new()) };
-        let way = |slot: &SlotId| Way {
+        let way = |slot: &SlotId| WorkerEndpoint {
             address: state.worker(&slot.worker).map_or_else(String::new, |it| it.registration.address.to_string()),
             ticket: tickets.get(&slot.worker).cloned(),
         };
@@ -169,9 +169,9 @@ fn wanted<'a>(topology: &'a Deployed, components: &[String]) -> BTreeSet<&'a Slo
         .collect()
 }
 
-/// How a worker's daemon is asked.
+/// Connection details of a worker's daemon.
 #[derive(Clone)]
-struct Way {
+struct WorkerEndpoint {
     address: String,
     ticket: Option<String>,
 }
@@ -219,14 +219,14 @@ fn asked(request: &v1::LogsRequest, slot: &SlotId, had: Option<&Marks>) -> ReadL
 }
 
 /// What a worker is asked, with the ticket that it wants to see; none, if there is none.
-fn with_ticket<T>(way: &Way, asked: T) -> Option<tonic::Request<T>> {
+fn with_ticket<T>(way: &WorkerEndpoint, asked: T) -> Option<tonic::Request<T>> {
     let mut request = tonic::Request::new(asked);
     request.metadata_mut().insert(slot::TICKET, way.ticket.as_deref()?.parse().ok()?);
     Some(request)
 }
 
 /// The slots of a worker where a topology's files are.
-async fn find(core: &Core, way: &Way, topology: String) -> Option<Vec<u32>> {
+async fn find(core: &Core, way: &WorkerEndpoint, topology: String) -> Option<Vec<u32>> {
     let request = with_ticket(way, FindLogs { topology })?;
     let found = SlotLogsClient::new(core.workers.channel(&way.address)).find(request).await;
     Some(found.ok()?.into_inner().numbers)
@@ -236,13 +236,13 @@ async fn find(core: &Core, way: &Way, topology: String) -> Option<Vec<u32>> {
 async fn follow(
     core: &Core,
     slot: &SlotId,
-    way: Way,
+    way: WorkerEndpoint,
     asked: ReadLogs,
     marks: &mut Marks,
     lines: &mpsc::Sender<Result<v1::LogsResponse, Status>>,
 ) -> Result<(), String> {
     let Some(request) = with_ticket(&way, asked) else {
-        return Err(format!("worker {} isn't linked to the leader", slot.worker));
+        return Err(format!("worker {} is not connected to the leader", slot.worker));
     };
     let mut client = SlotLogsClient::new(core.workers.channel(&way.address));
     let lost = |status: Status| match Failure::from_status(&status) {
@@ -257,14 +257,14 @@ async fn follow(
                 let _ = lines.send(refused).await;
                 return Ok(());
             }
-            None => return Err(format!("worker {} can't be asked: {}", slot.worker, status.message())),
+            None => return Err(format!("cannot query worker {}: {}", slot.worker, status.message())),
         },
     };
     loop {
         match chunks.message().await {
             Ok(Some(chunk)) => {
                 let source = if chunk.stderr { v1::LogSource::Stderr } else { v1::LogSource::Stdout };
-                let (slot, mark) = (Some(show::slot(slot)), chunk.mark);
+                let (slot, mark) = (Some(convert::slot(slot)), chunk.mark);
                 *marks.of(source) = mark.or(*marks.of(source));
                 let notice = String::new();
                 let some = v1::LogsResponse { slot, source: source.into(), lines: chunk.lines, notice, mark };
@@ -273,7 +273,7 @@ async fn follow(
                 }
             }
             Ok(None) => return Ok(()),
-            Err(_) => return Err(format!("worker {} has ended, or can't be reached any more", slot.worker)),
+            Err(_) => return Err(format!("worker {} has stopped or is unreachable", slot.worker)),
         }
     }
 }
@@ -305,7 +305,7 @@ mod tests {
         assert_eq!(asked(&request, &slot("w1", 3), None).tail, Some(5));
         let mark = v1::LogMark { file: 7, offset: 8 };
         let at = |source: v1::LogSource| v1::LogPlace {
-            slot: Some(show::slot(&slot("w1", 3))),
+            slot: Some(convert::slot(&slot("w1", 3))),
             source: source.into(),
             mark: Some(mark),
         };

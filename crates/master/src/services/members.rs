@@ -1,4 +1,4 @@
-//! Changing who the masters are.
+//! Handles requests that change the set of masters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use squall_types::cluster::{MasterName, RaftId, RequestId, Revision};
 use squall_types::{Code, Retry, codes, nearest};
 
 use crate::bootstrap;
-use crate::core::{Core, Leader, Wish};
+use crate::core::{Core, Leader, ProposalMeta};
 use crate::fault::{Answer, Fault};
 
 /// How long a master may take to say who it is.
@@ -26,7 +26,7 @@ pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
         let known = state.members().values().map(|member| member.seat.name.as_str());
         let meant = nearest(name.as_str(), known).map_or_else(String::new, |near| format!("; did you mean {near}?"));
         let cause = format!("there is no master {name}{meant}");
-        Fault::new(tonic::Code::NotFound, codes::NO_SUCH_MASTER, cause, "squall masters lists them")
+        Fault::new(tonic::Code::NotFound, codes::NO_SUCH_MASTER, cause, "squall masters lists the members")
     })
 }
 
@@ -39,50 +39,50 @@ enum Begun {
 }
 
 /// Looks whether a wish was fulfilled before, and whether the members are as its maker has seen them.
-async fn begin(core: &Core, wish: &Wish) -> Answer<Begun> {
+async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
     core.barrier().await?;
     // Seen before the state is: a change in between makes the members others than these.
     let members = core.log.status().borrow().members.clone();
     let state = core.read();
-    if let Some(revision) = state.answered(wish.request, core.env.clock.now())? {
+    if let Some(revision) = state.answered(meta.request, core.env.clock.now())? {
         return Ok(Begun::Done(revision));
     }
-    wish.expected.map_or(Ok(()), |expected| state.members_as_at(expected))?;
+    meta.expected.map_or(Ok(()), |expected| state.members_as_at(expected))?;
     Ok(Begun::ToDo(members))
 }
 
 /// What a change of the members is bound to; its note says whose it is, once all masters can read that.
-fn terms(core: &Core, wish: &Wish, members: Arc<Members>) -> Terms {
-    let Wish { request, actor, origin, .. } = wish.clone();
+fn terms(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> Terms {
+    let ProposalMeta { request, actor, origin, .. } = meta.clone();
     let author = Author { request, at: core.env.clock.now(), actor, origin };
     let note = if core.read().level() >= Author::LEVEL { author.encode() } else { Vec::new() };
     Terms { seen: Some(members), note }
 }
 
 /// Lets a master with an empty disk in, as a learner.
-pub(crate) async fn add(core: &Arc<Core>, wish: &Wish, address: &str) -> Answer<v1::Applied> {
-    let members = match begin(core, wish).await? {
+pub(crate) async fn add(core: &Arc<Core>, meta: &ProposalMeta, address: &str) -> Answer<v1::Applied> {
+    let members = match begin(core, meta).await? {
         Begun::Done(revision) => return Ok(repeated(revision)),
         Begun::ToDo(members) => members,
     };
     let newcomer = newcomer(core, address).await?;
-    applied(core, core.log.on_terms(terms(core, wish, members)).add_learner(newcomer).await)
+    applied(core, core.log.on_terms(terms(core, meta, members)).add_learner(newcomer).await)
 }
 
 /// Takes a master out.
-pub(crate) async fn remove(core: &Arc<Core>, wish: &Wish, name: &MasterName) -> Answer<v1::Applied> {
-    let members = match begin(core, wish).await? {
+pub(crate) async fn remove(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
+    let members = match begin(core, meta).await? {
         Begun::Done(revision) => return Ok(repeated(revision)),
         Begun::ToDo(members) => members,
     };
     let id = named(&core.read(), name)?;
-    applied(core, core.log.on_terms(terms(core, wish, members)).remove(id).await)
+    applied(core, core.log.on_terms(terms(core, meta, members)).remove(id).await)
 }
 
 /// Takes the lost disk of a master out, and its new one in. The wish is fulfilled by the second step.
-pub(crate) async fn replace(core: &Arc<Core>, wish: &Wish, name: &MasterName) -> Answer<v1::Applied> {
-    let out = Wish { request: first_step(wish.request), ..wish.clone() };
-    let begun = begin(core, wish).await;
+pub(crate) async fn replace(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
+    let out = ProposalMeta { request: first_step(meta.request), ..meta.clone() };
+    let begun = begin(core, meta).await;
     // Asked again after the first step alone: the members aren't those that its maker has seen, and the old one isn't among them.
     if !matches!(begun, Ok(Begun::Done(_))) && core.read().answered(out.request, core.env.clock.now())?.is_some() {
         return Err(half_done(name));
@@ -96,17 +96,22 @@ pub(crate) async fn replace(core: &Arc<Core>, wish: &Wish, name: &MasterName) ->
     let newcomer = newcomer(core, &address).await?;
     applied(core, core.log.on_terms(terms(core, &out, members)).remove(old).await)?;
     let left = without(core, old).await;
-    let added = core.log.on_terms(terms(core, wish, left)).add_learner(newcomer).await;
+    let added = core.log.on_terms(terms(core, meta, left)).add_learner(newcomer).await;
     applied(core, added).map_err(|fault| {
-        let cause = format!("{name} is out, and was not let in with its new disk: {}", fault.failure().cause);
+        let cause = format!("{name} was removed, but adding its replacement failed: {}", fault.failure().cause);
         let next_step = format!("squall masters add {address}");
         Fault::new(fault.failure().grpc, fault.code(), cause, next_step)
     })
 }
 
 fn half_done(name: &MasterName) -> Fault {
-    let cause = format!("{name} is out already, and was not let in with its new disk: this was cut off in between");
-    Fault::new(tonic::Code::NotFound, codes::NO_SUCH_MASTER, cause, "squall masters add HOST:PORT, where it listens")
+    let cause = format!("{name} was removed, but the request was interrupted before its replacement was added");
+    Fault::new(
+        tonic::Code::NotFound,
+        codes::NO_SUCH_MASTER,
+        cause,
+        "add the replacement by its address: squall masters add HOST:PORT",
+    )
 }
 
 /// The request of a replacement's first step: the same each time that the whole is asked for.
@@ -125,7 +130,7 @@ async fn without(core: &Core, removed: RaftId) -> Arc<Members> {
 
 async fn newcomer(core: &Arc<Core>, address: &str) -> Answer<Member> {
     if address.is_empty() || address.len() > 256 || !address.contains(':') {
-        return Err(Fault::field("address", "it is a host and a port, as master-4:7400"));
+        return Err(Fault::field("address", "expected a host and port, such as master-4:7400"));
     }
     let answer = match identify(core, address).await {
         // The connection to the master that was there before breaks with the first call; the next makes a new one.
@@ -135,8 +140,8 @@ async fn newcomer(core: &Arc<Core>, address: &str) -> Answer<Member> {
     let answer = answer.map_err(|status| unreachable(address, status.message()))?;
     let identity = bootstrap::identity(answer).map_err(|why| unreachable(address, &why.to_string()))?;
     if let Some(cluster) = identity.cluster {
-        let cause = format!("the master at {address} ({}) belongs to the cluster {cluster} already", identity.name);
-        let next_step = "if its data can go: stop it, and start it on an empty data directory";
+        let cause = format!("the master at {address} ({}) already belongs to cluster {cluster}", identity.name);
+        let next_step = "if its data is no longer needed, restart that master on an empty data directory";
         return Err(Fault::new(tonic::Code::FailedPrecondition, codes::MASTER_NOT_EMPTY, cause, next_step));
     }
     Ok(Member { id: identity.id, name: identity.name, address: address.to_owned() })
@@ -149,8 +154,9 @@ async fn identify(core: &Core, address: &str) -> Result<internal::Identity, toni
 }
 
 fn unreachable(address: &str, why: &str) -> Fault {
-    let cause = format!("the master at {address} did not say who it is: {why}");
-    let next_step = "start it there with an empty data directory, and with the others in its list of masters";
+    let cause = format!("cannot identify the master at {address}: {why}");
+    let next_step =
+        "start a master at that address, with an empty data directory and the existing members in its list of masters";
     // Whoever asks again at once gets the same answer.
     Fault::new(tonic::Code::FailedPrecondition, codes::MASTER_UNREACHABLE, cause, next_step)
 }
@@ -204,8 +210,8 @@ pub(crate) fn transfer_target(core: &Core, wanted: Option<RaftId>) -> Answer<Raf
 }
 
 /// Whether the members are as who makes a wish has seen them.
-pub(crate) fn as_seen(core: &Core, wish: &Wish) -> Answer<()> {
-    Ok(wish.expected.map_or(Ok(()), |expected| core.read().members_as_at(expected))?)
+pub(crate) fn as_seen(core: &Core, meta: &ProposalMeta) -> Answer<()> {
+    Ok(meta.expected.map_or(Ok(()), |expected| core.read().members_as_at(expected))?)
 }
 
 /// Hands leadership over. Says who leads then.

@@ -1,19 +1,17 @@
-//! The services: what comes in is checked, what is decided elsewhere is shown.
+//! The master's gRPC services, which validate requests and build responses.
 
 mod chunks;
 pub(crate) mod cluster;
 mod costs;
 mod dry_run;
-#[cfg(test)]
-mod fuzz;
 pub(crate) mod link;
 mod logs;
 mod members;
 pub(crate) mod read;
 mod rebalance;
-mod settings;
-pub(crate) mod show;
 mod state_moves;
+#[cfg(test)]
+mod tests;
 pub(crate) mod topologies;
 pub(crate) mod upgrade;
 mod watch;

@@ -1,4 +1,4 @@
-//! What comes from the network, turned into the vocabulary: nothing that isn't checked passes here.
+//! Validates request fields and converts them to domain types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -12,16 +12,20 @@ use squall_types::cluster::{BlobId, Revision, Role, TopologyName, TopologyVersio
 use squall_types::codes;
 use squall_types::topology::{Checked, Topology};
 
-use crate::core::Wish;
+use crate::core::ProposalMeta;
 use crate::fault::{Answer, Fault};
-use crate::gate::Passage;
+use crate::request_context::RequestContext;
 
 /// The most entries of a map or a list in a request.
 const MOST_ENTRIES: usize = 10_000;
 
 /// The extensions of a request that has passed the gate.
-pub(crate) fn passage<T>(request: &tonic::Request<T>) -> Answer<Passage> {
-    request.extensions().get::<Passage>().cloned().ok_or_else(|| Fault::field("call", "it came around the gate"))
+pub(crate) fn context<T>(request: &tonic::Request<T>) -> Answer<RequestContext> {
+    request
+        .extensions()
+        .get::<RequestContext>()
+        .cloned()
+        .ok_or_else(|| Fault::field("call", "the request bypassed authentication"))
 }
 
 /// A text that has a type of its own.
@@ -30,15 +34,16 @@ pub(crate) fn parsed<T: FromStr<Err: Display>>(field: &str, text: &str) -> Answe
 }
 
 /// What a mutation says of itself.
-pub(crate) fn wish(mutation: Option<v1::Mutation>, passage: Passage) -> Answer<Wish> {
-    let mutation = mutation.ok_or_else(|| Fault::field("mutation", "each call that changes something needs it"))?;
+pub(crate) fn meta(mutation: Option<v1::Mutation>, context: RequestContext) -> Answer<ProposalMeta> {
+    let mutation =
+        mutation.ok_or_else(|| Fault::field("mutation", "required for every call that changes the cluster"))?;
     let request = parsed("mutation.request_id", &mutation.request_id)?;
-    Ok(Wish {
+    Ok(ProposalMeta {
         request,
         at: None,
         expected: mutation.expected_revision.map(Revision::new),
-        actor: passage.actor,
-        origin: Some(passage.origin),
+        actor: context.actor,
+        origin: Some(context.origin),
     })
 }
 
@@ -46,7 +51,7 @@ fn few(field: &str, count: usize) -> Answer<()> {
     if count <= MOST_ENTRIES {
         Ok(())
     } else {
-        Err(Fault::field(field, format!("{count} entries; at most {MOST_ENTRIES} are taken")))
+        Err(Fault::field(field, format!("{count} entries exceed the limit of {MOST_ENTRIES}")))
     }
 }
 
@@ -72,12 +77,8 @@ pub(crate) fn submit(header: v1::SubmitHeader) -> Answer<(Submit, u64)> {
 
 pub(crate) fn topology(description: &str) -> Answer<Topology> {
     let topology: Topology = serde_json::from_str(description).map_err(|error| {
-        let cause = format!(
-            "the description can't be read as a topology, from line {}, column {} on",
-            error.line(),
-            error.column()
-        );
-        let next_step = "submit what the topology's program prints with --describe";
+        let cause = format!("invalid topology description at line {}, column {}", error.line(), error.column());
+        let next_step = "submit the output of running the topology's program with --describe";
         Fault::new(tonic::Code::InvalidArgument, codes::UNREADABLE_TOPOLOGY, cause, next_step)
     })?;
     // Decided again where it is applied; here all its problems can be told.
@@ -88,7 +89,7 @@ pub(crate) fn topology(description: &str) -> Answer<Topology> {
 /// A topology without problems, or all that it has.
 pub(crate) fn checked(topology: Topology) -> Answer<Checked> {
     topology.validate().map_err(|invalid| {
-        let next_step = "mend the topology; squall explain tells about each problem's code";
+        let next_step = "fix the topology; `squall explain` describes each error code";
         Fault::new(tonic::Code::InvalidArgument, codes::INVALID_TOPOLOGY, &invalid, next_step)
     })
 }
@@ -114,7 +115,8 @@ pub(crate) fn rebalance(request: v1::RebalanceRequest) -> Answer<Rebalance> {
     few("parallelism", request.parallelism.len())?;
     let component = |(id, executors): (String, u32)| -> Answer<(ComponentId, u32)> {
         // Components' names are as legal as topologies'.
-        TopologyName::new(&id).map_err(|_| Fault::field("parallelism", format!("{id:?} is no component's id")))?;
+        TopologyName::new(&id)
+            .map_err(|_| Fault::field("parallelism", format!("{id:?} is not a valid component id")))?;
         Ok((ComponentId::from(id.as_str()), executors))
     };
     Ok(Rebalance {
@@ -136,6 +138,6 @@ pub(crate) fn role(role: v1::TokenRole) -> Answer<Role> {
         v1::TokenRole::Read => Ok(Role::Read),
         v1::TokenRole::Operate => Ok(Role::Operate),
         v1::TokenRole::Admin => Ok(Role::Admin),
-        v1::TokenRole::Unspecified => Err(Fault::field("role", "it is one of read, operate and admin")),
+        v1::TokenRole::Unspecified => Err(Fault::field("role", "expected read, operate or admin")),
     }
 }

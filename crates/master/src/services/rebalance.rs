@@ -1,16 +1,16 @@
-//! Rebalances to more executors than there are tasks: what keeps its tasks moves while it runs, and this takes a version with more of them.
+//! Turns a rebalance to more executors than tasks into a new topology version, since live migration cannot add tasks.
 
 use std::time::Duration;
 
 use squall_control::{Deployed, Rebalance, State, Submit};
 
 use super::read;
-use super::upgrade::How;
+use super::upgrade::UpgradeOptions;
 use crate::fault::Answer;
 
 /// How a version with more tasks comes. Its program is the one that runs, so once it has the keyed state there is nothing to wait for.
-pub(crate) const fn how(in_place: bool) -> How {
-    How { update: true, in_place, keeps: Duration::ZERO }
+pub(crate) const fn how(in_place: bool) -> UpgradeOptions {
+    UpgradeOptions { update: true, in_place, keeps: Duration::ZERO }
 }
 
 /// The version of a topology that has the tasks for a rebalance; nothing, if those that it has are enough, or nothing of it can run.

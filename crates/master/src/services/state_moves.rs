@@ -1,4 +1,4 @@
-//! What a change does to what components keep by key, in numbers of key groups.
+//! Counts the key groups that a planned change transfers or drops.
 
 use squall_control::{Assignment, Deployed, State};
 use squall_proto::v1;
@@ -6,8 +6,8 @@ use squall_types::TaskId;
 use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::topology::{Keying, groups_dealt};
 
-use super::show::count;
-use crate::leading::is_same_tasks;
+use crate::convert::count;
+use crate::leader::is_same_tasks;
 
 /// The keyed components of a version.
 fn keyed(topology: &Deployed) -> impl Iterator<Item = (usize, String)> {
@@ -34,7 +34,7 @@ pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
         let text = if kept.contains(&component) {
             dropped(old, index, new)
         } else {
-            "the new version keeps nothing by key in a component of this name: it is dropped".to_owned()
+            "the state is dropped: the new version has no keyed state in a component of this name".to_owned()
         };
         state(old, component, groups(old), &text)
     };
@@ -51,7 +51,7 @@ fn dropped(old: &Deployed, index: usize, new: &Deployed) -> String {
     if gone.is_empty() {
         return String::new();
     }
-    format!("go along, but for {}: the new version has no such table, so that is dropped", gone.join(", "))
+    format!("transferred, except for {}: tables that the new version does not declare are dropped", gone.join(", "))
 }
 
 /// What comes to another slot by an assignment.
@@ -61,7 +61,7 @@ pub(crate) fn moved(before: &State, after: &State, name: &TopologyName, goal: &A
         return Vec::new();
     };
     if !is_same_tasks(new, now, goal) {
-        return lost(old, "the topology gets other tasks, so its processes are started anew: it begins empty");
+        return lost(old, "the topology's tasks change, so its processes restart and the state starts empty");
     }
     let moved = |(index, component): (usize, String)| {
         let tasks = |of: &Deployed| of.shape().checked().tasks_of(index).iter().collect::<Vec<TaskId>>();
@@ -124,7 +124,7 @@ mod tests {
         }
         let of = |name: &str| history.state.topology(&topology(name)).unwrap();
         let said = |old: &str, new: &str| inherited(of(old), of(new)).remove(0).text;
-        assert!(said("old", "new").starts_with(r#"go along, but for "first": "#), "{}", said("old", "new"));
+        assert!(said("old", "new").starts_with(r#"transferred, except for "first": "#), "{}", said("old", "new"));
         // Programs of a release before declare none.
         assert_eq!([said("old", "old"), said("old", "before"), said("before", "new")], ["", "", ""]);
     }

@@ -1,4 +1,4 @@
-//! The service `Topologies`.
+//! The `Topologies` gRPC service: submits, inspects, changes and kills topologies.
 
 use std::sync::Arc;
 
@@ -8,12 +8,13 @@ use squall_types::cluster::TopologyName;
 use squall_types::codes;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{dry_run, logs, read, rebalance, show, upgrade};
-use crate::core::{Core, Wish};
+use super::{dry_run, logs, read, rebalance, upgrade};
+use crate::convert;
+use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
-use crate::health::recent;
-use crate::leading::Reported;
+use crate::health_issues::recent;
 use crate::packages;
+use crate::soft_state::SlotReports;
 
 /// Answers what operators ask about topologies.
 #[derive(Clone)]
@@ -25,10 +26,10 @@ impl TopologiesService {
         request: Request<T>,
         command: impl FnOnce(T) -> Answer<(Option<v1::Mutation>, Command)>,
     ) -> Result<Response<v1::Applied>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let (mutation, command) = command(request.into_inner())?;
-        let outcome = self.0.decide(read::wish(mutation, passage)?, command).await?;
-        Ok(Response::new(show::applied(&outcome)))
+        let outcome = self.0.decide(read::meta(mutation, context)?, command).await?;
+        Ok(Response::new(convert::applied(&outcome)))
     }
 
     /// What this master knows of a topology, once that is the latest; or as it is, where no master leads.
@@ -49,11 +50,11 @@ impl TopologiesService {
     }
 
     /// Submits a topology, as a version beside the one that runs where there is one, or in its place.
-    async fn submit_as(&self, wish: Wish, submit: Submit, how: upgrade::How) -> Answer<Outcome> {
+    async fn submit_as(&self, meta: ProposalMeta, submit: Submit, how: upgrade::UpgradeOptions) -> Answer<Outcome> {
         if upgrade::is_beside(&self.0.read(), &submit.name, submit.package.is_some(), how) {
-            upgrade::begin(&self.0, wish, how.to(submit.name.clone(), Target::Submitted(submit))).await
+            upgrade::begin(&self.0, meta, how.to(submit.name.clone(), Target::Submitted(submit))).await
         } else {
-            self.0.decide(wish, Command::Submit(Box::new(submit))).await
+            self.0.decide(meta, Command::Submit(Box::new(submit))).await
         }
     }
 
@@ -63,7 +64,7 @@ impl TopologiesService {
             leading.planned().await;
         }
         let state = self.0.read();
-        let mut unplaced = state.topology(name).map(show::without_place).unwrap_or_default();
+        let mut unplaced = state.topology(name).map(convert::without_place).unwrap_or_default();
         // Those that are on their way have a place.
         unplaced.retain(|it| it.reason.is_some() || state.change(name).is_none());
         unplaced
@@ -73,8 +74,8 @@ impl TopologiesService {
         // What a rollback undid made no version: the one that was there goes on.
         let current = || self.0.read().topology(name).map_or(0, |it| it.current().version.get());
         Response::new(v1::SubmitResponse {
-            applied: Some(show::applied(outcome)),
-            version: Some(show::version(outcome)).filter(|version| *version > 0).unwrap_or_else(current),
+            applied: Some(convert::applied(outcome)),
+            version: Some(convert::version(outcome)).filter(|version| *version > 0).unwrap_or_else(current),
             unplaced: self.unplaced(name).await,
             name: name.to_string(),
             beside: self.0.read().beside(name).is_some(),
@@ -84,8 +85,8 @@ impl TopologiesService {
 
 /// This master doesn't know it, and nobody knows whether that is the latest.
 fn perhaps_unknown(name: &TopologyName) -> Fault {
-    let cause = format!("no master leads, and this one knows of no topology {name}");
-    let next_step = "see squall masters: a majority of the masters has to run and reach each other";
+    let cause = format!("the masters have no leader, and topology {name} is not in this master's local state");
+    let next_step = "check `squall masters`: a majority of the masters must be running and connected";
     Fault::new(tonic::Code::Unavailable, codes::NO_LEADER_IN_TIME, cause, next_step)
 }
 
@@ -97,24 +98,24 @@ impl Topologies for TopologiesService {
         &self,
         request: Request<Streaming<v1::SubmitRequest>>,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let mut parts = packages::Parts::new(request.into_inner());
         let header = parts.header().await?;
-        let wish = read::wish(header.mutation.clone(), passage)?;
-        let how = upgrade::How::of(header.options.as_ref());
+        let meta = read::meta(header.mutation.clone(), context)?;
+        let how = upgrade::UpgradeOptions::of(header.options.as_ref());
         let (submit, size) = read::submit(header)?;
         if let Some(id) = submit.package {
-            let by = Wish { actor: wish.actor.clone(), origin: wish.origin.clone(), ..self.0.own() };
+            let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
             packages::put_unless_there(&self.0, by, id, size, &mut parts).await?;
         }
         let name = submit.name.clone();
-        let outcome = self.submit_as(wish, submit, how).await?;
+        let outcome = self.submit_as(meta, submit, how).await?;
         Ok(self.submitted(&outcome, &name).await)
     }
 
     async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
         self.0.barrier().await?;
-        let what = request.into_inner().what.ok_or_else(|| Fault::field("what", "a plan is of something"))?;
+        let what = request.into_inner().what.ok_or_else(|| Fault::field("what", "a change to plan is required"))?;
         Ok(Response::new(dry_run::plan(&self.0, what).await?))
     }
 
@@ -122,33 +123,33 @@ impl Topologies for TopologiesService {
         &self,
         request: Request<v1::ListTopologiesRequest>,
     ) -> Result<Response<v1::ListTopologiesResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
+        let stale = read::context(&request)?.stale;
         let reported = if stale {
-            Reported::default()
+            SlotReports::default()
         } else {
             self.0.barrier().await?;
             self.0.leading()?.view().await?.reported
         };
-        let now = self.0.own_time();
+        let now = self.0.cluster_time();
         let state = self.0.read();
         let recent = recent(&state, now, None);
-        let summary = |topology: &Deployed| show::judged(show::summary(topology, &reported), &recent);
+        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &reported), &recent);
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
     }
 
     async fn get(&self, request: Request<v1::GetTopologyRequest>) -> Result<Response<v1::Topology>, Status> {
-        let stale = read::passage(&request)?.stale;
-        let reported = if stale { Reported::default() } else { self.0.leading()?.view().await?.reported };
-        let (name, now) = (request.into_inner().name, self.0.own_time());
-        let show = |topology: &Deployed| v1::Topology { stale, ..show::topology(topology, &reported) };
+        let stale = read::context(&request)?.stale;
+        let reported = if stale { SlotReports::default() } else { self.0.leading()?.view().await?.reported };
+        let (name, now) = (request.into_inner().name, self.0.cluster_time());
+        let show = |topology: &Deployed| v1::Topology { stale, ..convert::topology(topology, &reported) };
         let mut answer = self.latest(&name, stale, show).await?;
         let beside = name.parse().ok().and_then(|name| self.0.read().beside(&name).cloned());
-        answer.get_mut().moving = name.parse().is_ok_and(|name| show::is_moving(&self.0.read(), &name));
-        answer.get_mut().beside = beside.map(|beside| show::beside(&beside, &reported));
+        answer.get_mut().moving = name.parse().is_ok_and(|name| convert::is_moving(&self.0.read(), &name));
+        answer.get_mut().beside = beside.map(|beside| convert::beside(&beside, &reported));
         let recent = name.parse().ok().map(|name| recent(&self.0.read(), now, Some(&name))).unwrap_or_default();
         let topology = answer.get_mut();
-        topology.summary = topology.summary.take().map(|summary| show::judged(summary, &recent));
+        topology.summary = topology.summary.take().map(|summary| convert::judged(summary, &recent));
         topology.concerns.extend(recent);
         Ok(answer)
     }
@@ -165,21 +166,21 @@ impl Topologies for TopologiesService {
         &self,
         request: Request<v1::RebalanceRequest>,
     ) -> Result<Response<v1::RebalanceResponse>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
-        let wish = read::wish(request.mutation.clone(), passage)?;
+        let meta = read::meta(request.mutation.clone(), context)?;
         let how = rebalance::how(request.in_place);
         let rebalance = read::rebalance(request)?;
         let name = rebalance.name.clone();
         let grown = rebalance::grown(&self.0.read(), &rebalance)?;
         let outcome = match grown {
-            Some(submit) => self.submit_as(wish, submit, how).await?,
-            None => self.0.decide(wish, Command::Rebalance(rebalance)).await?,
+            Some(submit) => self.submit_as(meta, submit, how).await?,
+            None => self.0.decide(meta, Command::Rebalance(rebalance)).await?,
         };
         Ok(Response::new(v1::RebalanceResponse {
-            applied: Some(show::applied(&outcome)),
+            applied: Some(convert::applied(&outcome)),
             unplaced: self.unplaced(&name).await,
-            version: show::version(&outcome),
+            version: convert::version(&outcome),
             beside: self.0.read().beside(&name).is_some(),
         }))
     }
@@ -193,27 +194,27 @@ impl Topologies for TopologiesService {
     }
 
     async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {
-        let stale = read::passage(&request)?.stale;
-        let show = |topology: &Deployed| v1::VersionsResponse { stale, ..show::versions(topology) };
+        let stale = read::context(&request)?.stale;
+        let show = |topology: &Deployed| v1::VersionsResponse { stale, ..convert::versions(topology) };
         self.latest(&request.into_inner().name, stale, show).await
     }
 
     async fn rollback(&self, request: Request<v1::RollbackRequest>) -> Result<Response<v1::SubmitResponse>, Status> {
-        let passage = read::passage(&request)?;
+        let context = read::context(&request)?;
         let request = request.into_inner();
         let (name, to) = read::earlier(&request)?;
-        let wish = read::wish(request.mutation, passage)?;
-        let how = upgrade::How::back(request.in_place);
-        let now = self.0.own_time();
+        let meta = read::meta(request.mutation, context)?;
+        let how = upgrade::UpgradeOptions::back(request.in_place);
+        let now = self.0.cluster_time();
         let undone = {
             let state = self.0.read();
-            let again = matches!(state.answered(wish.request, now), Ok(Some(_)));
+            let again = matches!(state.answered(meta.request, now), Ok(Some(_)));
             upgrade::to_undo(&state, &name, to, again)?
         };
         if let Some((since, version)) = undone {
             let command = Command::StepUpgrade { name: name.clone(), since, to: Stride::Undo(Undone::ByHand) };
-            let outcome = self.0.decide(wish, command).await?;
-            let applied = Some(show::applied(&outcome));
+            let outcome = self.0.decide(meta, command).await?;
+            let applied = Some(convert::applied(&outcome));
             let (version, unplaced) = (version.get(), Vec::new());
             let name = name.to_string();
             return Ok(Response::new(v1::SubmitResponse { applied, version, unplaced, name, beside: false }));
@@ -223,9 +224,9 @@ impl Topologies for TopologiesService {
             upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how)
         };
         let outcome = if beside {
-            upgrade::begin(&self.0, wish, how.to(name.clone(), Target::Earlier(to))).await?
+            upgrade::begin(&self.0, meta, how.to(name.clone(), Target::Earlier(to))).await?
         } else {
-            self.0.decide(wish, Command::Rollback { name: name.clone(), to }).await?
+            self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?
         };
         Ok(self.submitted(&outcome, &name).await)
     }

@@ -1,4 +1,4 @@
-//! Begins upgrades: says where a new version goes beside the one that runs, and has that decided.
+//! Starts an upgrade: places the new version alongside the running one and proposes the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,10 @@ use squall_proto::v1;
 use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
 use squall_types::codes;
 
-use crate::core::{Core, Wish};
+use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
-use crate::leading::{View, fits_alone, planned_as_it_is, planner_input, sound, stand_beside};
+use crate::leader::{fits_alone, planned_as_it_is, planner_input, sound, stand_beside};
+use crate::soft_state::View;
 
 /// How long the old version waits, unless it is asked otherwise.
 const KEEPS: Duration = Duration::from_secs(60);
@@ -20,22 +21,22 @@ const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often a new version is placed again, when what it was placed by has changed meanwhile.
 const TRIES: usize = 5;
 
-/// How a new version is to come.
+/// Options for deploying a new version.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct How {
+pub(crate) struct UpgradeOptions {
     pub update: bool,
     /// Where the old one is, which ends first.
     pub in_place: bool,
     pub keeps: Duration,
 }
 
-impl Default for How {
+impl Default for UpgradeOptions {
     fn default() -> Self {
         Self { update: false, in_place: false, keeps: KEEPS }
     }
 }
 
-impl How {
+impl UpgradeOptions {
     pub(crate) fn of(options: Option<&v1::SubmitOptions>) -> Self {
         options.map_or_else(Self::default, |options| Self {
             update: options.update,
@@ -55,7 +56,7 @@ impl How {
 }
 
 /// Whether a new version is started beside the one that runs: it is to be, it can be, and there is one that runs.
-pub(crate) fn is_beside(state: &State, name: &TopologyName, has_package: bool, how: How) -> bool {
+pub(crate) fn is_beside(state: &State, name: &TopologyName, has_package: bool, how: UpgradeOptions) -> bool {
     let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
     how.update && !how.in_place && has_package && runs && state.level() >= Supported::UPGRADES
 }
@@ -115,21 +116,21 @@ pub(crate) fn place(state: &State, view: &View, upgrade: &Upgrade, now: UnixMill
 }
 
 /// Has an upgrade begun.
-pub(crate) async fn begin(core: &Arc<Core>, wish: Wish, mut upgrade: Upgrade) -> Answer<Outcome> {
+pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upgrade) -> Answer<Outcome> {
     let mut tries = 0;
     loop {
         let view = core.leading()?.view().await?;
-        let now = core.own_time();
+        let now = core.cluster_time();
         let (state, asked) = (core.read().clone(), upgrade.clone());
         let placed = core.env.aside(move || place(&state, &view, &asked, now)).await;
         upgrade.assignment = match placed {
             Ok(placed) => Some(placed.assignment),
             // A request that was run before is answered as it was, whatever has become of that.
-            Err(_) if matches!(core.read().answered(wish.request, now), Ok(Some(_))) => None,
+            Err(_) if matches!(core.read().answered(meta.request, now), Ok(Some(_))) => None,
             Err(fault) => return Err(fault),
         };
         tries += 1;
-        match core.decide(wish.clone(), Command::Upgrade(Box::new(upgrade.clone()))).await {
+        match core.decide(meta.clone(), Command::Upgrade(Box::new(upgrade.clone()))).await {
             Err(fault) if fault.code() == codes::STALE_ASSIGNMENT && tries < TRIES => {}
             outcome => return outcome,
         }

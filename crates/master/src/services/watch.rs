@@ -1,4 +1,4 @@
-//! Events as they happen, from any revision that is still kept. Every master has the same, so a watcher may go on at another.
+//! Streams events from any retained revision. All masters have the same events, so a client can resume on any of them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use squall_types::codes;
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::show;
+use crate::convert;
 use crate::core::{Core, Leader};
 use crate::fault::{Answer, Fault};
 
@@ -48,7 +48,7 @@ enum Read {
 /// The events that a request asks for.
 pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answer<Events> {
     if request.subjects.len() > MOST_SUBJECTS {
-        return Err(Fault::field("subjects", format!("at most {MOST_SUBJECTS} can be watched at once")));
+        return Err(Fault::field("subjects", format!("at most {MOST_SUBJECTS} subjects can be watched at once")));
     }
     let next = match (request.from_oldest, request.from_revision) {
         (true, _) => core.read().oldest_event(),
@@ -115,7 +115,7 @@ impl Watcher {
                 && (self.subjects.is_empty() || self.subjects.contains(&event.subject().to_string()))
         };
         self.read =
-            read.into_iter().filter(wanted).map(|event| show::event(&state, event)).collect::<Vec<_>>().into_iter();
+            read.into_iter().filter(wanted).map(|event| convert::event(&state, event)).collect::<Vec<_>>().into_iter();
         Ok(Read::Some)
     }
 }
@@ -131,13 +131,13 @@ async fn leaderless(mut leader: watch::Receiver<Leader>) {
 }
 
 /// What a watcher does once nothing comes here any more.
-const ELSEWHERE: &str = "watch on at another master, from the revision of the last event";
+const ELSEWHERE: &str = "resume watching on another master, from the revision of the last event";
 
 fn stopping() -> Fault {
-    Fault::new(tonic::Code::Unavailable, codes::LOG_STOPPED, "this master stops", ELSEWHERE)
+    Fault::new(tonic::Code::Unavailable, codes::LOG_STOPPED, "this master is shutting down", ELSEWHERE)
 }
 
 fn cut_off() -> Fault {
-    let cause = "this master knows of no leader, and so of nothing that happens";
+    let cause = "this master has no leader, so it receives no events";
     Fault::new(tonic::Code::Unavailable, codes::NO_LEADER, cause, ELSEWHERE)
 }

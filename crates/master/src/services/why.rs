@@ -1,4 +1,4 @@
-//! Why an executor is where it is, or isn't.
+//! Explains an executor's placement, or why it is unplaced.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,15 @@ use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, TopologyName, UnixMillis};
 use squall_types::nearest;
 
-use super::show;
+use crate::convert;
 use crate::fault::{Answer, Fault};
-use crate::health::Known;
-use crate::leading::{Flows, planner_input};
+use crate::health::ClusterSnapshot;
+use crate::leader::planner_input;
+use crate::soft_state::Flows;
 
 /// What decided about the executors that are asked for: one as `count[3 5]`, those of a component, or all.
 pub(crate) fn why(
-    known: &Known<'_>,
+    known: &ClusterSnapshot<'_>,
     name: &TopologyName,
     wanted: &str,
     now: UnixMillis,
@@ -23,14 +24,14 @@ pub(crate) fn why(
 ) -> Answer<v1::WhyResponse> {
     let topology = known.state.topology(name).ok_or_else(|| Fault::from(known.state.unknown_topology(name)))?;
     let asked = |id: &ExecutorId| {
-        let component = show::component(topology, *id);
+        let component = convert::component(topology, *id);
         wanted.is_empty() || wanted == component || wanted == format!("{component}{id}") || wanted == id.to_string()
     };
     let ids: Vec<_> = topology.shape().executors().keys().copied().filter(asked).collect();
     if ids.is_empty() {
         return Err(nobody(topology, wanted));
     }
-    let executors = ids.iter().map(|id| show::executor(topology, *id)).collect();
+    let executors = ids.iter().map(|id| convert::executor(topology, *id)).collect();
     let mut lines = vec![lifecycle(topology)];
     lines.extend(decision(topology));
     let explained = match ids[..] {
@@ -40,7 +41,7 @@ pub(crate) fn why(
     lines.extend(failing(known, topology, &ids));
     match (&explained, &ids[..]) {
         (Some(explained), [id]) => {
-            let executor = format!("{}{id}", show::component(topology, *id));
+            let executor = format!("{}{id}", convert::component(topology, *id));
             lines.push(format!("{executor}: {}", explained.verdict()));
             lines.extend(explained.unit.iter().map(|unit| format!("{executor}: {unit}")));
         }
@@ -56,16 +57,16 @@ fn nobody(topology: &Deployed, wanted: &str) -> Fault {
     let shape = topology.shape();
     let components = shape.checked().components().iter().map(|it| it.id.as_str());
     let executors: Vec<_> =
-        shape.executors().keys().map(|id| format!("{}{id}", show::component(topology, *id))).collect();
+        shape.executors().keys().map(|id| format!("{}{id}", convert::component(topology, *id))).collect();
     let meant = nearest(wanted, components.chain(executors.iter().map(String::as_str)));
     let meant = meant.map_or_else(String::new, |near| format!("; did you mean {near}?"));
     let cause = format!("topology {} has no executor or component {wanted:?}{meant}", topology.name());
-    let next_step = "write an executor as squall describe lists it, like count[3 5], or name a component";
+    let next_step = "name a component, or an executor as `squall describe` lists it, such as count[3 5]";
     Fault::new(tonic::Code::NotFound, squall_types::codes::NO_SUCH_COMPONENT, cause, next_step)
 }
 
 /// The planner's word on one executor. Only the leader knows how workers are.
-fn explain(known: &Known<'_>, name: &TopologyName, id: ExecutorId, now: UnixMillis) -> Option<Explanation> {
+fn explain(known: &ClusterSnapshot<'_>, name: &TopologyName, id: ExecutorId, now: UnixMillis) -> Option<Explanation> {
     plan::explain(&planner_input(known.state, &known.view?.workers, now), name, id)
 }
 
@@ -73,7 +74,7 @@ fn considered(explained: Explanation) -> Vec<v1::Considered> {
     let Explanation { at, candidates, refused, .. } = explained;
     let candidate = |it: Candidate| v1::Considered {
         worker: it.slot.worker.to_string(),
-        slot: Some(show::slot(&it.slot)),
+        slot: Some(convert::slot(&it.slot)),
         opens: it.opens,
         here: at.as_ref() == Some(&it.slot),
         reason: it.behind.map_or_else(String::new, |behind| behind.to_string()),
@@ -90,10 +91,10 @@ fn considered(explained: Explanation) -> Vec<v1::Considered> {
 fn lifecycle(topology: &Deployed) -> String {
     let (name, version) = (topology.name(), topology.current().version);
     match topology.lifecycle() {
-        Lifecycle::Active => format!("{name}@{version} is active: it is to run"),
-        Lifecycle::Inactive => format!("{name}@{version} is inactive: it keeps its places, and its spouts are stopped"),
+        Lifecycle::Active => format!("{name}@{version} is active and should be running"),
+        Lifecycle::Inactive => format!("{name}@{version} is inactive: it keeps its slots, and its spouts are paused"),
         Lifecycle::Killed { stops_at } => {
-            format!("{name}@{version} was killed: it keeps its places until {}", stops_at.utc())
+            format!("{name}@{version} was killed: it keeps its slots until {}", stops_at.utc())
         }
     }
 }
@@ -101,11 +102,13 @@ fn lifecycle(topology: &Deployed) -> String {
 fn decision(topology: &Deployed) -> Option<String> {
     let assignment = topology.assignment()?;
     let (version, parent) = (assignment.version, assignment.parent);
-    Some(format!("assignment {version}, derived from {parent}, decides: what may stay where it is stays"))
+    Some(format!(
+        "assignment {version}, derived from {parent}, is in effect: executors keep their slots where possible"
+    ))
 }
 
 /// The workers of these executors that aren't open, a line each.
-fn troubled(known: &Known<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
+fn troubled(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
     let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
     let workers: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).map(|slot| &slot.worker).collect();
     let standing = |worker| Some((worker, view.workers.get(worker)?.standing));
@@ -114,26 +117,26 @@ fn troubled(known: &Known<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<S
 }
 
 /// The processes of these executors that don't run or fail, a line each.
-fn failing(known: &Known<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
+fn failing(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
     let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
     let slots: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).collect();
     let said = slots.into_iter().filter_map(|slot| Some((slot, view.reported.of(slot, topology.name())?)));
     let failing = said.filter(|(_, report)| report.failures > 0 || report.state() != v1::SlotState::Running);
-    failing.map(|(slot, report)| format!("slot {slot}: {}", show::process(report))).collect()
+    failing.map(|(slot, report)| format!("slot {slot}: {}", convert::process(report))).collect()
 }
 
-fn line(known: &Known<'_>, topology: &Deployed, id: ExecutorId) -> String {
-    let component = show::component(topology, id);
+fn line(known: &ClusterSnapshot<'_>, topology: &Deployed, id: ExecutorId) -> String {
+    let component = convert::component(topology, id);
     let Some(assignment) = topology.assignment() else {
-        return format!("{component}{id}: nothing is decided yet; the leader plans within a second");
+        return format!("{component}{id}: not assigned yet; the leader plans within a second");
     };
     if let Some(reason) = assignment.unplaced.get(&id) {
-        return format!("{component}{id}: it has no place: {reason}");
+        return format!("{component}{id}: unplaced: {reason}");
     }
     let Some(slot) = assignment.places.get(&id) else {
-        return format!("{component}{id}: it is newer than the assignment; the leader plans within a second");
+        return format!("{component}{id}: added after the current assignment; the leader plans within a second");
     };
     let standing = known.view.and_then(|view| view.workers.get(&slot.worker)).map_or("", |seen| seen.standing.words());
     let worker = if standing.is_empty() { String::new() } else { format!("; that worker {standing}") };
-    format!("{component}{id}: it is in slot {slot}{worker}")
+    format!("{component}{id}: placed in slot {slot}{worker}")
 }

@@ -1,9 +1,10 @@
-//! Who calls, and may they: tokens, certificates, roles.
+//! Authentication and authorisation with tokens, certificates and roles.
 //!
-//! A token is a secret of 256 random bits, shown once. The cluster keeps the SHA-256 of it and looks it up by that: what a thief could learn
-//! from the time of a look-up are bits of a hash that no secret can be made of, so the look-up needs no constant time.
+//! A token is a secret of 256 random bits, shown once. The cluster stores and looks up only its SHA-256. The lookup
+//! need not run in constant time, because timing can leak only bits of the hash.
 //!
-//! Invariants: a secret is never printed, logged or stored; a caller that shows a token is judged by the token alone.
+//! Invariants: a secret is never printed, logged or stored; if a caller presents a token, only the token determines its
+//! access.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,7 @@ impl Secret {
     pub fn new(random: [u8; 32]) -> Self {
         let mut text = PREFIX.to_owned();
         for byte in random {
-            write!(text, "{byte:02x}").expect("a string takes all text");
+            write!(text, "{byte:02x}").expect("writing to a string cannot fail");
         }
         Self(text)
     }
@@ -64,16 +65,16 @@ impl fmt::Debug for Secret {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// It says nothing of who it is.
-    #[error("this master wants to know who calls, and there is neither a token nor a certificate")]
+    #[error("authentication required: no token or certificate was provided")]
     NoCredentials,
     /// Its token is none, or not good any more.
-    #[error("the token isn't known: it is mistyped, expired or revoked")]
+    #[error("invalid token: it is mistyped, expired or revoked")]
     Unknown,
     /// Its certificate is the authority's, and names nobody.
-    #[error("the certificate is signed by this cluster's authority, and doesn't say who calls")]
+    #[error("the certificate is signed by this cluster's CA but has no valid Squall identity")]
     Nameless(#[source] NotAnIdentity),
     /// What it is may not do this.
-    #[error("{who} has the role {has}, and this takes {needs}")]
+    #[error("permission denied: {who} has the role {has}, but {needs} is required")]
     TooWeak {
         /// Who calls.
         who: String,
@@ -83,7 +84,7 @@ pub enum Denied {
         needs: Role,
     },
     /// It asks for a package of what others run.
-    #[error("{who} runs nothing from package {package}, and a worker may have only what it is to run")]
+    #[error("permission denied: {who} has no assignment that uses package {package}")]
     NotItsPackage {
         /// Who calls.
         who: String,
@@ -91,7 +92,7 @@ pub enum Denied {
         package: BlobId,
     },
     /// Only a caller of another kind may.
-    #[error("{who} is no {needs}, and only that may do this")]
+    #[error("permission denied: {who} is not authenticated as {needs}")]
     NotA {
         /// Who calls.
         who: String,
@@ -114,13 +115,13 @@ impl Denied {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::NoCredentials => "give --token (or SQUALL_TOKEN), or --cert and --key",
-            Self::Unknown => "ask an admin for another: `squall tokens create USER --role ROLE`",
+            Self::NoCredentials => "pass --token (or set SQUALL_TOKEN), or pass --cert and --key",
+            Self::Unknown => "ask an admin for a new token: `squall tokens create USER --role ROLE`",
             Self::Nameless(_) => {
-                "make one with `squall certs issue`, which writes whose it is into it; or show a token"
+                "create a certificate with `squall certs issue`, which adds the identity, or use a token"
             }
-            Self::TooWeak { .. } => "ask an admin for a token with that role, or for the deed",
-            Self::NotItsPackage { .. } => "give a token or a certificate of a user, which may read all packages",
+            Self::TooWeak { .. } => "ask an admin to run the operation, or for a token with that role",
+            Self::NotItsPackage { .. } => "use a user's token or certificate; users may read all packages",
             Self::NotA { .. } => "issue a certificate of that kind: `squall certs issue`",
         }
     }

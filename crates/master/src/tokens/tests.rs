@@ -1,3 +1,5 @@
+//! Tests of token parsing, authentication and roles.
+
 use proptest::prelude::*;
 use squall_types::cluster::Revision;
 
@@ -30,7 +32,7 @@ fn a_good_token_names_its_holder_and_role() {
         assert_eq!((caller.to_string(), caller.actor()), ("user ann".to_owned(), Some("ann".parse().unwrap())));
         assert_eq!(caller.may(Role::Operate), Ok(()));
         let denied = caller.may(Role::Admin).unwrap_err();
-        assert_eq!(denied.to_string(), "user ann has the role operate, and this takes admin");
+        assert_eq!(denied.to_string(), "permission denied: user ann has the role operate, but admin is required");
         assert_eq!((denied.code().number(), denied.is_unknown_caller()), (6203, false));
     }
 }
@@ -92,14 +94,14 @@ fn a_worker_speaks_for_itself_alone_and_no_person_for_a_daemon() {
     assert!(worker.may_be_worker(&node_1).is_ok());
     assert!(worker.may_be_worker(&node_2).is_err() && worker.may_be_master().is_err());
     let denied = worker.may(Role::Read).unwrap_err();
-    assert_eq!(denied.to_string(), "worker node-1 is no user, and only that may do this");
+    assert_eq!(denied.to_string(), "permission denied: worker node-1 is not authenticated as user");
     let master = by("squall:master:m-1");
     assert!(master.may_be_master().is_ok() && master.may_be_worker(&node_1).is_ok());
     let admin = by("squall:user:admin:bob");
     assert!(admin.may_be_master().is_err());
     assert_eq!(
         admin.may_be_worker(&node_1).unwrap_err().to_string(),
-        "user bob is no worker node-1, and only that may do this"
+        "permission denied: user bob is not authenticated as worker node-1"
     );
 }
 

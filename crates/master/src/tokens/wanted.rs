@@ -1,9 +1,10 @@
-//! A token that is asked for in a master's data directory: whoever may write there owns the master, and may have an admin's token.
+//! Requests an admin token through a file in a master's data directory. Write access there already implies full
+//! control.
 //!
-//! That is how there comes to be a first one where nobody can ask for it, and another when all are lost. The file holds no secret: only its
-//! hash. The leader finds it when it calls the roll, whichever master it lies with, and that one removes it once the token is there.
+//! This creates the first token, or a new one when all are lost. The file holds only the secret's hash. The leader
+//! finds it on any master during the member poll, and that master removes it once the token exists.
 //!
-//! Invariant: a file that others could have written is not believed.
+//! Invariant: a file that other users could have written is rejected.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -83,7 +84,7 @@ impl Wanted {
         };
         let (meta, folder) = (file.metadata()?, fs::metadata(data_dir)?);
         if meta.mode() & 0o022 != 0 || ![folder.uid(), 0].contains(&meta.uid()) {
-            let why = "others may write to it, or it belongs to someone else than the data directory";
+            let why = "the file is writable by other users, or its owner differs from the data directory's";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
         }
         let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! One master: the way of a topology from its submission to its end.
+//! Tests a topology's lifecycle on a single master.
 
 use squall_proto::{Failure, v1};
 use tonic_health::pb::HealthCheckRequest;

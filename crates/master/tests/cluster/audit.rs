@@ -1,4 +1,4 @@
-//! Who did what, and from where: of masters too, and of who may not.
+//! Tests that audit events record the actor and origin, including for denied calls.
 
 use squall_master::Env;
 use squall_master::tokens::Secret;

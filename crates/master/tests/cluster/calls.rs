@@ -1,4 +1,4 @@
-//! What comes in is checked, what was done is not done twice, and what is refused says why.
+//! Tests request validation, idempotency and error details.
 
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_proto::{Failure, v1};
@@ -182,7 +182,7 @@ async fn why_says_what_decided_in_words() {
     let request = v1::WhyRequest { topology: "words".to_owned(), executor: "count".to_owned() };
     let why = within(master.cluster().why(request)).await.unwrap().into_inner();
     assert_eq!(why.executors.len(), 1);
-    assert!(why.lines.iter().any(|line| line.starts_with("count[2 2]: it has no place")), "{:?}", why.lines);
+    assert!(why.lines.iter().any(|line| line.starts_with("count[2 2]: unplaced")), "{:?}", why.lines);
     let request = v1::WhyRequest { topology: "words".to_owned(), executor: "nobody".to_owned() };
     assert_eq!(within(master.cluster().why(request)).await.unwrap_err().code(), Code::NotFound);
 }
@@ -213,7 +213,7 @@ async fn who_has_too_much_under_way_is_refused_and_the_others_are_not() {
     let failure = Failure::from_status(&refused).unwrap();
     assert_eq!((failure.grpc, failure.code), (Code::ResourceExhausted, codes::TOO_MANY_REQUESTS));
     assert!(
-        failure.cause.contains("127.0.0.2: one address may have 2") && failure.retry == Retry::Later,
+        failure.cause.contains("127.0.0.2: the limit per address is 2") && failure.retry == Retry::Later,
         "{failure:?}"
     );
     assert_eq!(master.status().await.masters, 1, "others have room");
@@ -239,6 +239,6 @@ async fn a_message_that_never_ends_is_given_up() {
         let response = within(channel.call(request)).await.unwrap();
         let failure = Failure::from_status(&Status::from_header_map(response.headers()).unwrap()).unwrap();
         assert_eq!((failure.code, failure.retry), (codes::BAD_REQUEST, Retry::Later), "{path}: {failure:?}");
-        assert_eq!(failure.cause, "message: not all of it came in time");
+        assert_eq!(failure.cause, "message: timed out before the whole message arrived");
     }
 }

@@ -1,4 +1,4 @@
-//! A leader whose clock has run away: it harms those who ask while it leads, and nobody afterwards.
+//! Tests that a leader with a wrong clock affects only the calls made while it leads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

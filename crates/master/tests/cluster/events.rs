@@ -1,4 +1,4 @@
-//! Events: each once, from any revision that is kept.
+//! Tests that watchers receive each event once, from any retained revision.
 
 use squall_proto::{Failure, v1};
 use squall_types::codes;

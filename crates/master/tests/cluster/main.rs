@@ -1,4 +1,4 @@
-//! Masters in this process, over real gRPC on ports from the kernel.
+//! Integration tests that run masters in this process over real gRPC.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on says where")]
 

@@ -1,4 +1,4 @@
-//! Packages: what is uploaded is what it says it is, and comes back as it went.
+//! Tests package upload, verification and download.
 
 use squall_daemon::Sha256;
 use squall_proto::v1::blobs_client::BlobsClient;

@@ -1,4 +1,4 @@
-//! When a majority is lost: a cluster's next life, from a backup or from one survivor's disk.
+//! Tests disaster recovery from a backup or a surviving disk.
 
 use squall_control::{Line, State, Supported};
 use squall_master::config::MasterConfig;

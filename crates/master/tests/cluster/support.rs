@@ -1,4 +1,4 @@
-//! Masters to test, and what talks to them.
+//! Starts test masters and creates clients for them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Three masters over loopback: they form a cluster, and the loss of any one is not noticed.
+//! Tests cluster formation and failover with three masters.
 
 use std::net::TcpListener;
 

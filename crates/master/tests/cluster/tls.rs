@@ -1,4 +1,4 @@
-//! Whole masters that speak TLS with certificates of one authority, and whoever has none, or another's.
+//! Tests TLS with valid, missing and foreign certificates.
 
 use std::sync::Arc;
 

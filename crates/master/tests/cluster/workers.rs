@@ -1,4 +1,4 @@
-//! Workers' streams.
+//! Tests the streams between workers and the leader.
 
 use squall_proto::v1::master_message::Kind as Down;
 use squall_proto::v1::worker_message::Kind as Up;
@@ -43,7 +43,7 @@ async fn a_worker_whose_name_has_had_a_later_life_is_turned_away_and_named_until
     assert_eq!(Failure::from_status(&status).unwrap().code.to_string(), "SQ5011");
     let concerns = master.status().await.concerns;
     let named = concerns.iter().find(|it| it.code == "SQ5011").unwrap_or_else(|| panic!("{concerns:?}"));
-    assert!(named.subject == "worker w1" && named.next_step.contains("start it again"), "{named:?}");
+    assert!(named.subject == "worker w1" && named.next_step.contains("restart the older"), "{named:?}");
     assert!(Worker::attach(&master, v1::Hello { incarnation: 6, ..hello("w1") }).await.is_ok());
 }
 
@@ -72,7 +72,7 @@ async fn a_worker_whose_other_stream_is_listened_to_is_told_so_and_is_heard_once
     // What a worker had given up may arrive last.
     let late = Worker::attach(&master, hello("w1")).await.unwrap();
     let why = ends(lives).await;
-    assert!(why.code.to_string() == "SQ6511" && why.cause.contains("has taken the place"), "{why:?}");
+    assert!(why.code.to_string() == "SQ6511" && why.cause.contains("replaced this one"), "{why:?}");
     drop(late);
     let _again = Worker::attach(&master, hello("w1")).await.unwrap();
     assert_eq!(workers(&master).await.remove(0).state(), v1::WorkerState::Alive);

@@ -1,4 +1,4 @@
-//! Changes of the members: one at a time, each decided here and carried out once it is committed.
+//! Validates membership changes, one at a time, and applies them once committed.
 
 use std::sync::Arc;
 
@@ -144,7 +144,7 @@ pub(crate) fn carry_out(members: &mut Members, entry: &Entry, change: &ConfChang
 /// The change of members that an entry is.
 pub(crate) fn read(entry: &Entry) -> Result<ConfChangeV2, StopReason> {
     protobuf::Message::parse_from_bytes(&entry.data)
-        .map_err(|_| StopReason::Defect { what: "a committed change of members can't be read".to_owned() })
+        .map_err(|_| StopReason::Defect { what: "cannot decode a committed membership change".to_owned() })
 }
 
 fn encode(member: &Member) -> Vec<u8> {

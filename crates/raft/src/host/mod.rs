@@ -1,18 +1,16 @@
-//! The host's decisions: everything that happens to Raft, its log and the state machine, without a clock, a disk or a network.
+//! Drives Raft, its log and the state machine, without a clock, disk or network.
 //!
-//! Inputs come one by one ([`Host::step`]); a [`turn`](Host::turn) then takes out what Raft has ready: many inputs, one batch for the disk.
+//! [`Host::step`] takes one input. A [`turn`](Host::turn) then collects the results of many inputs into one disk batch.
 
 pub(crate) mod change;
-#[cfg(test)]
-mod fuzz;
 #[cfg(any(test, feature = "planted"))]
-pub(crate) mod planted;
+pub(crate) mod injected_bugs;
 mod propose;
 mod read;
 mod ready;
-#[cfg(test)]
-mod sim;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -112,7 +110,7 @@ pub(crate) enum Input<R> {
     /// Another member says that this one is none any more.
     Removed,
     /// The cluster has begun a new life without this one's members.
-    Outlived,
+    Fence,
     Written(u64),
 }
 
@@ -140,7 +138,7 @@ pub(crate) struct Host<M: StateMachine> {
     established: Option<(u64, u64)>,
     removed: bool,
     /// Whether its whole cluster is of a life that is over: then the others' word counts for nothing either.
-    outlived: bool,
+    fenced: bool,
     /// The last write handed to the disk.
     write: u64,
     in_flight: VecDeque<InFlight>,
@@ -152,7 +150,7 @@ pub(crate) struct Host<M: StateMachine> {
     transferring: Option<Transferring>,
     out: Output,
     #[cfg(any(test, feature = "planted"))]
-    planted: Option<planted::Planted>,
+    planted: Option<injected_bugs::Planted>,
 }
 
 impl<M: StateMachine> Host<M> {
@@ -173,7 +171,8 @@ impl<M: StateMachine> Host<M> {
         let index = Revision::new(log.snapshot.index);
         machine.restore(index, &image.state).map_err(StopReason::Machine)?;
         machine.members_changed(index, &image.members);
-        let damaged = || StopReason::Storage(StorageError::Damaged { what: "the log", flaw: store::Flaw::Content });
+        let damaged =
+            || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: store::Flaw::Content });
         let log = Log::restored(log).map_err(|_| damaged())?;
         Self::with(id, cluster, log, machine, Arc::new(image.members), keeping, seed)
     }
@@ -196,7 +195,7 @@ impl<M: StateMachine> Host<M> {
             raw,
             machine,
             removed: members.was_removed(id),
-            outlived: false,
+            fenced: false,
             members,
             heard_from: Arc::default(),
             keeping,
@@ -226,7 +225,7 @@ impl<M: StateMachine> Host<M> {
 
     fn campaign(&mut self) {
         if let Err(error) = self.raw.campaign() {
-            tracing::warn!(%error, "can't stand for election yet");
+            tracing::warn!(%error, "cannot start an election yet");
         }
     }
 
@@ -243,8 +242,8 @@ impl<M: StateMachine> Host<M> {
             Input::Unreachable(id) => self.raw.report_unreachable(id.get()),
             Input::SnapshotSent { to, stored } => self.snapshot_sent(to, stored),
             Input::Removed => self.leave(),
-            Input::Outlived => {
-                self.outlived = true;
+            Input::Fence => {
+                self.fenced = true;
                 self.leave();
             }
             Input::Written(number) => self.written(number),
@@ -289,7 +288,7 @@ impl<M: StateMachine> Host<M> {
 
     fn receive(&mut self, message: Message, stored: Option<oneshot::Sender<bool>>) {
         // With its vote and its disk the others of the old life would go on.
-        if self.outlived {
+        if self.fenced {
             return;
         }
         self.last_heard.insert(message.from, self.ticks);
@@ -301,7 +300,7 @@ impl<M: StateMachine> Host<M> {
         match self.raw.step(message) {
             // A message of a member that has just been removed, or of a leader that this master doesn't know yet.
             Ok(()) | Err(raft::Error::StepPeerNotFound) => {}
-            Err(error) => tracing::debug!(%error, "Raft refused a message"),
+            Err(error) => tracing::debug!(%error, "Raft rejected a message"),
         }
         if let Some((index, stored)) = snapshot.zip(stored) {
             self.await_snapshot(index, stored);
@@ -337,7 +336,7 @@ impl<M: StateMachine> Host<M> {
         if too_far {
             tracing::warn!(
                 from = format!("{:016x}", message.from),
-                "a member speaks of entries that this log never had"
+                "a member referred to entries beyond the end of this log"
             );
         }
         too_far

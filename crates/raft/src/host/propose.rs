@@ -1,4 +1,4 @@
-//! Commands under way.
+//! Tracks proposed commands until they are applied or lost.
 
 use std::collections::BTreeMap;
 

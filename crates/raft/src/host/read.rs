@@ -1,7 +1,7 @@
-//! Linearizable reads: what is committed when a read is asked must be applied before it is answered.
+//! Linearizable reads: a read returns only after everything committed before it has been applied.
 //!
-//! Raft 0.7 drops a read without a word when there is no leader, or when the leader has committed nothing in its term yet. So reads are kept
-//! here until Raft can take them, and asked again when no answer comes.
+//! Raft 0.7 silently drops a read if there is no leader, or if the leader has committed nothing in its term. This
+//! module holds reads until Raft can accept them, and retries those that get no response.
 
 use squall_types::cluster::Revision;
 
@@ -114,7 +114,7 @@ impl<M: StateMachine> Host<M> {
         }
         if let Some(number) = self.reads.issue() {
             #[cfg(any(test, feature = "planted"))]
-            if self.has(super::planted::Planted::ReadWithoutQuorum) && self.is_leader() {
+            if self.has(super::injected_bugs::Planted::ReadWithoutQuorum) && self.is_leader() {
                 self.reads.answered(number, self.applied);
                 return;
             }

@@ -1,4 +1,4 @@
-//! What Raft has ready, in the order that keeps its promises.
+//! Processes Raft's `Ready` output in the order that durability requires.
 
 use raft::Ready;
 use raft::eraftpb::{Entry, EntryType, Message};
@@ -74,7 +74,7 @@ impl<M: StateMachine> Host<M> {
         if self.hard_is_dirty && (ready.must_sync() || !batch.is_empty()) {
             batch.hard = Some(self.raw.store().hard());
             #[cfg(any(test, feature = "planted"))]
-            if self.has(super::planted::Planted::VoteNotStored) {
+            if self.has(super::injected_bugs::Planted::VoteNotStored) {
                 batch.hard = batch.hard.map(|hard| HardState { vote: 0, ..hard });
             }
             self.hard_is_dirty = false;
@@ -83,7 +83,7 @@ impl<M: StateMachine> Host<M> {
 
     fn hand_over(&mut self, batch: Batch, ready: u64, messages: Vec<Message>) {
         #[cfg(any(test, feature = "planted"))]
-        if self.has(super::planted::Planted::SkippedFsync) && batch.snapshot.is_none() {
+        if self.has(super::injected_bugs::Planted::SkippedFsync) && batch.snapshot.is_none() {
             self.write(batch);
             self.raw.on_persist_ready(ready);
             self.out.messages.extend(messages);
@@ -138,7 +138,7 @@ impl<M: StateMachine> Host<M> {
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StopReason> {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
-            debug_assert_eq!(index, self.applied + 1, "entries are applied one after the other");
+            debug_assert_eq!(index, self.applied + 1, "entries must be applied in order");
             // By its type first: a change of members that ends a joint configuration has no data.
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => self.proposals.covered(index),

@@ -1,4 +1,4 @@
-//! Snapshots: when they are taken, and what becomes of the log then.
+//! Takes snapshots and compacts the log.
 
 use bytes::Bytes;
 use raft::{SnapshotStatus, Storage as _};
@@ -24,17 +24,17 @@ impl<M: StateMachine> Host<M> {
     /// Takes a snapshot of what is applied, and forgets entries that no follower is likely to need.
     pub(super) fn take_snapshot(&mut self, conf: ConfState) {
         #[cfg(any(test, feature = "planted"))]
-        let conf = if self.has(super::planted::Planted::SnapshotWithoutConf) {
+        let conf = if self.has(super::injected_bugs::Planted::SnapshotWithoutConf) {
             conf_from_raft(&self.raw.store().initial_state().expect("it is in memory").conf_state)
         } else {
             conf
         };
         let index = self.applied;
-        let term = self.raw.store().term(index).expect("what is applied is in the log, or the snapshot's own index");
+        let term = self.raw.store().term(index).expect("the applied index is in the log or is the snapshot's index");
         let image = Image { members: (*self.members).clone(), state: self.machine.snapshot() };
         let image = Bytes::from(store::encode_image(&image));
         #[cfg(any(test, feature = "planted"))]
-        let past_followers = self.has(super::planted::Planted::LogCutPastFollower);
+        let past_followers = self.has(super::injected_bugs::Planted::LogCutPastFollower);
         let log = self.raw.mut_store();
         log.set_snapshot(index, term, conf.clone(), image.clone());
         let first = log.compact(index.saturating_sub(self.keeping.tail).max(log.last_within(self.keeping.bytes / 2)));

@@ -1,4 +1,4 @@
-//! Handing leadership over.
+//! Transfers leadership to another voter.
 
 use squall_types::cluster::RaftId;
 

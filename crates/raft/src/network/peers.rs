@@ -1,4 +1,4 @@
-//! To the peers: a bounded queue each, so that one that is slow or gone delays nobody.
+//! Sends messages to peers. Each has a bounded queue, so a slow or dead peer delays no other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,13 +165,13 @@ async fn listen(
         Ok(notices) => notices.into_inner(),
         Err(status) => {
             if !std::mem::replace(told, true) {
-                tracing::warn!("the master at {address} is not reached: {}", innermost(&status));
+                tracing::warn!("cannot reach the master at {address}: {}", innermost(&status));
             }
             return None;
         }
     };
     if std::mem::take(told) {
-        tracing::info!("the master at {address} is reached again");
+        tracing::info!("the master at {address} is reachable again");
     }
     match notices.message().await {
         Ok(Some(_)) => Some(Notice::Removed),

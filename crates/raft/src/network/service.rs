@@ -1,4 +1,4 @@
-//! From the peers: what doesn't belong here is refused before Raft sees it.
+//! Receives messages from peers, and rejects invalid or misaddressed ones before Raft sees them.
 
 use std::pin::Pin;
 
@@ -41,16 +41,16 @@ impl<R: Send + 'static> RaftService<R> {
 
     /// Who sent it, if it is meant for this master of this cluster.
     fn admit(&self, envelope: &Envelope) -> Result<Sender, Status> {
-        let from = RaftId::new(envelope.from).ok_or_else(|| Status::invalid_argument("no raft id"))?;
+        let from = RaftId::new(envelope.from).ok_or_else(|| Status::invalid_argument("missing Raft id"))?;
         if envelope.cluster_id != self.cluster.get() {
-            return Err(Status::failed_precondition("another cluster"));
+            return Err(Status::failed_precondition("cluster id mismatch"));
         }
         // Also one that means who was here before: after a rebirth of the cluster the members of its old life are told so.
         if self.status.borrow().members.was_removed(from) {
             return Ok(Sender::Removed);
         }
         if envelope.to != self.me.get() {
-            return Err(Status::not_found("another raft id listens here"));
+            return Err(Status::not_found("the master at this address has a different Raft id"));
         }
         Ok(Sender::Peer(from))
     }
@@ -62,7 +62,7 @@ impl<R: Send + 'static> RaftService<R> {
         address: Option<String>,
         snapshot: Option<(Bytes, oneshot::Sender<bool>)>,
     ) -> Result<(), Status> {
-        let message = envelope.message.ok_or_else(|| Status::invalid_argument("no message"))?;
+        let message = envelope.message.ok_or_else(|| Status::invalid_argument("missing message"))?;
         let mut message = from_wire(envelope.from, envelope.to, message)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let stored = snapshot.map(|(data, stored)| {
@@ -76,7 +76,7 @@ impl<R: Send + 'static> RaftService<R> {
     }
 
     async fn input(&self, input: Input<R>) -> Result<(), Status> {
-        self.inputs.send(input).await.map_err(|_| Status::unavailable("this master's log has stopped"))
+        self.inputs.send(input).await.map_err(|_| Status::unavailable("this master's Raft log has stopped"))
     }
 }
 
@@ -123,11 +123,11 @@ impl<R: Send + 'static> Raft for RaftService<R> {
         let mut chunks = request.into_inner();
         let first = chunks.message().await?.and_then(|chunk| chunk.part);
         let Some(snapshot_chunk::Part::Header(header)) = first else {
-            return Err(Status::invalid_argument("a snapshot begins with its header"));
+            return Err(Status::invalid_argument("a snapshot must begin with a header"));
         };
         let envelope = header.envelope.clone().unwrap_or_default();
         let Sender::Peer(from) = self.admit(&envelope)? else {
-            return Err(Status::permission_denied("no member any more"));
+            return Err(Status::permission_denied("the sender is no longer a member"));
         };
         let data = collect(&header, &mut chunks).await?;
         let (stored, durable) = oneshot::channel();
@@ -135,13 +135,13 @@ impl<R: Send + 'static> Raft for RaftService<R> {
         self.hand_on(from, envelope, address, Some((data, stored))).await?;
         // Dropped unanswered where Raft wants nothing of it.
         let stored = durable.await.unwrap_or(false);
-        let reason = if stored { "" } else { "not wanted" }.to_owned();
+        let reason = if stored { "" } else { "snapshot rejected" }.to_owned();
         Ok(Response::new(SnapshotResult { stored, reason }))
     }
 }
 
 async fn collect(header: &SnapshotHeader, chunks: &mut Streaming<SnapshotChunk>) -> Result<Bytes, Status> {
-    let mut coming = Coming::new(header)?;
+    let mut coming = IncomingSnapshot::new(header)?;
     while let Some(chunk) = chunks.message().await? {
         coming.take(chunk)?;
     }
@@ -149,14 +149,14 @@ async fn collect(header: &SnapshotHeader, chunks: &mut Streaming<SnapshotChunk>)
 }
 
 /// A snapshot that comes in pieces.
-struct Coming {
+struct IncomingSnapshot {
     size: usize,
     checksum: u64,
     /// Grows with what comes: a header is no reason to set memory aside.
     data: BytesMut,
 }
 
-impl Coming {
+impl IncomingSnapshot {
     fn new(header: &SnapshotHeader) -> Result<Self, Status> {
         let size = usize::try_from(header.size.min(LARGEST + 1)).ok().filter(|_| header.size <= LARGEST);
         let size = size.ok_or_else(|| Status::out_of_range("the snapshot is too large"))?;
@@ -165,10 +165,10 @@ impl Coming {
 
     fn take(&mut self, chunk: SnapshotChunk) -> Result<(), Status> {
         let Some(snapshot_chunk::Part::Data(bytes)) = chunk.part else {
-            return Err(Status::invalid_argument("a second header"));
+            return Err(Status::invalid_argument("duplicate snapshot header"));
         };
         if self.data.len() + bytes.len() > self.size {
-            return Err(Status::invalid_argument("the snapshot is longer than its header says"));
+            return Err(Status::invalid_argument("the snapshot exceeds the size in its header"));
         }
         self.data.extend_from_slice(&bytes);
         Ok(())
@@ -176,7 +176,7 @@ impl Coming {
 
     fn end(self) -> Result<Bytes, Status> {
         if self.data.len() != self.size || xxh3_64(&self.data) != self.checksum {
-            return Err(Status::data_loss("the snapshot is not what was sent"));
+            return Err(Status::data_loss("snapshot size or checksum mismatch"));
         }
         Ok(self.data.freeze())
     }
@@ -241,7 +241,7 @@ mod tests {
             };
             let again = second_header.then(|| snapshot_chunk::Part::Header(header.clone()));
             let parts = sent.into_iter().map(|piece| snapshot_chunk::Part::Data(piece.into())).chain(again);
-            let taken = Coming::new(&header).and_then(|mut coming| {
+            let taken = IncomingSnapshot::new(&header).and_then(|mut coming| {
                 parts.into_iter().try_for_each(|part| coming.take(SnapshotChunk { part: Some(part) }))?;
                 coming.end()
             });

@@ -1,4 +1,4 @@
-//! How records are written: a version, the record as postcard, xxh3 of both.
+//! Encodes stored records as a format version, a postcard body and an xxh3 checksum of both.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,25 +12,25 @@ const SUM: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
     /// Bytes are missing.
-    #[error("it is cut off")]
+    #[error("truncated record")]
     Short,
     /// The checksum is another.
-    #[error("its checksum is wrong")]
+    #[error("checksum mismatch")]
     Checksum,
     /// A newer release wrote it.
-    #[error("it has format {0}, and this release reads up to {FORMAT}")]
+    #[error("unsupported format {0}; this release reads up to {FORMAT}")]
     Newer(u8),
     /// The checksum is right and the content isn't.
-    #[error("its content makes no sense")]
+    #[error("invalid content")]
     Content,
     /// Entries are missing.
     #[error("entries are missing")]
     Gap,
     /// A part that must be there isn't.
-    #[error("a part of it is missing")]
+    #[error("a required record is missing")]
     Missing,
     /// More is committed than there is, or less than is in the snapshot.
-    #[error("{commit} is committed, and the log ends at {last}")]
+    #[error("the commit index is {commit}, but the log ends at {last}")]
     Commit {
         /// What is said to be committed.
         commit: u64,
@@ -38,10 +38,10 @@ pub enum Flaw {
         last: u64,
     },
     /// An entry is of a term that this master has not seen.
-    #[error("an entry is of a term that is yet to come")]
+    #[error("an entry's term is later than the current term")]
     Term,
     /// The database itself found damage.
-    #[error("the database is damaged")]
+    #[error("the database is corrupt")]
     Database,
 }
 

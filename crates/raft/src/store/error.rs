@@ -1,4 +1,4 @@
-//! What a disk can refuse, and the way out.
+//! Storage errors and their remedies.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use super::codec::Flaw;
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// What it holds can't be trusted.
-    #[error("{what} on disk can't be trusted")]
+    #[error("{what} on disk is corrupt")]
     Damaged {
         /// Which part.
         what: &'static str,
@@ -20,7 +20,7 @@ pub enum StorageError {
         flaw: Flaw,
     },
     /// It was another master's.
-    #[error("the data directory is that of master {found}, and this is {expected}")]
+    #[error("the data directory belongs to master {found}, not {expected}")]
     OtherMaster {
         /// Whose it is.
         found: MasterName,
@@ -28,7 +28,7 @@ pub enum StorageError {
         expected: MasterName,
     },
     /// A newer release wrote it.
-    #[error("a newer release has written the data directory: format {found}, and this release reads up to {known}")]
+    #[error("the data directory was written by a newer release in format {found}; this release reads up to {known}")]
     Newer {
         /// Its format.
         found: u64,
@@ -39,21 +39,21 @@ pub enum StorageError {
     #[error("the disk is full")]
     Full(#[source] io::Error),
     /// It can't be written.
-    #[error("the data directory can't be written")]
+    #[error("the data directory is not writable")]
     ReadOnly(#[source] io::Error),
     /// Another process has it open.
-    #[error("another process uses the data directory")]
+    #[error("the data directory is in use by another process")]
     InUse,
     /// It fails.
-    #[error("the disk fails")]
+    #[error("disk I/O failed")]
     Io(#[source] io::Error),
     /// The database refuses.
-    #[error("the log's database can't be used")]
+    #[error("cannot use the Raft log database")]
     Database(#[source] Box<redb::Error>),
 }
 
-const REPLACE: &str = "don't copy another master's files here: empty the data directory, start this master, and let it in with `squall masters \
-                       replace NAME`; without a majority of whole masters, see docs/operations.md";
+const REPLACE: &str = "do not copy another master's files: empty the data directory, start this master, and run \
+     `squall masters replace NAME`; if no majority of masters is intact, see docs/operations.md";
 
 impl StorageError {
     /// What an operator looks up.
@@ -73,18 +73,18 @@ impl StorageError {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Damaged { flaw: Flaw::Newer(_), .. } | Self::Newer { .. } => {
-                "start the release that wrote it, or a newer one: masters can't go back to an older release"
+                "run the release that wrote the directory, or a newer one; this data cannot be downgraded"
             }
             Self::Damaged { .. } => REPLACE,
             Self::OtherMaster { .. } => {
-                "point `data_dir` to this master's own directory, or set `name` to the one it belongs to"
+                "set `data_dir` to this master's own directory, or set `name` to the directory's master"
             }
-            Self::Full(_) => "make room on the disk and start this master again: nothing that it has promised is lost",
-            Self::ReadOnly(_) => "let this process's user write to `data_dir`, and start it again",
+            Self::Full(_) => "free disk space and restart this master; no acknowledged data was lost",
+            Self::ReadOnly(_) => "give this process's user write access to `data_dir`, then restart the master",
             Self::InUse => "stop the other process, or give this master another `data_dir`",
             Self::Io(_) | Self::Database(_) => {
-                "look into the system's log for the disk's errors; if it is failing, empty or change it, and \
-                                                let this master in with `squall masters replace NAME`"
+                "check the system log for disk errors; if the disk is failing, wipe or replace it and run \
+                 `squall masters replace NAME`"
             }
         }
     }
@@ -102,7 +102,7 @@ impl StorageError {
     pub(super) fn of_redb(error: impl Into<redb::Error>) -> Self {
         match error.into() {
             redb::Error::Io(error) => Self::of_io(error),
-            redb::Error::Corrupted(_) => Self::Damaged { what: "the log", flaw: Flaw::Database },
+            redb::Error::Corrupted(_) => Self::Damaged { what: "the Raft log", flaw: Flaw::Database },
             redb::Error::DatabaseAlreadyOpen => Self::InUse,
             redb::Error::UpgradeRequired(found) => {
                 Self::Newer { found: u64::from(found), known: u64::from(super::codec::FORMAT) }

@@ -1,4 +1,4 @@
-//! What a master's disk holds, and what makes it fit to vote from.
+//! Defines Raft's persistent data, and validates it before a master may vote.
 
 mod codec;
 mod error;
@@ -209,7 +209,7 @@ pub(crate) fn decode_image(bytes: &[u8]) -> Result<Image, StorageError> {
 impl Log {
     /// What Raft would panic at, found before it is started.
     pub(crate) fn validate(&self) -> Result<(), StorageError> {
-        let damaged = |flaw| Err(StorageError::Damaged { what: "the log", flaw });
+        let damaged = |flaw| Err(StorageError::Damaged { what: "the Raft log", flaw });
         let rising =
             self.entries.windows(2).all(|pair| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term);
         if !rising {

@@ -1,4 +1,4 @@
-//! What is on disk and is not what was written: each kind of damage is an error with a code, and none a panic.
+//! Checks that every kind of disk corruption yields an error code and never a panic.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Who writes: a thread of its own in production, a task in a simulation.
+//! Writes batches to disk, on a dedicated thread in production and on a task in simulation.
 
 use std::io;
 use std::sync::mpsc;

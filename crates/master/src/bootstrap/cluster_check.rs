@@ -1,0 +1,121 @@
+//! Checks that this master's data belongs to the same cluster and epoch as the listed masters.
+//!
+//! Without the check, a master with a copied or misplaced disk would wait forever for its members, and a majority from
+//! an old epoch could keep running alongside the recovered cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use squall_types::cluster::{ClusterId, Epoch};
+
+use super::LocalMaster;
+use super::core::Identity;
+use super::search::ask;
+use crate::core::Core;
+use crate::error::NodeError;
+
+/// How often all are asked, while no leader of this master's cluster is known.
+const ROUND: Duration = Duration::from_secs(2);
+/// How often, while there is one.
+const LED: Duration = Duration::from_secs(5);
+/// So many have to say the same: of two that differ, neither can tell which is the stray.
+const FEWEST: usize = 2;
+
+/// Asks for as long as the master runs; ends if the listed masters belong to another cluster.
+pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
+    loop {
+        let asked = others(core, me).into_iter().map(|at| async move { (ask(&core.peers, &at, me).await, at) });
+        let answers = futures_util::future::join_all(asked).await;
+        let answers: Vec<_> = answers.into_iter().filter_map(|(answer, at)| Some((at, answer.ok()?))).collect();
+        if let Some((at, epoch)) = newer_life(core, &answers) {
+            tracing::error!(
+                "{at} is in a newer cluster epoch ({epoch}) that excludes this master; leaving the cluster"
+            );
+            core.log.fence().await;
+            return std::future::pending().await;
+        }
+        // With a leader there is nothing to doubt.
+        let led = core.log.status().borrow().leader.is_some();
+        let listed = me.listed.iter().filter(|at| **at != me.address).count();
+        let of_listed = answers.into_iter().filter(|(at, _)| me.listed.contains(at)).map(|(_, it)| it);
+        if !led && let Some(theirs) = another(core.me.cluster, listed, &of_listed.collect::<Vec<_>>()) {
+            return NodeError::Stray { ours: core.me.cluster, theirs };
+        }
+        tokio::time::sleep(if led { LED } else { ROUND }).await;
+    }
+}
+
+/// Where other masters are, or were: as they are listed, and as the cluster has them.
+fn others(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
+    let state = core.read();
+    let members = state.members().values().map(|it| it.seat.address.to_string());
+    members.chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
+}
+
+/// Who is of a later life of this cluster, and which. A master that has yet to learn its cluster's state knows of no life.
+fn newer_life(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Epoch)> {
+    let ours = {
+        let state = core.read();
+        (!state.members().is_empty()).then(|| state.epoch())?
+    };
+    let newer = |it: &Identity| it.cluster == Some(core.me.cluster) && it.epoch > ours && !it.knows_asker;
+    answers.iter().find(|(_, it)| newer(it)).map(|(at, it)| (at.clone(), it.epoch))
+}
+
+/// The cluster that most of the others belong to, if it isn't this one and none belongs to this one.
+fn another(ours: ClusterId, others: usize, answers: &[Identity]) -> Option<ClusterId> {
+    let mut known = answers.iter().filter_map(|it| it.cluster);
+    let theirs = known.clone().next()?;
+    let of_one = known.clone().all(|it| it == theirs) && theirs != ours;
+    let many = known.by_ref().count();
+    (of_one && many >= FEWEST && many * 2 > others).then_some(theirs)
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_types::cluster::{FeatureLevel, RaftId};
+
+    use super::*;
+
+    fn cluster(number: u64) -> ClusterId {
+        ClusterId::new(number).unwrap()
+    }
+
+    /// What masters with these clusters answer; 0 is none.
+    fn answers(clusters: &[u64]) -> Vec<Identity> {
+        let identity = |(at, number): (usize, &u64)| Identity {
+            id: RaftId::new(at as u64 + 1).unwrap(),
+            name: format!("m-{at}").parse().unwrap(),
+            cluster: ClusterId::new(*number),
+            epoch: Epoch::new(1),
+            knows_asker: false,
+            undecided: false,
+            member_there: None,
+            listed: Vec::new(),
+            level: FeatureLevel::new(1),
+        };
+        clusters.iter().enumerate().map(identity).collect()
+    }
+
+    #[test]
+    fn a_disk_is_a_stray_where_most_of_the_others_belong_together_and_none_to_its_cluster() {
+        let found = |others, clusters: &[u64]| another(cluster(7), others, &answers(clusters));
+        assert_eq!(found(2, &[8, 8]), Some(cluster(8)));
+        assert_eq!(found(4, &[8, 8, 8]), Some(cluster(8)));
+        assert_eq!(found(4, &[8, 0, 8, 8]), Some(cluster(8)), "who is empty belongs to none");
+        for (others, clusters) in [
+            (2, &[][..]),
+            (2, &[8]),
+            (1, &[8]),
+            (2, &[7, 8]),
+            (2, &[7, 7]),
+            (2, &[8, 9]),
+            (2, &[8, 0]),
+            (4, &[8, 8]),
+            (4, &[8, 8, 8, 7]),
+            (2, &[0, 0]),
+        ] {
+            assert_eq!(found(others, clusters), None, "{clusters:?} of {others}");
+        }
+    }
+}

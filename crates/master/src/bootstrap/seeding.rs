@@ -1,0 +1,50 @@
+//! Sends the initial state to all founders. Every master that has it does so, since its creator may lose its disk.
+
+use squall_control::State;
+use squall_proto::internal::{SeedRequest, formation_client::FormationClient};
+use squall_types::cluster::Revision;
+
+use super::core::{Founder, Seed};
+use super::search::{ANSWER, ROUND, ask};
+use super::{LocalMaster, wire};
+use crate::core::Core;
+
+/// Goes on until something is decided: from then on who hasn't got it may join, and is sent what there is by the leader.
+pub(crate) async fn distribute_seed(core: &Core, me: &LocalMaster) {
+    while let Some((seed, request)) = first_state(core) {
+        let others = seed.founders.iter().filter(|founder| founder.id != me.id);
+        futures_util::future::join_all(others.map(|founder| bring(core, me, founder, &request))).await;
+        tokio::time::sleep(ROUND).await;
+    }
+}
+
+/// What this master's cluster began with, if there is no more to it yet. After a restart, too: the log's host has restored the state before it
+/// is there to be asked.
+fn first_state(core: &Core) -> Option<(Seed, SeedRequest)> {
+    let state = core.read();
+    let is_first = state.revision() == Revision::ZERO && !state.members().is_empty();
+    if !is_first || !core.log.status().borrow().is_undecided() {
+        return None;
+    }
+    let seed = seed_of(&state);
+    let request = wire::seed_request(&seed, state.encode());
+    Some((seed, request))
+}
+
+fn seed_of(state: &State) -> Seed {
+    let founder = |(id, member): (&_, &squall_control::Member)| Founder {
+        id: *id,
+        name: member.seat.name.clone(),
+        address: member.seat.address.to_string(),
+    };
+    Seed { cluster: state.cluster(), founders: state.members().iter().map(founder).collect() }
+}
+
+/// Offers it to one that has no cluster, if its disk is still the one that the seed names. Whether it was taken shows when it is asked again.
+async fn bring(core: &Core, me: &LocalMaster, founder: &Founder, request: &SeedRequest) {
+    let Ok(identity) = ask(&core.peers, &founder.address, me).await else { return };
+    if identity.id == founder.id && identity.cluster.is_none() {
+        let mut client = FormationClient::new(core.peers.channel(&founder.address));
+        let _ = tokio::time::timeout(ANSWER, client.seed(request.clone())).await;
+    }
+}

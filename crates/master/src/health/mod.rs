@@ -1,0 +1,419 @@
+//! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use squall_control::plan::Standing;
+use squall_control::{Admin, Deployed, State};
+use squall_proto::v1;
+use squall_raft::{Health as HostHealth, Role, Status};
+use squall_types::cluster::{RaftId, Revision, SlotId, TopologyName, TopologyVersion, UnixMillis, WorkerName};
+use squall_types::codes;
+
+use crate::convert::{self, count};
+use crate::core::Me;
+use crate::health_issues::{amber, failing, failing_tuples, recent, red, without_program};
+use crate::soft_state::{View, WorkerView};
+
+/// The inputs to a status or health response.
+pub(crate) struct ClusterSnapshot<'a> {
+    pub me: &'a Me,
+    pub state: &'a State,
+    pub raft: &'a Status,
+    /// What the leader knows of workers; none on another master.
+    pub view: Option<&'a View>,
+    /// Whether there was no leader to ask.
+    pub stale: bool,
+    /// The time of this master's clock.
+    pub now: UnixMillis,
+}
+
+/// How far a member may be behind before it is a concern.
+const FAR_BEHIND: u64 = 5_000;
+
+impl ClusterSnapshot<'_> {
+    pub(crate) fn status(&self) -> v1::StatusResponse {
+        let concerns = self.concerns();
+        let worst = concerns.iter().map(v1::Concern::health).max().unwrap_or(v1::Health::Green);
+        let counts = self.state.counts();
+        let leader = self.raft.leader.and_then(|id| self.state.members().get(&id));
+        v1::StatusResponse {
+            cluster_id: self.me.cluster.to_string(),
+            health: worst.into(),
+            concerns,
+            revision: self.state.revision().get(),
+            term: self.raft.term.get(),
+            leader: leader.map_or_else(String::new, |it| it.seat.name.to_string()),
+            answered_by: self.me.name.to_string(),
+            stale: self.stale,
+            masters: count(counts.members),
+            masters_alive: count(self.state.members().keys().filter(|id| self.is_alive(**id)).count()),
+            workers: count(counts.workers),
+            workers_alive: count(self.view.map_or(0, View::alive)),
+            topologies: count(counts.topologies),
+            executors: count(counts.executors),
+            executors_placed: count(counts.placed),
+            epoch: self.state.epoch().get(),
+            feature_level: self.state.level().get(),
+            slots: count(self.state.slots().len()),
+            slots_running: count(self.slots_running()),
+            // What isn't known of a state: the service adds it.
+            ..v1::StatusResponse::default()
+        }
+    }
+
+    /// The slots that topologies have, each with the version that is to run there.
+    fn slots(&self) -> impl Iterator<Item = (&SlotId, &Deployed)> {
+        self.state.slots().iter().filter_map(|(slot, name)| Some((slot, self.state.version_in(slot, name)?)))
+    }
+
+    /// Those whose process is up. Those of workers that haven't been heard since an election are, until their lease is over.
+    fn slots_running(&self) -> usize {
+        let Some(view) = self.view else { return 0 };
+        let unheard = |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|it| it.standing == Standing::Unheard);
+        let runs = |report: &v1::SlotReport| report.state() == v1::SlotState::Running;
+        let is_up = |(slot, topology): &(&SlotId, &Deployed)| {
+            unheard(slot) || view.reported.of_version(slot, topology).is_some_and(runs)
+        };
+        self.slots().filter(is_up).count()
+    }
+
+    /// Slots whose process doesn't stay up or can't be started, and what workers say of themselves.
+    fn of_slots(&self) -> Vec<v1::Concern> {
+        let Some(view) = self.view else { return Vec::new() };
+        let failing = |(slot, version): (&SlotId, &Deployed)| {
+            let mut concern = failing(slot, version, &view.reported)?;
+            // A new version that fails beside the one that runs does no harm yet.
+            if self.state.topology(version.name()).is_some_and(|it| it.current().version != version.current().version) {
+                concern.health = v1::Health::Amber.into();
+            }
+            Some(concern)
+        };
+        self.slots().filter_map(failing).chain(view.concerns.values().flatten().cloned()).collect()
+    }
+
+    /// Topologies that run, and of whose tuples many fail.
+    fn of_tuples(&self) -> Vec<v1::Concern> {
+        let roots = |name: &TopologyName| self.view?.roots.get(name.as_str()).copied();
+        self.state.topologies().keys().filter_map(|name| failing_tuples(name, roots(name)?)).collect()
+    }
+
+    pub(crate) fn masters(&self) -> v1::MastersResponse {
+        let master = |(id, member): (&RaftId, &squall_control::Member)| {
+            let progress = self.raft.progress.iter().find(|it| it.id == *id);
+            let matched = progress.map_or(0, |it| it.matched.get());
+            let applied = if *id == self.me.id { self.raft.applied.get() } else { matched };
+            let role = match (self.raft.leader == Some(*id), member.seat.voter) {
+                (true, _) => v1::MasterRole::Leader,
+                (false, true) => v1::MasterRole::Follower,
+                (false, false) => v1::MasterRole::Learner,
+            };
+            v1::Master {
+                name: member.seat.name.to_string(),
+                raft_id: id.to_string(),
+                address: member.seat.address.to_string(),
+                role: role.into(),
+                alive: self.is_alive(*id),
+                applied,
+                lag: self.lag(*id).unwrap_or(0),
+                feature_level: member.level.get(),
+                missing_blobs: count(self.state.missing_blobs(*id).count()),
+            }
+        };
+        let mut masters: Vec<_> = self.state.members().iter().map(master).collect();
+        masters.sort_by(|one, other| one.name.cmp(&other.name));
+        v1::MastersResponse { masters, revision: self.state.revision().get(), stale: self.stale }
+    }
+
+    pub(crate) fn workers(&self) -> v1::WorkersResponse {
+        let workers = self.state.workers().keys().map(|name| self.worker(name)).collect();
+        v1::WorkersResponse { workers, revision: self.state.revision().get(), stale: self.stale }
+    }
+
+    /// What there is that isn't as it should be, the worst first.
+    pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
+        let mut concerns = self.of_masters();
+        concerns.extend(self.of_workers());
+        concerns.extend(self.of_slots());
+        concerns.extend(self.of_tuples());
+        concerns.extend(recent(self.state, self.now, None));
+        concerns.extend(self.of_executors());
+        concerns.extend(self.state.topologies().values().filter_map(without_program));
+        concerns.extend(self.of_lost_blobs());
+        concerns.extend(self.of_blobs());
+        concerns.extend(self.of_plans());
+        concerns.extend(self.of_drains());
+        concerns.sort_by_key(|concern| std::cmp::Reverse(concern.health));
+        concerns
+    }
+
+    fn is_alive(&self, id: RaftId) -> bool {
+        id == self.me.id
+            || self.raft.leader == Some(id)
+            || self.raft.progress.iter().any(|it| it.id == id && it.recent_active)
+    }
+
+    /// Entries that a member lacks of what is committed; none if this master doesn't know, as of one that hasn't answered yet.
+    fn lag(&self, id: RaftId) -> Option<u64> {
+        let progress = self.raft.progress.iter().find(|it| it.id == id && it.matched > Revision::ZERO)?;
+        Some(self.raft.commit.get().saturating_sub(progress.matched.get()))
+    }
+
+    fn of_masters(&self) -> Vec<v1::Concern> {
+        let mut concerns = Vec::new();
+        if self.raft.role == Role::Removed {
+            concerns.push(self.of_one_that_was_removed());
+        } else if self.stale || self.raft.leader.is_none() {
+            let cause =
+                "the masters have no leader: changes and rescheduling are unavailable; running topologies continue";
+            let next_step = "start the masters that are down and check their connectivity; if a majority is \
+                 permanently lost, stop this master and run: squall masters recover (docs/operations.md)";
+            concerns.push(red("cluster".to_owned(), codes::NO_QUORUM, cause, next_step));
+        }
+        if let HostHealth::Stopped(reason) = &self.raft.health {
+            concerns.push(red(
+                format!("master {}", self.me.name),
+                reason.code(),
+                crate::error::chain(&**reason),
+                reason.next_step(),
+            ));
+        }
+        if self.raft.role != Role::Leader {
+            return concerns;
+        }
+        for (id, member) in self.state.members() {
+            let subject = format!("master {}", member.seat.name);
+            if !self.is_alive(*id) && !member.seat.voter && self.lag(*id).is_none() {
+                let cause = format!("the master at {} has not responded since it was added", member.seat.address);
+                concerns.push(amber(
+                    subject,
+                    codes::MASTER_AMBER,
+                    cause,
+                    "wait; if this persists, check that the master is running",
+                ));
+            } else if !self.is_alive(*id) {
+                let cause = format!("the master at {} is not responding", member.seat.address);
+                let name = &member.seat.name;
+                let next_step = format!(
+                    "start the master; if its disk is lost, start it on an empty one and run: squall masters \
+                     replace {name}"
+                );
+                concerns.push(amber(subject, codes::MASTER_AMBER, cause, next_step));
+            } else if let Some(lag) = self.lag(*id).filter(|lag| *lag > FAR_BEHIND) {
+                let cause = format!("the master is {lag} log entries behind");
+                concerns.push(amber(
+                    subject,
+                    codes::MASTER_AMBER,
+                    cause,
+                    "wait; if the master does not catch up, check its log and its disk",
+                ));
+            } else if !member.seat.voter {
+                let cause = "the master is catching up and cannot vote yet";
+                concerns.push(amber(subject, codes::MASTER_AMBER, cause, "wait until the master has caught up"));
+            }
+        }
+        concerns
+    }
+
+    fn of_one_that_was_removed(&self) -> v1::Concern {
+        let Me { name, address, .. } = self.me;
+        let cause =
+            "this master is no longer a member of its cluster: it was removed, or the cluster was recovered without it";
+        let next_step = format!(
+            "stop this master; to rejoin, empty its data directory, start it, and run against the cluster: \
+             squall masters add {address}; or, if `squall masters` still lists its name: squall masters replace {name}"
+        );
+        red(format!("master {name}"), codes::MASTER_REMOVED, cause, next_step)
+    }
+
+    fn of_workers(&self) -> Vec<v1::Concern> {
+        let Some(view) = self.view else { return Vec::new() };
+        let concern = |(name, seen): (&WorkerName, &WorkerView)| {
+            let in_use = self.state.slots_on(name).next().is_some();
+            let next_step = match seen.standing {
+                Standing::Open | Standing::Unheard | Standing::Draining => return None,
+                Standing::Left if !in_use => return None,
+                Standing::Quarantined => format!(
+                    "check the worker's log, network and load for why it keeps disconnecting; after \
+                     fixing the cause: squall undrain {name}"
+                ),
+                Standing::Suspect => {
+                    "wait: the worker either responds, or another worker confirms the failure and its \
+                     executors are reassigned"
+                        .to_owned()
+                }
+                Standing::CutOff => "restart the worker daemon or fix its connection to the masters; its slots keep \
+                     running. If the whole machine is down, another live worker must confirm that: \
+                     start one if there is none"
+                    .to_owned(),
+                Standing::Left => "no action needed: its executors are being reassigned".to_owned(),
+                Standing::Dead => format!("restart the worker, or if it is permanently gone: squall forget {name}"),
+            };
+            let cause = format!("the worker {}", seen.standing.words());
+            Some(amber(format!("worker {name}"), codes::WORKER_AMBER, cause, next_step))
+        };
+        let turned_away = view.turned_away.iter().map(|(name, why)| {
+            let next_step = format!(
+                "two daemons use this name, and the newer one holds it: rename the older one; or, to keep the \
+                 older one as {name}, stop the newer one and restart the older"
+            );
+            amber(
+                format!("worker {name}"),
+                codes::STALE_WORKER,
+                format!("the worker daemon was rejected: {why}"),
+                next_step,
+            )
+        });
+        view.workers.iter().filter_map(concern).chain(turned_away).collect()
+    }
+
+    /// One concern for each topology and reason.
+    fn of_executors(&self) -> Vec<v1::Concern> {
+        let mut concerns = Vec::new();
+        for topology in self.state.topologies().values() {
+            let Some(assignment) = topology.assignment() else { continue };
+            let mut reasons: Vec<_> = assignment.unplaced.values().collect();
+            reasons.sort();
+            for same in reasons.chunk_by(|one, other| one == other) {
+                let text = same[0].to_string();
+                let (cause, next_step) = text.split_once("; ").unwrap_or((&text, ""));
+                let cause = format!(
+                    "{} of its {} executors are unplaced: {cause}",
+                    same.len(),
+                    topology.shape().executors().len()
+                );
+                let subject = format!("topology {}", topology.name());
+                let none = assignment.places.is_empty();
+                let concern = if none { red } else { amber };
+                concerns.push(concern(subject, codes::UNPLACED, cause.as_str(), next_step.to_owned()));
+            }
+        }
+        concerns
+    }
+
+    /// Packages that no master has: as after a restore, for backups have none.
+    fn of_lost_blobs(&self) -> Vec<v1::Concern> {
+        let needed = self.state.lost_blobs().filter_map(|(id, blob)| Some((id, blob.used_by.first()?)));
+        let concern = |(id, (name, version)): (squall_types::cluster::BlobId, &(TopologyName, TopologyVersion))| {
+            let cause = format!("no master has package {}, which {name}@{version} needs", id.short());
+            let next_step = "upload the submitted file again: squall blobs put PROGRAM";
+            red(format!("blob {}", id.short()), codes::BLOB_COPIES_MISSING, cause, next_step)
+        };
+        needed.map(concern).collect()
+    }
+
+    fn of_blobs(&self) -> Vec<v1::Concern> {
+        let held = self.state.blobs().len() - self.state.lost_blobs().count();
+        let concern = |(id, member): (&RaftId, &squall_control::Member)| {
+            let missing = self.state.missing_blobs(*id).count();
+            let cause = format!("the master is missing {missing} of {held} packages");
+            let subject = format!("master {}", member.seat.name);
+            (missing > 0).then(|| {
+                amber(
+                    subject,
+                    codes::BLOB_COPIES_MISSING,
+                    cause,
+                    "wait for the master to fetch them; check its free disk space",
+                )
+            })
+        };
+        self.state.members().iter().filter_map(concern).collect()
+    }
+
+    /// One concern for each worker that is being drained and for each reason why it can't be emptied.
+    fn of_drains(&self) -> Vec<v1::Concern> {
+        let stuck = self.view.map_or(&[][..], |view| &view.stuck);
+        let mut counts: BTreeMap<(&WorkerName, String), usize> = BTreeMap::new();
+        for it in stuck {
+            *counts.entry((&it.slot.worker, it.why.to_string())).or_default() += 1;
+        }
+        let concern = |((worker, why), count): ((&WorkerName, String), usize)| {
+            let (cause, next_step) = why.split_once("; ").unwrap_or((&why, ""));
+            let cause =
+                format!("the worker is draining, but {count} of its executors cannot be placed elsewhere: {cause}");
+            amber(format!("worker {worker}"), codes::UNPLACED, cause, next_step)
+        };
+        counts.into_iter().map(concern).collect()
+    }
+
+    fn of_plans(&self) -> Vec<v1::Concern> {
+        let broken = self.view.map_or(&[][..], |view| &view.broken);
+        let concern = |rule: &String| {
+            let cause = format!("a plan was rejected because it violates a placement rule: {rule}");
+            red(
+                "cluster".to_owned(),
+                codes::PLAN_BREAKS_RULES,
+                cause,
+                "report this bug with a backup from `squall masters backup`; running topologies continue",
+            )
+        };
+        broken.iter().map(concern).collect()
+    }
+
+    fn worker(&self, name: &WorkerName) -> v1::Worker {
+        let Some(worker) = self.state.worker(name) else { return v1::Worker::default() };
+        let seen = self.view.and_then(|view| view.workers.get(name));
+        let registration = &worker.registration;
+        let used = self.used(name);
+        v1::Worker {
+            name: name.to_string(),
+            state: seen.map_or(v1::WorkerState::Unspecified, |seen| state(seen.standing)).into(),
+            admin: match worker.admin {
+                Admin::Open => v1::WorkerAdmin::Open,
+                Admin::Draining => v1::WorkerAdmin::Draining,
+            }
+            .into(),
+            zone: registration.zone.to_string(),
+            tags: registration.tags.iter().map(ToString::to_string).collect(),
+            address: registration.address.to_string(),
+            slots: registration.slots.into(),
+            slots_used: count(self.state.slots_on(name).count()),
+            capacity: Some(v1::Resources {
+                cpu_percent: registration.capacity.cpu_percent,
+                memory_mib: registration.capacity.memory_mib,
+            }),
+            executors: used.executors,
+            used: Some(v1::Resources { cpu_percent: used.cpu_percent, memory_mib: used.memory_mib }),
+            incarnation: registration.incarnation.get(),
+            silent_ms: seen.map_or(0, |seen| u64::try_from(seen.silent.as_millis()).unwrap_or(u64::MAX)),
+            quarantined_until_ms: convert::millis(worker.quarantine.map(|it| it.until)),
+            revision: worker.revision.get(),
+        }
+    }
+
+    fn used(&self, name: &WorkerName) -> Used {
+        let mut used = Used::default();
+        let topologies: BTreeSet<_> = self.state.slots_on(name).map(|(_, topology)| topology).collect();
+        for topology in topologies.into_iter().filter_map(|name| self.state.topology(name)) {
+            let Some(assignment) = topology.assignment() else { continue };
+            for executor in assignment.places.iter().filter(|(_, slot)| slot.worker == *name).map(|(id, _)| id) {
+                let Some(index) = topology.shape().executors().get(executor) else { continue };
+                let needs = topology.shape().checked().component(*index).resources;
+                used.executors += 1;
+                used.cpu_percent = used.cpu_percent.saturating_add(needs.cpu_percent);
+                used.memory_mib += u64::from(needs.memory_mib);
+            }
+        }
+        used
+    }
+}
+
+#[derive(Default)]
+struct Used {
+    executors: u32,
+    cpu_percent: u32,
+    memory_mib: u64,
+}
+
+fn state(standing: Standing) -> v1::WorkerState {
+    match standing {
+        Standing::Open | Standing::Quarantined | Standing::Draining => v1::WorkerState::Alive,
+        Standing::Unheard => v1::WorkerState::Unspecified,
+        Standing::Suspect => v1::WorkerState::Suspect,
+        Standing::CutOff => v1::WorkerState::CutOff,
+        Standing::Left => v1::WorkerState::Left,
+        Standing::Dead => v1::WorkerState::Dead,
+    }
+}
+
+#[cfg(test)]
+mod tests;

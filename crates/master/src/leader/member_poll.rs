@@ -1,0 +1,124 @@
+//! Polls each master for its identity, feature level and pending reports, and commits any changes.
+//!
+//! The recorded feature levels let masters of different releases run together.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall_control::{Audit, Command, Line, Member, NewToken, Seat, SecretHash, State, Supported, TokenId};
+use squall_proto::internal;
+use squall_proto::internal::formation_client::FormationClient;
+use squall_types::cluster::{FeatureLevel, MasterName, RaftId, Role};
+use tokio::time::MissedTickBehavior;
+
+use crate::bootstrap::{self, Identity};
+use crate::core::{Core, Me, ProposalMeta};
+use crate::pending_reports::{MOST_LOST, PendingReports};
+
+/// How often all are asked.
+const ROUND: Duration = Duration::from_secs(1);
+/// How long one may take to answer.
+const ANSWER: Duration = Duration::from_millis(500);
+
+/// The most that are put on record for one member in one round.
+const MOST_DENIALS: usize = 8;
+
+/// Calls the roll until it is dropped.
+pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
+    let mut rounds = tokio::time::interval(ROUND);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        rounds.tick().await;
+        let others: Vec<_> = {
+            let (state, status) = (core.read(), core.log.status().borrow().clone());
+            let others = state.members().iter().filter(|(id, _)| **id != core.me.id);
+            // One that has moved is on record where it was before.
+            let reached =
+                |id: RaftId, seat: &Seat| status.address(id).map_or_else(|| seat.address.to_string(), str::to_owned);
+            others.map(|(id, member)| (*id, reached(*id, &member.seat))).collect()
+        };
+        let asked = others.into_iter().map(|(id, address)| ask(&core, id, address));
+        let answers = futures_util::future::join_all(asked).await;
+        for present in answers.into_iter().flatten().chain([myself(&core, supported)]) {
+            for (meta, command) in commands(&core, present) {
+                if let Err(fault) = core.decide(meta, command).await {
+                    tracing::debug!(code = %fault.code(), "recording of a member's report postponed");
+                }
+            }
+        }
+    }
+}
+
+/// A member that has answered.
+struct Present {
+    id: RaftId,
+    name: MasterName,
+    address: String,
+    level: FeatureLevel,
+    waiting: PendingReports,
+}
+
+/// This master needs no network to be asked.
+fn myself(core: &Core, supported: Supported) -> Present {
+    let Me { id, name, address, .. } = core.me.clone();
+    Present { id, name, address, level: supported.get(), waiting: PendingReports::of(core) }
+}
+
+async fn ask(core: &Core, id: RaftId, address: String) -> Option<Present> {
+    let mut client = FormationClient::new(core.peers.channel(&address));
+    let answer = tokio::time::timeout(ANSWER, client.identify(core.me.asks())).await.ok()?.ok()?;
+    let mut answer = answer.into_inner();
+    let waiting = PendingReports {
+        denials: std::mem::take(&mut answer.denials),
+        wanted: answer.wanted_token.take(),
+        lost: answer.lost_packages.iter().take(MOST_LOST).filter_map(|id| id.parse().ok()).collect(),
+    };
+    let Identity { id: found, name, level, .. } = bootstrap::identity(answer).ok()?;
+    // Another disk may be there now under the same address.
+    (found == id).then_some(Present { id, name, address, level, waiting })
+}
+
+/// What is to be decided of what a member says.
+fn commands(core: &Core, present: Present) -> Vec<(ProposalMeta, Command)> {
+    let Present { id, name, address, level, waiting: PendingReports { denials, wanted, lost } } = present;
+    let lost = (!lost.is_empty()).then(|| Command::LoseBlobs { master: id, ids: lost.into_iter().collect() });
+    let report = report(&core.read(), id, &name, &Line::lossy(&address), level);
+    let own = report.into_iter().chain(lost).map(|command| (core.own(), command));
+    let denied = denials.into_iter().take(MOST_DENIALS).filter_map(|it| denied(core, it));
+    let token = wanted.and_then(|wanted| token(core, &name, wanted));
+    own.chain(denied).chain(token).collect()
+}
+
+/// What is to be put on record of a call that a member has turned away.
+fn denied(core: &Core, denial: internal::Denial) -> Option<(ProposalMeta, Command)> {
+    let actor = Some(denial.actor).filter(|actor| !actor.is_empty());
+    let meta = ProposalMeta {
+        request: denial.request_id.parse().ok()?,
+        at: Some(core.cluster_time()),
+        expected: None,
+        actor: actor.map(|actor| actor.parse()).transpose().ok()?,
+        origin: Some(Line::lossy(&denial.origin)),
+    };
+    Some((meta, Command::Audit(Audit::AccessDenied { call: Line::lossy(&denial.call) })))
+}
+
+/// The token that a member's data directory asks for, unless it is there.
+fn token(core: &Core, of: &MasterName, wanted: internal::WantedToken) -> Option<(ProposalMeta, Command)> {
+    let id = TokenId::new(wanted.id);
+    if core.read().tokens().any(|(known, _)| known == id) {
+        return None;
+    }
+    let hash = SecretHash::from_bytes(<[u8; 32]>::try_from(&*wanted.hash).ok()?);
+    let token = NewToken { id, user: wanted.user.parse().ok()?, role: Role::Admin, hash, expires_at: None };
+    let origin = Some(Line::lossy(&format!("data directory of {of}")));
+    Some((ProposalMeta { origin, ..core.own() }, Command::CreateToken(token)))
+}
+
+/// What is to be put on record, if a member isn't what is known of it.
+fn report(state: &State, id: RaftId, name: &MasterName, address: &Line, level: FeatureLevel) -> Option<Command> {
+    let Member { seat, level: known } = state.members().get(&id)?;
+    if (&seat.name, &seat.address, *known) == (name, address, level) {
+        return None;
+    }
+    Some(Command::ReportMember { raft_id: id, name: name.clone(), address: address.clone(), level })
+}

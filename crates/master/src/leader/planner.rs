@@ -1,0 +1,437 @@
+//! Runs the placement planner when its inputs change, validates the plan and proposes it to Raft.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall_control::plan::{self, Input, Plan, Standing};
+use squall_control::{Admin, Advance, Assign, Assignment, Command, Deployed, State, Stride, Supported, What};
+use squall_types::cluster::{ExecutorId, Revision, SlotId, Step, TopologyName, UnixMillis, WorkerName};
+use squall_types::codes;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::backoff::MigrationBackoff;
+use super::decisions::Decisions;
+use super::ordering::in_turn;
+use super::rules::{allow, held_to_rules};
+use crate::core::Core;
+use crate::fault::Answer;
+use crate::leader_handle::PlannerStatus;
+use crate::metrics::Kind;
+use crate::soft_state::{WorkerView, is_gone};
+
+/// How long after a plan that wasn't decided the next is made.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// Makes plans while this master leads.
+pub(crate) struct Planner {
+    core: Arc<Core>,
+    seen: watch::Receiver<Arc<BTreeMap<WorkerName, WorkerView>>>,
+    wants: watch::Receiver<u64>,
+    done: watch::Sender<PlannerStatus>,
+    began: Instant,
+    planning: Planning,
+}
+
+/// A plan, and the rules that it breaks, in words.
+pub(super) struct CheckedPlan {
+    input: Input,
+    pub plan: Plan,
+    pub broken: Vec<String>,
+}
+
+impl CheckedPlan {
+    /// Plans.
+    pub(super) fn of(input: Input) -> Self {
+        let mut plan = plan::plan(&input);
+        let broken = allow(&input, &mut plan);
+        Self { input, plan, broken }
+    }
+}
+
+/// What a leader remembers from one plan to the next, and what it makes of them. Times are its own.
+#[derive(Debug, Default)]
+pub(super) struct Planning {
+    backoff: MigrationBackoff,
+    /// The first event that no plan has seen; none: everything is to be looked at.
+    unseen: Option<Revision>,
+}
+
+impl Planning {
+    /// Whether something has happened that plans are made from, or one that was put off is due.
+    pub(super) fn is_due(&mut self, state: &State, now: Duration) -> bool {
+        let from = self.unseen.replace(state.revision().next());
+        let mut due = false;
+        match from.map(|from| state.events_since(from)) {
+            Some(Ok(events)) => events.for_each(|event| {
+                due |= calls_for_a_plan(&event.what);
+                heed(&mut self.backoff, &event.what, now);
+            }),
+            Some(Err(_)) | None => due = true,
+        }
+        due | self.backoff.are_due(now)
+    }
+
+    /// What is proposed of a plan that was made at this revision, and whether another has to follow it.
+    pub(super) fn propose(
+        &mut self,
+        state: &State,
+        seen: &BTreeMap<WorkerName, WorkerView>,
+        (made, planned_at): (CheckedPlan, Revision),
+        now: Duration,
+    ) -> (Vec<Command>, bool) {
+        let CheckedPlan { input, plan, .. } = made;
+        let mut decisions = in_turn(state, decisions(state, seen, in_line(state, plan.assignments)));
+        decisions.moves.retain(|name, _| !self.backoff.holds(name, now));
+        // Where only what is lost comes up, an even spread that was asked for is still to come.
+        let answered = if decisions.goals.is_empty() { planned_at } else { Revision::ZERO };
+        let Decisions { now, moves, again, .. } = held_to_rules(&input, decisions);
+        let at_once = (!now.is_empty()).then_some(Command::Assign(Assign { planned_at: answered, assignments: now }));
+        let moves = (!moves.is_empty()).then_some(Command::Prepare(Assign { planned_at, assignments: moves }));
+        (at_once.into_iter().chain(moves).collect(), again)
+    }
+}
+
+impl Planner {
+    pub(super) fn new(
+        core: Arc<Core>,
+        seen: watch::Receiver<Arc<BTreeMap<WorkerName, WorkerView>>>,
+        wants: watch::Receiver<u64>,
+        done: watch::Sender<PlannerStatus>,
+    ) -> Self {
+        Self { core, seen, wants, done, began: Instant::now(), planning: Planning::default() }
+    }
+
+    /// Plans until it is dropped.
+    pub(crate) async fn run(mut self) {
+        let mut applied = self.core.shared.applied();
+        let mut again = false;
+        loop {
+            let asked = *self.wants.borrow_and_update();
+            applied.mark_unchanged();
+            let workers_changed = self.seen.has_changed().unwrap_or(false);
+            let due = self.planning.is_due(&self.core.read(), self.began.elapsed()) | again;
+            again = (workers_changed || due) && self.plan_once().await;
+            self.done.send_if_modified(|done| std::mem::replace(&mut done.asked, asked) != asked);
+            if again {
+                // What stood in the way is gone soon, or this master leads no more.
+                tokio::time::sleep(AGAIN).await;
+                continue;
+            }
+            tokio::select! {
+                _ = applied.changed() => {}
+                _ = self.seen.changed() => self.seen.mark_changed(),
+                _ = self.wants.changed() => {}
+                () = until(self.planning.backoff.next().map(|next| self.began + next)) => {}
+            }
+        }
+    }
+
+    /// Makes a plan and has it decided. Whether it has to be made again.
+    async fn plan_once(&mut self) -> bool {
+        let seen = self.seen.borrow_and_update().clone();
+        let now = self.core.cluster_time();
+        let (input, planned_at) = {
+            let state = self.core.read();
+            (input(&state, &seen, now), state.revision())
+        };
+        let made = move || {
+            let begun = Instant::now();
+            (CheckedPlan::of(input), begun.elapsed())
+        };
+        let (made, took) = self.core.env.aside(made).await;
+        self.core.metrics.plan_seconds.observe(took.as_secs_f64());
+        let is_broken = !made.broken.is_empty();
+        for rule in &made.broken {
+            tracing::error!(code = %codes::PLAN_BREAKS_RULES, "rejected a plan that violates a placement rule: {rule}");
+        }
+        self.done.send_if_modified(|done| {
+            let same = done.broken == made.broken && done.stuck == made.plan.stuck;
+            (done.broken, done.stuck) = (made.broken.clone(), made.plan.stuck.clone());
+            !same
+        });
+        let became = |kind| self.core.metrics.plans.get_or_create(&Kind { kind }).inc();
+        if made.plan.is_empty() {
+            became(if is_broken { "refused" } else { "unchanged" });
+            return false;
+        }
+        let now = self.began.elapsed();
+        let (commands, mut again) = self.planning.propose(&self.core.read(), &seen, (made, planned_at), now);
+        let decided = !commands.is_empty();
+        for command in commands {
+            again |= self.decide(command).await.is_err();
+        }
+        became(if !decided {
+            "unchanged"
+        } else if again {
+            "stale"
+        } else {
+            "committed"
+        });
+        again
+    }
+
+    async fn decide(&self, command: Command) -> Answer<()> {
+        let decided = self.core.decide(self.core.own(), command).await;
+        if let Err(fault) = &decided {
+            let failure = fault.failure();
+            tracing::debug!(code = %failure.code, "cannot commit a plan: {}", failure.cause);
+        }
+        decided.map(|_| ())
+    }
+}
+
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// What an event says of moves that couldn't be prepared.
+fn heed(backoff: &mut MigrationBackoff, what: &What, now: Duration) {
+    match what {
+        What::TopologyMoving { name, to: Some(Advance::Undo), .. } => backoff.undone(name, now),
+        What::TopologyMoving { name, to: Some(Advance::Switch), .. }
+        | What::TopologySubmitted { name, .. }
+        | What::TopologyRebalanced { name, .. }
+        | What::TopologyForgotten(name) => backoff.forget(name),
+        // An operator waits for it.
+        What::WorkerDraining(_) => backoff.forget_all(),
+        _ => {}
+    }
+}
+
+/// Whether plans may come out otherwise after this.
+const fn calls_for_a_plan(what: &What) -> bool {
+    match what {
+        What::TopologySubmitted { .. }
+        | What::TopologyRebalanced { .. }
+        | What::TopologyForgotten(_)
+        | What::WorkerRegistered { .. }
+        | What::WorkerDraining(_)
+        | What::WorkerOpened(_)
+        | What::WorkerForgotten(_)
+        | What::WorkerQuarantined { .. }
+        | What::WorkerReleased(_)
+        | What::EpochBegun { .. }
+        | What::TopologyMoving { to: Some(Advance::Finish | Advance::Undo), .. }
+        | What::TopologyUpgrading { to: Some(Stride::Finish | Stride::Undo(_)), .. } => true,
+        What::TopologyActivated(_)
+        | What::TopologyDeactivated(_)
+        | What::TopologyKilled { .. }
+        | What::TopologyAssigned { .. }
+        | What::TopologyMoving { .. }
+        | What::TopologyUpgrading { .. }
+        | What::WorkerFate { .. }
+        | What::MasterJoined { .. }
+        | What::MasterVote { .. }
+        | What::MasterLeft { .. }
+        | What::MasterReported { .. }
+        | What::BlobStored { .. }
+        | What::BlobCollected(_)
+        | What::BlobLost { .. }
+        | What::TokenCreated { .. }
+        | What::TokenRevoked { .. }
+        | What::LevelRaised(_)
+        | What::Audited(_) => false,
+    }
+}
+
+/// What holds at once, and what is prepared: executors that are lost come up elsewhere at once, and those that run move.
+fn decisions(
+    state: &State,
+    seen: &BTreeMap<WorkerName, WorkerView>,
+    assignments: BTreeMap<TopologyName, Assignment>,
+) -> Decisions {
+    let mut decisions = Decisions::default();
+    let is_gone = |slot: &SlotId| seen.get(&slot.worker).is_some_and(|it| is_gone(it, slot));
+    // What stands beside a topology stays where it is, or its upgrade is undone.
+    for (name, goal) in assignments.into_iter().filter(|(name, _)| !name.is_beside()) {
+        let topology = state.topology(&name);
+        let current = topology.and_then(Deployed::assignment).cloned();
+        let step = state.change(&name).map(|change| change.step);
+        let movable = current.filter(|current| {
+            state.level() >= Supported::MOVES && topology.is_some_and(|it| is_same_tasks(it, current, &goal))
+        });
+        let (Some(topology), Some(current)) = (topology, movable) else {
+            decisions.now.insert(name, goal);
+            continue;
+        };
+        // What is being prepared is undone first, if it can't be.
+        if step == Some(Step::Prepare) {
+            continue;
+        }
+        let lives = |executor: &ExecutorId| current.places.get(executor).filter(|slot| !is_gone(slot));
+        let all = || current.places.keys().chain(current.unplaced.keys());
+        let same = all().all(|it| goal.has(it));
+        let moves = !same || all().any(|it| lives(it).is_some_and(|slot| goal.places.get(it) != Some(slot)));
+        let lost = match same {
+            true => all().any(|it| lives(it).is_none() && goal.places.get(it) != current.places.get(it)),
+            // Until others take their tasks, executors are those of before.
+            false => state.level() >= Supported::TASKS_STAY && current.places.values().any(&is_gone),
+        };
+        if !moves {
+            decisions.now.insert(name, goal);
+        } else if lost || step.is_some() {
+            decisions.again |= step.is_none();
+            if lost {
+                decisions.now.insert(name.clone(), current.regained(topology.shape().checked(), &goal, lives));
+                decisions.goals.insert(name, goal);
+            }
+        } else if state.beside(&name).is_none() {
+            decisions.moves.insert(name, goal);
+        }
+    }
+    decisions
+}
+
+/// Whether the executors of two assignments run the same tasks, dealt otherwise at the most: then they may move while they run.
+pub(crate) fn is_same_tasks(topology: &Deployed, current: &Assignment, goal: &Assignment) -> bool {
+    let checked = topology.shape().checked();
+    let mut executors = current.places.keys().chain(current.unplaced.keys()).collect::<Vec<_>>();
+    executors.sort();
+    let within = executors.iter().all(|it| {
+        let component = checked.component_of(it.first);
+        component.is_some() && component == checked.component_of(it.last)
+    });
+    let first = executors.first().is_some_and(|it| it.first.get() == 1);
+    let last = executors.last().is_some_and(|it| it.last.get() == checked.task_count());
+    current.topology == goal.topology && within && first && last
+}
+
+/// Assignments that follow those which the state has: the first of a topology follows the last of its namesake that was forgotten, and one
+/// that was made from what is being prepared the step that prepares it.
+fn in_line(state: &State, mut assignments: BTreeMap<TopologyName, Assignment>) -> BTreeMap<TopologyName, Assignment> {
+    for (name, assignment) in &mut assignments {
+        if let Some(topology) = state.topology(name) {
+            assignment.parent = topology.parent();
+            assignment.version = topology.parent().next();
+        }
+    }
+    assignments
+}
+
+/// What a plan is made from: what was decided, and how workers are.
+pub(crate) fn input(state: &State, seen: &BTreeMap<WorkerName, WorkerView>, now: UnixMillis) -> Input {
+    let workers =
+        state.workers().iter().map(|(name, worker)| (name.clone(), planned_worker(worker, seen.get(name), now)));
+    let topologies =
+        state.topologies().iter().map(|(name, topology)| (name.clone(), planned_topology(state, topology)));
+    let mut topologies: BTreeMap<TopologyName, _> = topologies.collect();
+    for (name, beside) in state.upgrades() {
+        stand_beside(&mut topologies, name, planned_as_it_is(beside.other()));
+    }
+    Input { workers: workers.collect(), topologies }
+}
+
+/// Puts a version of a topology beside it: as another topology, with slots of its own, from which all keep away that keep away from the one.
+pub(crate) fn stand_beside(
+    topologies: &mut BTreeMap<TopologyName, plan::Topology>,
+    name: &TopologyName,
+    version: plan::Topology,
+) {
+    for topology in topologies.values_mut() {
+        if topology.options.anti_affinity.contains(name) {
+            topology.options.anti_affinity.insert(name.beside());
+        }
+    }
+    topologies.insert(name.beside(), version);
+}
+
+fn planned_worker(worker: &squall_control::Worker, seen: Option<&WorkerView>, now: UnixMillis) -> plan::Worker {
+    let registration = &worker.registration;
+    plan::Worker {
+        slots: registration.slots,
+        cpu_percent: registration.capacity.cpu_percent.into(),
+        memory_mib: registration.capacity.memory_mib,
+        tags: registration.tags.iter().map(ToString::to_string).collect(),
+        zone: registration.zone.to_string(),
+        standing: standing(worker, seen, now),
+        lost: seen.map(|seen| seen.lost.clone()).unwrap_or_default(),
+        kept: seen.map(|seen| seen.kept.clone()).unwrap_or_default(),
+    }
+}
+
+/// Workers as the leader sees them, each standing as was decided about it.
+pub(super) fn as_decided(
+    state: &State,
+    mut seen: BTreeMap<WorkerName, WorkerView>,
+    now: UnixMillis,
+) -> BTreeMap<WorkerName, WorkerView> {
+    for (name, seen) in &mut seen {
+        if let Some(worker) = state.worker(name) {
+            seen.standing = standing(worker, Some(seen), now);
+        }
+    }
+    seen
+}
+
+/// How a worker stands: how it is comes first, then what was decided about it.
+fn standing(worker: &squall_control::Worker, seen: Option<&WorkerView>, now: UnixMillis) -> Standing {
+    let is = seen.map_or(Standing::Unheard, |seen| seen.standing);
+    let leaving = seen.is_some_and(|seen| seen.leaving);
+    match (is, worker.admin) {
+        (Standing::Open | Standing::Quarantined, Admin::Draining) => Standing::Draining,
+        (Standing::Open | Standing::Quarantined, Admin::Open) if leaving => Standing::Draining,
+        (Standing::Open, Admin::Open) if worker.quarantine.is_some_and(|it| now < it.until) => Standing::Quarantined,
+        (is, _) => is,
+    }
+}
+
+fn planned_topology(state: &State, topology: &Deployed) -> plan::Topology {
+    let mut planned = planned_as_it_is(topology);
+    planned.evenly = topology.evenly_since().is_some();
+    // What is being prepared is as good as done: whoever plans goes on from there.
+    let change = state.change(topology.name()).filter(|change| change.step == Step::Prepare);
+    if let Some(change) = change {
+        planned.current = Some((*change.other).clone());
+        planned.evenly = false;
+    }
+    planned
+}
+
+/// A version of a topology, where it is.
+pub(crate) fn planned_as_it_is(topology: &Deployed) -> plan::Topology {
+    let options = topology.options();
+    let options = plan::Options {
+        max_slots: options.max_slots.unwrap_or(0),
+        anti_affinity: options.anti_affinity.clone(),
+        hard_cpu: options.hard_cpu,
+        hard_memory: options.hard_memory,
+    };
+    let mut planned = plan::Topology::new(topology.shape().checked(), topology.current().version, options);
+    planned.current = topology.assignment().map(|it| (**it).clone());
+    planned
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::Rebalance;
+
+    use super::*;
+    use crate::testing::{History, slot, topology, worker};
+
+    #[test]
+    fn an_even_spread_is_still_to_come_once_only_what_was_lost_has_come_up() {
+        let mut history = History::new(1);
+        let standings = [("w1", Standing::Dead), ("w2", Standing::Draining), ("w3", Standing::Open)];
+        let seen = BTreeMap::from(standings.map(|(name, standing)| {
+            history.registers(name, 1, &format!("{name}:7500"));
+            (
+                worker(name),
+                WorkerView { standing, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false },
+            )
+        }));
+        history.submits("a", None);
+        history.assigns("a", &[slot("w1", 0), slot("w2", 0)]);
+        let evenly = Rebalance { name: topology("a"), parallelism: BTreeMap::new(), max_slots: None, evenly: true };
+        history.done(Command::Rebalance(evenly));
+        let made = (CheckedPlan::of(input(&history.state, &seen, UnixMillis::new(0))), history.state.revision());
+        let (commands, again) = Planning::default().propose(&history.state, &seen, made, Duration::ZERO);
+        assert!(again && matches!(commands[..], [Command::Assign(_)]), "{commands:?}");
+        commands.into_iter().for_each(|command| history.done(command));
+        assert!(history.state.topology(&topology("a")).unwrap().evenly_since().is_some());
+    }
+}

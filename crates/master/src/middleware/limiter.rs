@@ -1,0 +1,122 @@
+//! Limits requests in flight, in total and per client address, so that one client cannot starve the others.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Counts and limits requests in flight.
+#[derive(Debug)]
+pub(super) struct Limiter {
+    /// Of all clients together.
+    most: usize,
+    /// Of one.
+    most_of_one: usize,
+    taken: Mutex<Taken>,
+}
+
+#[derive(Debug, Default)]
+struct Taken {
+    all: usize,
+    of: BTreeMap<IpAddr, usize>,
+}
+
+/// The limit that a request exceeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum LimitExceeded {
+    /// All clients together have as many under way as there may be.
+    #[error("too many requests in flight on this master")]
+    All,
+    /// This one has.
+    #[error("too many requests in flight on this master from {from}: the limit per address is {most}")]
+    One {
+        /// The client.
+        from: IpAddr,
+        /// How many it may have.
+        most: usize,
+    },
+}
+
+/// Counts as one request in flight until dropped.
+#[derive(Debug)]
+pub(super) struct Permit {
+    limiter: Arc<Limiter>,
+    of: Option<IpAddr>,
+}
+
+impl Limiter {
+    /// So many at once; one client can have half of them.
+    pub(super) fn new(most: usize) -> Arc<Self> {
+        Arc::new(Self { most, most_of_one: (most / 2).max(1), taken: Mutex::default() })
+    }
+
+    /// One more, of this client, if it is known where it calls from.
+    pub(super) fn take(self: &Arc<Self>, of: Option<IpAddr>) -> Result<Permit, LimitExceeded> {
+        let mut taken = self.taken();
+        if let Some(from) = of
+            && taken.of.get(&from).is_some_and(|own| *own >= self.most_of_one)
+        {
+            return Err(LimitExceeded::One { from, most: self.most_of_one });
+        }
+        if taken.all >= self.most {
+            return Err(LimitExceeded::All);
+        }
+        taken.all += 1;
+        if let Some(from) = of {
+            *taken.of.entry(from).or_default() += 1;
+        }
+        Ok(Permit { limiter: self.clone(), of })
+    }
+
+    fn taken(&self) -> MutexGuard<'_, Taken> {
+        // Numbers are whole whatever has panicked.
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut taken = self.limiter.taken();
+        taken.all -= 1;
+        if let Some(of) = self.of
+            && let Some(own) = taken.of.get_mut(&of)
+        {
+            *own -= 1;
+            if *own == 0 {
+                taken.of.remove(&of);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(last: u8) -> Option<IpAddr> {
+        Some(IpAddr::from([10, 0, 0, last]))
+    }
+
+    #[test]
+    fn one_client_has_half_and_all_together_have_all() {
+        let limiter = Limiter::new(5);
+        let greedy: Vec<_> = (0..2).map(|_| limiter.take(at(1)).unwrap()).collect();
+        let refused = limiter.take(at(1)).unwrap_err();
+        assert_eq!(refused, LimitExceeded::One { from: at(1).unwrap(), most: 2 });
+        let others = [limiter.take(at(2)).unwrap(), limiter.take(None).unwrap(), limiter.take(None).unwrap()];
+        assert_eq!(limiter.take(at(2)).unwrap_err(), LimitExceeded::All);
+        drop(greedy);
+        assert!(limiter.take(at(1)).is_ok());
+        drop(others);
+        assert_eq!(limiter.taken().all, 0);
+        assert!(limiter.taken().of.is_empty(), "who has none under way isn't kept");
+    }
+
+    #[test]
+    fn where_there_is_room_for_one_anybody_can_have_it() {
+        let limiter = Limiter::new(1);
+        let only = limiter.take(at(1)).unwrap();
+        assert_eq!(limiter.take(at(2)).unwrap_err(), LimitExceeded::All);
+        drop(only);
+        assert!(limiter.take(at(2)).is_ok());
+    }
+}

@@ -1,0 +1,215 @@
+//! The master's lifecycle: joins or forms a cluster, then runs in it until shutdown.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use squall_control::{Outcome, State, Supported};
+use squall_proto::internal::packages_server::PackagesServer;
+use squall_proto::v1::blobs_server::BlobsServer;
+use squall_proto::v1::cluster_server::ClusterServer;
+use squall_proto::v1::topologies_server::TopologiesServer;
+use squall_proto::v1::worker_link_server::WorkerLinkServer;
+use squall_raft::{RaftService, Running, StopReason};
+use squall_types::cluster::ClusterId;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic_health::server::HealthReporter;
+
+use super::gauges;
+use super::store::Store;
+use crate::blobs::{BlobError, BlobStore};
+use crate::bootstrap::{self, Formation, Found, LocalMaster, Offer, Search};
+use crate::config::MasterConfig;
+use crate::core::{Core, Leader, Me};
+use crate::env::Env;
+use crate::error::NodeError;
+use crate::http::Readiness;
+use crate::leader::Settings;
+use crate::leadership::Leadership;
+use crate::machine::{Machine, empty};
+use crate::metrics::Metrics;
+use crate::middleware::Middleware;
+use crate::packages::{self, BlobsService, FetchService};
+use crate::services::cluster::ClusterService;
+use crate::services::link::LinkService;
+use crate::services::topologies::TopologiesService;
+use squall_daemon::{Peers, Prober};
+
+/// The resources that a master starts with.
+pub(super) struct Lifecycle {
+    pub me: Arc<LocalMaster>,
+    pub store: Store,
+    pub env: Env,
+    pub peers: Peers,
+    pub prober: Prober,
+    pub workers: Peers,
+    pub blobs: BlobStore,
+    pub data_dir: PathBuf,
+    pub metrics: Metrics,
+    pub supported: Supported,
+    pub settings: Settings,
+    pub middleware: Arc<Middleware>,
+    pub formed: Arc<OnceLock<Arc<Core>>>,
+    pub readiness: watch::Sender<Readiness>,
+    pub offered: mpsc::Receiver<Offer>,
+    pub message: usize,
+    pub health: HealthReporter,
+    pub stop: CancellationToken,
+}
+
+/// The packages on this master's disk.
+pub(crate) async fn blobs(config: &MasterConfig, env: &Env) -> Result<BlobStore, NodeError> {
+    let failed = |error| NodeError::Packages(Arc::new(error));
+    let disk = env.disks.packages(&config.blobs_dir()).map_err(|error| failed(BlobError::Disk(error)))?;
+    BlobStore::open(disk, config.limits.package).await.map_err(failed)
+}
+
+impl Lifecycle {
+    pub(super) async fn run(mut self) -> Result<(), NodeError> {
+        let stop = self.stop.clone();
+        let come = tokio::select! {
+            come = self.come() => come?,
+            () = stop.cancelled() => return Ok(()),
+        };
+        let Joined { cluster, state } = come;
+        let (machine, shared) = Machine::new(state, self.supported);
+        #[cfg(feature = "simulation")]
+        let machine = machine.with_planted(&self.env);
+        let Running { handle, service, ended } = self.store.start(&self.me, &self.env, self.peers.apart(), machine)?;
+        let (leader, leads) = watch::channel(Leader::Nobody);
+        let (leading, is_leading) = watch::channel(None);
+        let me = Me { id: self.me.id, name: self.me.name.clone(), address: self.me.address.clone(), cluster };
+        let core = Arc::new(Core {
+            me,
+            env: self.env.clone(),
+            log: handle,
+            shared,
+            leader: leads,
+            leading: is_leading,
+            peers: self.peers.clone(),
+            prober: self.prober.clone(),
+            workers: self.workers.clone(),
+            blobs: self.blobs.clone(),
+            denials: self.middleware.denials(),
+            data_dir: self.data_dir.clone(),
+            metrics: self.metrics.clone(),
+            dry_run: Semaphore::new(1),
+        });
+        open(&self.middleware, self.message, &self.formed, &core, service);
+        let mut parts = JoinSet::new();
+        let leadership =
+            Leadership { core: core.clone(), leader, leading, settings: self.settings, supported: self.supported };
+        parts.spawn(leadership.run());
+        parts.spawn(log_ends(ended));
+        parts.spawn(belongs(core.clone(), self.me.clone()));
+        parts.spawn(never_ends(packages::sweep(core.clone())));
+        parts.spawn(never_ends(gauges::tell_readiness(core.clone(), self.readiness, self.health)));
+        parts.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
+        parts.spawn(never_ends(sown(core.clone(), self.me.clone())));
+        let ended = tokio::select! {
+            Some(ended) = parts.join_next() => {
+                ended.unwrap_or_else(|error| Err(NodeError::part("a master task", Err(error))))
+            }
+            () = stop.cancelled() => return Ok(()),
+        };
+        // The log is stopped before the rest is: that is no failure.
+        if ended.is_ok() {
+            stop.cancelled().await;
+        }
+        ended
+    }
+
+    /// Comes to a cluster: to the one that the disk belongs to, or to one that is looked for.
+    async fn come(&mut self) -> Result<Joined, NodeError> {
+        if let Some(cluster) = self.store.cluster() {
+            return Ok(Joined { cluster, state: empty(cluster) });
+        }
+        match self.search().await {
+            Found::Founded { seed, state } => {
+                self.store.seed(seed.cluster, &seed.founders, &state)?;
+                Ok(Joined { cluster: seed.cluster, state })
+            }
+            Found::Seeded { seed, state, answer } => {
+                self.store.seed(seed.cluster, &seed.founders, &state)?;
+                // Whoever offered it may be gone by now.
+                let _ = answer.send(Ok(()));
+                Ok(Joined { cluster: seed.cluster, state })
+            }
+            Found::Joined(cluster) => {
+                self.store.join(cluster)?;
+                Ok(Joined { cluster, state: empty(cluster) })
+            }
+        }
+    }
+
+    async fn search(&mut self) -> Found {
+        let (_, none) = mpsc::channel(1);
+        let offers = std::mem::replace(&mut self.offered, none);
+        let LocalMaster { id, address, listed, .. } = (*self.me).clone();
+        let search = Search {
+            me: &self.me,
+            formation: Formation::new(id, address, listed),
+            peers: &self.peers,
+            offers,
+            readiness: &self.readiness,
+            supported: self.supported,
+            faults: std::collections::BTreeMap::new(),
+        };
+        let cluster = ClusterId::new(self.env.random.number() | 1).expect("an odd number is not 0");
+        let clock = self.env.clock.clone();
+        search.run(cluster, move || clock.now()).await
+    }
+}
+
+/// The way in which a master joined its cluster.
+struct Joined {
+    cluster: ClusterId,
+    state: State,
+}
+
+/// From now on calls are answered.
+fn open(
+    middleware: &Middleware,
+    limit: usize,
+    formed: &OnceLock<Arc<Core>>,
+    core: &Arc<Core>,
+    raft: RaftService<Outcome>,
+) {
+    let mut routes = Routes::builder();
+    routes
+        .add_service(raft.into_server())
+        .add_service(TopologiesServer::new(TopologiesService(core.clone())).max_decoding_message_size(limit))
+        .add_service(ClusterServer::new(ClusterService(core.clone())).max_decoding_message_size(limit))
+        .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))
+        .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(limit))
+        .add_service(PackagesServer::new(FetchService(core.clone())).max_decoding_message_size(limit));
+    middleware.open(core.clone(), routes.routes());
+    // Set once: a master has one cluster.
+    let _ = formed.set(core.clone());
+}
+
+/// Sees how the log ends.
+async fn log_ends(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), NodeError> {
+    match ended.await {
+        Ok(None) => Ok(()),
+        Ok(Some(reason)) => Err(NodeError::Log(reason)),
+        Err(error) => Err(NodeError::part("the Raft log", Err(error))),
+    }
+}
+
+/// Ends where the disk turns out to be another cluster's.
+async fn belongs(core: Arc<Core>, me: Arc<LocalMaster>) -> Result<(), NodeError> {
+    Err(bootstrap::stray(&core, &me).await)
+}
+
+async fn sown(core: Arc<Core>, me: Arc<LocalMaster>) {
+    bootstrap::distribute_seed(&core, &me).await;
+    std::future::pending::<()>().await;
+}
+
+async fn never_ends(part: impl Future<Output = ()>) -> Result<(), NodeError> {
+    part.await;
+    Ok(())
+}

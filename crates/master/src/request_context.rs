@@ -1,0 +1,18 @@
+//! The caller information that the middleware attaches to each request.
+
+use squall_control::Line;
+use squall_types::cluster::UserName;
+
+use crate::tokens::Caller;
+
+/// Caller information, stored in each request's extensions.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestContext {
+    pub caller: Caller,
+    /// The user recorded in events. `None` for anonymous callers.
+    pub actor: Option<UserName>,
+    /// The caller's address.
+    pub origin: Line,
+    /// Set if there is no leader and the response must come from local state.
+    pub stale: bool,
+}

@@ -1,0 +1,75 @@
+//! Snapshots of the leader's soft state, handed to its tasks and to the services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use squall_control::plan::{Standing, Stuck};
+use squall_proto::v1;
+use squall_types::cluster::{SlotId, WorkerName};
+
+use super::flows::{Flows, Roots};
+use super::reported::SlotReports;
+
+/// A worker as the leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct WorkerView {
+    pub standing: Standing,
+    /// Time since the worker's last message.
+    pub silent: Duration,
+    /// Slots whose process died with no daemon left to restart it.
+    pub lost: BTreeSet<u16>,
+    /// Slots occupied by a process from an earlier cluster epoch.
+    pub kept: BTreeSet<u16>,
+    /// The worker is shutting down.
+    pub leaving: bool,
+}
+
+/// Returns whether a slot's executors are permanently lost.
+pub(crate) fn is_gone(seen: &WorkerView, slot: &SlotId) -> bool {
+    !seen.standing.keeps() || seen.lost.contains(&slot.number) || seen.kept.contains(&slot.number)
+}
+
+/// A snapshot of the leader's unreplicated state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct View {
+    pub workers: BTreeMap<WorkerName, WorkerView>,
+    /// The latest slot reports.
+    pub reported: SlotReports,
+    /// The latest health issues reported by each worker.
+    pub concerns: BTreeMap<WorkerName, Vec<v1::Concern>>,
+    /// Daemons rejected because a newer one registered their name, with the reason.
+    pub turned_away: BTreeMap<WorkerName, String>,
+    /// The secrets that authenticate this leader to connected workers.
+    pub tickets: BTreeMap<WorkerName, String>,
+    /// Root tuple outcomes per topology, over about one second.
+    pub roots: BTreeMap<String, Roots>,
+    /// Rules that the last plan broke.
+    pub broken: Vec<String>,
+    /// Executors that should leave a worker which is being drained, and can't.
+    pub stuck: Vec<Stuck>,
+}
+
+impl View {
+    /// Returns whether the worker's daemon has a stream to this leader.
+    pub(crate) fn is_heard(&self, worker: &WorkerName) -> bool {
+        self.tickets.contains_key(worker)
+    }
+
+    /// Counts live workers. One that has not reconnected since an election counts until its lease expires.
+    pub(crate) fn alive(&self) -> usize {
+        use Standing::{Draining, Open, Quarantined, Unheard};
+        let up = |seen: &&WorkerView| matches!(seen.standing, Open | Quarantined | Draining | Unheard);
+        self.workers.values().filter(up).count()
+    }
+}
+
+/// Metrics of the requested slots.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SlotMetrics {
+    /// Slots with recent metrics, ordered by topology and slot.
+    pub slots: Vec<v1::SlotStats>,
+    /// Slots that should be reporting but are not.
+    pub silent: Vec<v1::SilentSlot>,
+    /// Backpressure in the reporting slots.
+    pub flows: Flows,
+}

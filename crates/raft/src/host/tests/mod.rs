@@ -1,0 +1,4 @@
+//! Randomised tests of the Raft host.
+
+mod fuzz;
+mod sim;
