@@ -92,7 +92,7 @@ impl Spout for Numbers {
             };
             out.emit_with(number, (number,));
         }
-        Ok(Next::WaitFor(Duration::from_millis(2)))
+        Ok(Next::WaitFor(Duration::from_millis(10)))
     }
 
     fn ack(&mut self, number: i64) {
@@ -247,7 +247,7 @@ fn main() -> ExitCode {
         .blocking()
         .parallelism(4)
         .tasks(8)
-        .tick(Duration::from_millis(5))
+        .tick(Duration::from_millis(20))
         .fields("pass", ["number"]);
     topology
         .bolt("count", Counter::default)

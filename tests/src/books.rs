@@ -14,7 +14,7 @@ use crate::{program, until};
 pub const RATE: usize = 1_000;
 
 /// How many messages a second each of the oracle's two spouts is to emit, unless a test says otherwise.
-const OFFERED: u64 = 2_000;
+const OFFERED: u64 = 1_000;
 
 /// How many bytes a message's number takes in a book: 13 digits, while a spout has had fewer than 8,000 lives, and the end of the line.
 const LINE: u64 = 14;

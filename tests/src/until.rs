@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 /// How often a condition is looked at.
 const PAUSE: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
 /// Asks again and again until there is an answer, and returns it.
 ///
@@ -39,7 +40,8 @@ pub async fn until_at<T, E: Display, F: Future<Output = Result<T, E>>>(
             Err(_) => {}
         }
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}; at last: {last}");
-        tokio::time::sleep(pause).await;
+        // Many checks start a process. Backing off keeps a long wait from slowing down the cluster it waits for.
+        tokio::time::sleep(((limit - left) / 10).min(MAX_BACKOFF).max(pause)).await;
     }
 }
 
