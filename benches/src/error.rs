@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use squall::Books;
+use squall::DeliveryStats;
 
 /// Why a run has no figures, or none that can be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -28,11 +28,11 @@ pub enum Error {
         /// How long it was given.
         seconds: u64,
         /// The books then.
-        books: Books,
+        books: DeliveryStats,
     },
     /// Roots failed or are left, or not all that was emitted was acked.
     #[error("the books are wrong: {0:?}")]
-    Books(Books),
+    DeliveryStats(DeliveryStats),
     /// Not everything that was sent came, or more.
     #[error("{sent} {what} sent, {taken} counted")]
     Counts {

@@ -100,7 +100,7 @@ impl Spout for Source {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, (i64, i64)>) -> Result<Next> {
         let now = now();
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             let Some((number, due)) = self.take(now) else { break };
             out.emit_with((number, due), Event { key: number % self.keys, due });
             self.count(0);
@@ -153,7 +153,7 @@ pub struct Sink {
 
 impl Bolt for Sink {
     fn declare(&self, streams: &mut Declarer) {
-        streams.keeps::<i64, i64>("counts");
+        streams.keyed_state::<i64, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

@@ -91,7 +91,7 @@ impl Bench {
         let acked = if self.delivery == Delivery::AtLeastOnce { books.emitted } else { 0 };
         let lost = books.failed + books.timed_out + books.lost + books.left;
         if books.acked != acked || lost > 0 || !books.hung.is_empty() {
-            return Err(Error::Books(books));
+            return Err(Error::DeliveryStats(books));
         }
         self.tally.check(what)
     }

@@ -127,7 +127,7 @@ impl Spout for Paced {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Result<Next> {
         let mut shared = self.from.lock();
-        while out.room() > 0 {
+        while out.capacity() > 0 {
             let Some(event) = shared.events.pop_front() else { break };
             out.emit_with((), event);
             self.sent += 1;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use squall_control::check::check;
-use squall_control::plan::{Component, Edge, Input, Options, Plan, Standing, Topology, Worker, plan};
+use squall_control::plan::{Component, Edge, Input, Options, Plan, Topology, Worker, WorkerStatus, plan};
 use squall_types::TaskId;
 use squall_types::cluster::{ExecutorId, TopologyVersion};
 use squall_types::topology::Resources;
@@ -36,7 +36,7 @@ pub fn run(size: Size, seconds: f64) -> Result<Figures, Error> {
         fresh += round(&mut input, &mut checked)?;
         still += round(&mut input, &mut 0.0)?;
         if let Some(worker) = input.workers.values_mut().next() {
-            worker.standing = Standing::Dead;
+            worker.standing = WorkerStatus::Dead;
         }
         death += round(&mut input, &mut 0.0)?;
         rounds += 1.0;
@@ -79,7 +79,7 @@ fn cluster(size: Size) -> Input {
         memory_mib: 65_536,
         tags: BTreeSet::new(),
         zone: format!("zone-{}", number % 3),
-        standing: Standing::Open,
+        standing: WorkerStatus::Open,
         lost: BTreeSet::new(),
         kept: BTreeSet::new(),
     };

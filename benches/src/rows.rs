@@ -44,7 +44,7 @@ impl Const {
             self.tally.sent(std::mem::take(&mut self.sent));
             return Ok(Next::Done);
         }
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             out.emit_with(self.sent, row());
             self.sent += 1;
         }
@@ -141,7 +141,7 @@ impl Spout for Keyed {
             tally.sent(std::mem::take(sent));
             return Ok(Next::Done);
         }
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             out.emit_with(*sent, Key { key: *sent as i64 });
             *sent += 1;
         }

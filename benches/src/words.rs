@@ -47,7 +47,7 @@ impl Spout for Sentences {
             self.tally.sent(words_in(std::mem::take(&mut self.sent)) as u64);
             return Ok(Next::Done);
         }
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             out.emit_with(self.sent as u64, Sentence { text: SENTENCES[self.sent % SENTENCES.len()] });
             self.sent += 1;
         }
@@ -84,7 +84,7 @@ struct Count {
 
 impl Bolt for Count {
     fn declare(&self, streams: &mut Declarer) {
-        streams.keeps::<String, i64>("counts");
+        streams.keyed_state::<String, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use squall_control::plan::Standing;
+use squall_control::plan::WorkerStatus;
 use squall_control::{State, Supported};
 use squall_master::config::MasterConfig;
 use squall_master::{Node, Secured};
@@ -191,7 +191,8 @@ impl Site {
     pub fn finds_open(&self, workers: usize) -> bool {
         let node = self.lock().running.clone();
         let standings = node.and_then(|node| node.workers()).unwrap_or_default();
-        standings.len() == workers && standings.values().all(|it| matches!(it, Standing::Open | Standing::Quarantined))
+        standings.len() == workers
+            && standings.values().all(|it| matches!(it, WorkerStatus::Open | WorkerStatus::Quarantined))
     }
 
     fn lock(&self) -> MutexGuard<'_, Now> {

@@ -80,7 +80,7 @@ impl Spout for Numbers {
         let now = out.now();
         let began = *self.began.get_or_insert(now);
         let due = u64::try_from(now.since(began).as_millis()).unwrap_or(u64::MAX) * self.rate / 1_000;
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             let number = match self.again.pop() {
                 Some(number) => number,
                 None if self.emitted < due => {
@@ -187,7 +187,7 @@ struct Counter {
 
 impl Bolt for Counter {
     fn declare(&self, streams: &mut Declarer) {
-        streams.keeps::<i64, Count>("counts");
+        streams.keyed_state::<i64, Count>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

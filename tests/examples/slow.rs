@@ -19,7 +19,7 @@ impl Spout for Numbers {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Result<Next> {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             self.0 += 1;
             out.emit((self.0,));
         }

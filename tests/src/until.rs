@@ -17,7 +17,8 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
     limit: Duration,
     look: impl FnMut() -> F,
 ) -> T {
-    until_at(PAUSE, what, limit, look).await
+    // Many checks start a process. Backing off keeps a long wait from slowing down the cluster it waits for.
+    poll(|waited| (waited / 10).clamp(PAUSE, MAX_BACKOFF), what, limit, look).await
 }
 
 /// The same of what costs more to look at, with so long a pause between two looks.
@@ -26,6 +27,15 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
 /// If there is none within `limit`; shows what was awaited and why the last look failed.
 pub async fn until_at<T, E: Display, F: Future<Output = Result<T, E>>>(
     pause: Duration,
+    what: &str,
+    limit: Duration,
+    look: impl FnMut() -> F,
+) -> T {
+    poll(|_| pause, what, limit, look).await
+}
+
+async fn poll<T, E: Display, F: Future<Output = Result<T, E>>>(
+    pause: impl Fn(Duration) -> Duration,
     what: &str,
     limit: Duration,
     mut look: impl FnMut() -> F,
@@ -40,8 +50,7 @@ pub async fn until_at<T, E: Display, F: Future<Output = Result<T, E>>>(
             Err(_) => {}
         }
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}; at last: {last}");
-        // Many checks start a process. Backing off keeps a long wait from slowing down the cluster it waits for.
-        tokio::time::sleep(((limit - left) / 10).min(MAX_BACKOFF).max(pause)).await;
+        tokio::time::sleep(pause(limit - left)).await;
     }
 }
 

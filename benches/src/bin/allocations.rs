@@ -71,7 +71,7 @@ impl Spout for Source {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, u64>) -> Result<Next> {
         const KEYS: [&str; 4] = ["north", "east", "south-west", "nowhere near here"];
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             if self.sent == WARM_UP || self.sent == WARM_UP + COUNTED {
                 self.noted.lock().unwrap_or_else(PoisonError::into_inner).push(ALLOCATIONS.load(Relaxed));
             }

@@ -108,7 +108,7 @@ pub enum Command {
     /// From here on commands up to this level are proposed. All members must have reported it. Proposed by the leader.
     RaiseLevel(FeatureLevel),
     /// A new life of the cluster begins.
-    BeginEpoch(Rebirth),
+    BeginEpoch(RecoveryKind),
     /// Something that changes no replicated state, for the record.
     Audit(Audit),
     /// Holds new work off a worker that comes and goes. A penalty, no ban: it yields before an executor stays unplaced. Proposed by the leader.
@@ -147,7 +147,7 @@ pub enum Command {
         /// Where in the log the step before was taken.
         since: Revision,
         /// The step.
-        to: Stride,
+        to: UpgradeStep,
     },
     /// Slots run these lives of a topology's version. Proposed by the leader.
     RecordLives {
@@ -184,7 +184,7 @@ pub enum Target {
 
 /// A step of a blue-green upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Stride {
+pub enum UpgradeStep {
     /// The new version is ready: the old one's spouts stop, their trees finish, and they are closed.
     Drain,
     /// The old version rests: its keyed state goes over.
@@ -195,12 +195,12 @@ pub enum Stride {
     /// on.
     Finish,
     /// The old version is to go on.
-    Undo(Undone),
+    Undo(RollbackReason),
 }
 
 /// The reason an upgrade was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Undone {
+pub enum RollbackReason {
     /// A slot hasn't done in time what it had to.
     Late {
         /// The slot.
@@ -330,12 +330,12 @@ pub struct WorkerRecord {
     /// The daemon's incarnation.
     pub incarnation: WorkerIncarnation,
     /// What became of it.
-    pub fate: Fate,
+    pub fate: LivenessChange,
 }
 
 /// A change in a worker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Fate {
+pub enum LivenessChange {
     /// Neither it nor its slots answer.
     Dead {
         /// How long it had been silent, in milliseconds.
@@ -390,7 +390,7 @@ impl std::fmt::Debug for SecretHash {
 
 /// The kind of disaster recovery that started a cluster epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Rebirth {
+pub enum RecoveryKind {
     /// From a backup.
     Restored,
     /// From one survivor.

@@ -8,7 +8,7 @@ use squall_types::cluster::{
     TopologyVersion, UnixMillis, UserName, WorkerIncarnation, WorkerName,
 };
 
-use crate::{Advance, Audit, Fate, Line, Rebirth, Stride, TokenId, Undone};
+use crate::{Advance, Audit, Line, LivenessChange, RecoveryKind, RollbackReason, TokenId, UpgradeStep};
 
 /// Something that has happened. The same on every master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct Event {
     /// When, by the state's time.
     pub at: UnixMillis,
     /// What.
-    pub what: What,
+    pub what: EventKind,
     /// Who wanted it; none: the cluster itself.
     pub actor: Option<UserName>,
     /// Where from; none: the cluster itself.
@@ -29,7 +29,7 @@ pub struct Event {
 
 /// An event's kind and data. Its text is rendered on read, so the wording is not replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum What {
+pub enum EventKind {
     /// A topology was submitted, or given a new version.
     TopologySubmitted {
         /// The topology.
@@ -88,7 +88,7 @@ pub enum What {
         /// The worker.
         name: WorkerName,
         /// What.
-        fate: Fate,
+        fate: LivenessChange,
     },
     /// New work is held off a worker.
     WorkerQuarantined {
@@ -161,7 +161,7 @@ pub enum What {
         /// Its number.
         epoch: Epoch,
         /// Why.
-        by: Rebirth,
+        by: RecoveryKind,
     },
     /// Something that changed no replicated state.
     Audited(Audit),
@@ -192,7 +192,7 @@ pub enum What {
         /// The new version.
         version: TopologyVersion,
         /// The step; none: the new version is being started.
-        to: Option<Stride>,
+        to: Option<UpgradeStep>,
         /// For how long, in milliseconds, the new version has run, if an upgrade is undone that was switched to.
         ran_ms: Option<u64>,
     },
@@ -245,7 +245,7 @@ impl Event {
     }
 }
 
-impl What {
+impl EventKind {
     /// The kind, as `topology-submitted`.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -261,10 +261,10 @@ impl What {
             Self::WorkerDraining(_) => "worker-draining",
             Self::WorkerOpened(_) => "worker-opened",
             Self::WorkerForgotten(_) => "worker-forgotten",
-            Self::WorkerFate { fate: Fate::Dead { .. }, .. } => "worker-dead",
-            Self::WorkerFate { fate: Fate::CutOff, .. } => "worker-cut-off",
-            Self::WorkerFate { fate: Fate::Back, .. } => "worker-back",
-            Self::WorkerFate { fate: Fate::Left, .. } => "worker-left",
+            Self::WorkerFate { fate: LivenessChange::Dead { .. }, .. } => "worker-dead",
+            Self::WorkerFate { fate: LivenessChange::CutOff, .. } => "worker-cut-off",
+            Self::WorkerFate { fate: LivenessChange::Back, .. } => "worker-back",
+            Self::WorkerFate { fate: LivenessChange::Left, .. } => "worker-left",
             Self::WorkerQuarantined { .. } => "worker-quarantined",
             Self::WorkerReleased(_) => "worker-released",
             Self::MasterJoined { .. } => "master-joined",
@@ -288,11 +288,11 @@ impl What {
             Self::Audited(Audit::StateLost { .. }) => "state-lost",
             Self::TopologyUpgrading { to, .. } => match to {
                 None => "upgrade-begun",
-                Some(Stride::Drain) => "upgrade-draining",
-                Some(Stride::Hand) => "upgrade-handing",
-                Some(Stride::Switch) => "upgrade-switched",
-                Some(Stride::Finish) => "upgrade-finished",
-                Some(Stride::Undo(_)) => "upgrade-undone",
+                Some(UpgradeStep::Drain) => "upgrade-draining",
+                Some(UpgradeStep::Hand) => "upgrade-handing",
+                Some(UpgradeStep::Switch) => "upgrade-switched",
+                Some(UpgradeStep::Finish) => "upgrade-finished",
+                Some(UpgradeStep::Undo(_)) => "upgrade-undone",
             },
         }
     }
@@ -328,7 +328,7 @@ impl What {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TopologySubmitted { name, version, rolled_back_to: None } => {
@@ -380,8 +380,8 @@ impl fmt::Display for What {
             Self::TokenCreated { id, user, role } => write!(f, "token {id} was created for {user} with role {role}"),
             Self::TokenRevoked { id, user } => write!(f, "token {id} of {user} was revoked"),
             Self::LevelRaised(level) => write!(f, "the cluster's feature level is {level}"),
-            Self::EpochBegun { epoch, by: Rebirth::Restored } => write!(f, "epoch {epoch} began from a backup"),
-            Self::EpochBegun { epoch, by: Rebirth::Recovered } => {
+            Self::EpochBegun { epoch, by: RecoveryKind::Restored } => write!(f, "epoch {epoch} began from a backup"),
+            Self::EpochBegun { epoch, by: RecoveryKind::Recovered } => {
                 write!(f, "epoch {epoch} began from a surviving master's data")
             }
             Self::Audited(Audit::BackupTaken) => write!(f, "a backup was taken"),
@@ -407,27 +407,27 @@ fn upgrading(
     name: &TopologyName,
     from: TopologyVersion,
     version: TopologyVersion,
-    to: Option<&Stride>,
+    to: Option<&UpgradeStep>,
     ran_ms: Option<u64>,
 ) -> fmt::Result {
     match to {
         None => write!(f, "version {version} of {name} is starting alongside version {from}"),
-        Some(Stride::Drain) => {
+        Some(UpgradeStep::Drain) => {
             write!(f, "version {version} of {name} is ready; version {from} is stopping its spouts and draining")
         }
-        Some(Stride::Hand) => {
+        Some(UpgradeStep::Hand) => {
             write!(f, "version {from} of {name} is paused and is transferring its keyed state to version {version}")
         }
-        Some(Stride::Switch) => write!(f, "version {version} of {name} is running; version {from} is on standby"),
-        Some(Stride::Finish) if ran_ms.is_some() => {
+        Some(UpgradeStep::Switch) => write!(f, "version {version} of {name} is running; version {from} is on standby"),
+        Some(UpgradeStep::Finish) if ran_ms.is_some() => {
             write!(f, "version {version} of {name} has stopped; version {from} is running again")
         }
-        Some(Stride::Finish) => write!(f, "version {version} of {name} is stable; version {from} has stopped"),
-        Some(Stride::Undo(why)) => {
+        Some(UpgradeStep::Finish) => write!(f, "version {version} of {name} is stable; version {from} has stopped"),
+        Some(UpgradeStep::Undo(why)) => {
             write!(f, "the upgrade of {name} to version {version} was rolled back: {why}; ")?;
             match ran_ms {
                 // What that slot had is lost, if the version from before ran there.
-                None if matches!(why, Undone::Lost(_)) => write!(f, "version {from} continues"),
+                None if matches!(why, RollbackReason::Lost(_)) => write!(f, "version {from} continues"),
                 None => write!(f, "version {from} continues, and nothing is lost"),
                 Some(ran) => write!(
                     f,
@@ -441,7 +441,7 @@ fn upgrading(
 }
 
 /// Why an upgrade is undone.
-impl fmt::Display for Undone {
+impl fmt::Display for RollbackReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ends = |said: &Line| if said.as_str().is_empty() { String::new() } else { format!(" ({said})") };
         match self {
@@ -459,7 +459,7 @@ impl fmt::Display for Undone {
     }
 }
 
-impl What {
+impl EventKind {
     fn of_worker(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WorkerRegistered { name, incarnation } => {
@@ -468,14 +468,14 @@ impl What {
             Self::WorkerDraining(name) => write!(f, "{name} is being drained"),
             Self::WorkerOpened(name) => write!(f, "{name} accepts work again"),
             Self::WorkerForgotten(name) => write!(f, "{name} was forgotten"),
-            Self::WorkerFate { name, fate: Fate::Dead { silent_ms } } => {
+            Self::WorkerFate { name, fate: LivenessChange::Dead { silent_ms } } => {
                 write!(f, "{name} is dead: no response from its daemon or slots for {silent_ms} ms")
             }
-            Self::WorkerFate { name, fate: Fate::CutOff } => {
+            Self::WorkerFate { name, fate: LivenessChange::CutOff } => {
                 write!(f, "{name} is unreachable: the masters receive no heartbeats, but it is not confirmed dead")
             }
-            Self::WorkerFate { name, fate: Fate::Back } => write!(f, "{name} is reachable again"),
-            Self::WorkerFate { name, fate: Fate::Left } => write!(f, "{name} left"),
+            Self::WorkerFate { name, fate: LivenessChange::Back } => write!(f, "{name} is reachable again"),
+            Self::WorkerFate { name, fate: LivenessChange::Left } => write!(f, "{name} left"),
             Self::WorkerQuarantined { name, until } => {
                 write!(f, "{name} is flapping and is quarantined until {}", until.utc())
             }

@@ -28,10 +28,10 @@ pub use assignment::{Assignment, Unplaced};
 pub use author::Author;
 pub use codec::{DecodeError, LONGEST_COMMAND, LONGEST_STATE};
 pub use command::{
-    Advance, Assign, Audit, Capacity, Command, Envelope, Fate, NewToken, Options, Rebalance, Rebirth, Registration,
-    SecretHash, Stride, Submit, Target, Undone, Upgrade, WorkerRecord,
+    Advance, Assign, Audit, Capacity, Command, Envelope, LivenessChange, NewToken, Options, Rebalance, RecoveryKind,
+    Registration, RollbackReason, SecretHash, Submit, Target, Upgrade, UpgradeStep, WorkerRecord,
 };
-pub use event::{Event, Subject, What};
+pub use event::{Event, EventKind, Subject};
 pub use level::Supported;
 pub use lifecycle::{Lifecycle, Phase, Step, diagram};
 pub use line::{InvalidLine, LONGEST_LINE, Line};
@@ -40,7 +40,7 @@ pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
-    Admin, Beside, Birth, Blob, Change, Counts, Deployed, Member, Outcome, Quarantine, Reply, Seat, Seed, Stage, State,
-    UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker,
+    Admin, Blob, Change, Counts, Deployed, Member, NewEpoch, Outcome, Quarantine, RaftMember, Reply, Seed, Stage,
+    StandbyVersion, State, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker,
 };
 pub use token::{InvalidTokenId, Token, TokenId};

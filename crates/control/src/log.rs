@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use squall_types::cluster::Revision;
 use squall_types::{Code, Retry, codes};
 
-use crate::{Event, What};
+use crate::{Event, EventKind};
 
 /// How many events are kept at most.
 pub const EVENTS_KEPT: usize = 8_192;
@@ -72,7 +72,7 @@ impl EventLog {
         let before = start.checked_sub(1).and_then(|last| self.events.get(last)).map_or(self.dropped, |it| it.revision);
         // A life begins with its first member, and then says so.
         let second = self.events.range(start..).find(|event| event.revision != began)?;
-        let begins = second.revision == began.next() && matches!(second.what, What::EpochBegun { .. });
+        let begins = second.revision == began.next() && matches!(second.what, EventKind::EpochBegun { .. });
         (begins && from > before.next() && from < began).then_some(began)
     }
 

@@ -36,7 +36,7 @@ const PREFACE: u8 = 24;
 /// The connections of which it is known who is at their other end, and that it speaks. `refused` is told of each that is turned away.
 ///
 /// Who connects and says nothing has [`HANDSHAKE_TIMEOUT`], and displaces its own once there are too many that wait.
-pub fn greeted(
+pub fn accept_connections(
     server: Server,
     incoming: Incoming,
     refused: impl Fn() + Send + 'static,
@@ -239,7 +239,7 @@ mod tests {
     async fn silent_connections_keep_nobody_out() {
         let (address, incoming) = Machine.bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
         let (refused, mut told) = tokio::sync::mpsc::unbounded_channel();
-        let guests = greeted(Server::plain(), incoming, move || refused.send(()).unwrap());
+        let guests = accept_connections(Server::plain(), incoming, move || refused.send(()).unwrap());
         tokio::pin!(guests);
         let connecting = async {
             let mut silent = Vec::new();

@@ -19,7 +19,7 @@ mod probe;
 pub mod redact;
 
 pub use digest::Sha256;
-pub use handshake::{ClientConnection, greeted};
+pub use handshake::{ClientConnection, accept_connections};
 pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Random};
 pub use peers::Peers;
 pub use probe::Prober;

@@ -81,7 +81,7 @@ fn partial(end: Timestamp, top: &TopK<String>, emitted: Option<Timestamp>) -> Pa
 
 impl Bolt for Count {
     fn declare(&self, streams: &mut Declarer) {
-        streams.emits::<Partial>().keeps::<String, Rolling>("recent").keeps::<String, u64>("totals");
+        streams.emits::<Partial>().keyed_state::<String, Rolling>("recent").keyed_state::<String, u64>("totals");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

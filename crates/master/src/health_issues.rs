@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use squall_control::{Audit, Deployed, State, Stride, Undone, What};
+use squall_control::{Audit, Deployed, EventKind, RollbackReason, State, UpgradeStep};
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
 use squall_types::{Code, codes};
@@ -22,13 +22,13 @@ pub(crate) fn losses(state: &State, now: UnixMillis, only: Option<&TopologyName>
     let events = state.events_since(state.oldest_event()).into_iter().flatten();
     for event in events.filter(|event| event.at.plus(LOST) >= now) {
         match &event.what {
-            What::Audited(Audit::StateLost { topology, slot, components }) => {
+            EventKind::Audited(Audit::StateLost { topology, slot, components }) => {
                 let entry = lost.entry(topology).or_default();
                 entry.0 += 1;
                 entry.1 = format!("{components} in slot {slot} at {}", event.at.utc());
             }
             // Another may have its name since.
-            What::TopologyForgotten(name) => drop(lost.remove(name)),
+            EventKind::TopologyForgotten(name) => drop(lost.remove(name)),
             _ => {}
         }
     }
@@ -53,13 +53,15 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
     let events = state.events_since(state.oldest_event()).into_iter().flatten();
     for event in events.filter(|event| event.at.plus(LOST) >= now) {
         match &event.what {
-            What::TopologyUpgrading { name, to, .. } => match to {
+            EventKind::TopologyUpgrading { name, to, .. } => match to {
                 // By hand, or with the topology: that is no surprise.
-                Some(Stride::Undo(Undone::ByHand | Undone::Killed)) | None => _ = latest.remove(name),
-                Some(Stride::Undo(_)) => _ = latest.insert(name, event.text()),
-                Some(Stride::Drain | Stride::Hand | Stride::Switch | Stride::Finish) => {}
+                Some(UpgradeStep::Undo(RollbackReason::ByHand | RollbackReason::Killed)) | None => {
+                    _ = latest.remove(name)
+                }
+                Some(UpgradeStep::Undo(_)) => _ = latest.insert(name, event.text()),
+                Some(UpgradeStep::Drain | UpgradeStep::Hand | UpgradeStep::Switch | UpgradeStep::Finish) => {}
             },
-            What::TopologySubmitted { name, .. } => _ = latest.remove(name),
+            EventKind::TopologySubmitted { name, .. } => _ = latest.remove(name),
             _ => {}
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use squall_control::{Author, Envelope, Line, Outcome, Seat, State, Supported};
+use squall_control::{Author, Envelope, Line, Outcome, RaftMember, State, Supported};
 use squall_raft::{Fatal, Members, Standing, StateMachine};
 use squall_types::cluster::{ClusterId, RaftId, Revision, UnixMillis};
 use tokio::sync::watch;
@@ -101,10 +101,10 @@ pub(crate) fn empty(cluster: ClusterId) -> State {
 }
 
 /// The members as the replicated state lists them.
-pub(crate) fn seats(members: &Members) -> BTreeMap<RaftId, Seat> {
+pub(crate) fn seats(members: &Members) -> BTreeMap<RaftId, RaftMember> {
     let seat = |(member, standing): (&squall_raft::Member, Standing)| {
         let address = Line::lossy(&member.address);
-        (member.id, Seat { name: member.name.clone(), address, voter: standing == Standing::Voter })
+        (member.id, RaftMember { name: member.name.clone(), address, voter: standing == Standing::Voter })
     };
     members.iter().map(seat).collect()
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::{
-    Advance, Assign, Assignment, Capacity, Command, Envelope, Line, Options, Registration, Seat, Seed, State, Stride,
-    Submit, Target, Upgrade,
+    Advance, Assign, Assignment, Capacity, Command, Envelope, Line, Options, RaftMember, Registration, Seed, State,
+    Submit, Target, Upgrade, UpgradeStep,
 };
 use squall_control::{Outcome, Supported};
 use squall_raft::{Health, Members, Progress, Role, Standing, Status};
@@ -51,7 +51,7 @@ impl History {
     }
 
     pub(crate) fn at_level(masters: u64, level: FeatureLevel) -> Self {
-        let seat = |number: u64| Seat {
+        let seat = |number: u64| RaftMember {
             name: format!("m{number}").parse().unwrap(),
             address: Line::lossy(&format!("m{number}:7400")),
             voter: true,
@@ -178,7 +178,7 @@ impl History {
     }
 
     /// Takes the next step of an upgrade.
-    pub(crate) fn steps(&mut self, name: &str, to: Stride) {
+    pub(crate) fn steps(&mut self, name: &str, to: UpgradeStep) {
         let since = self.state.beside(&topology(name)).unwrap().since();
         self.done(Command::StepUpgrade { name: topology(name), since, to });
     }

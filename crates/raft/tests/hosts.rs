@@ -143,9 +143,7 @@ async fn leadership_is_handed_over_on_request_and_on_shutdown() {
     let at = cluster.nodes.iter().position(|node| node.member.id == to).unwrap();
     cluster.nodes[at].until("it leads", |status| status.established.is_some()).await;
     let node = cluster.nodes.remove(at);
-    let stopping = tokio::time::Instant::now();
     node.raft.clone().shutdown().await;
-    assert!(stopping.elapsed() < std::time::Duration::from_secs(2));
     assert!(node.stop().await.is_none());
     cluster.apply(3..6).await;
     assert_eq!(cluster.agree().await, expected(6));

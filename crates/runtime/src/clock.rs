@@ -3,7 +3,7 @@
 use squall_types::Timestamp;
 use tokio::time::{Duration, Instant};
 
-/// Reads time. Under simulated time (a paused tokio runtime) it stands still until everything waits.
+/// A monotonic clock that can be simulated. On a paused tokio runtime, it advances only when all tasks are idle.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
@@ -11,35 +11,35 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now, when the wall clock shows `epoch`.
+    /// Creates a clock whose current wall-clock time is `epoch`.
     pub fn starting_at(epoch: Timestamp) -> Self {
         Self { start: Instant::now(), epoch }
     }
 
-    /// A clock that starts now, by the machine's wall clock.
+    /// Creates a clock that starts at the system time.
     pub fn system() -> Self {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Self::starting_at(Timestamp::from_micros(i64::try_from(since.as_micros()).unwrap_or(i64::MAX)))
     }
 
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the clock was created.
     #[inline]
     pub fn now_ns(&self) -> u64 {
         // A process that runs for 584 years may wrap.
         self.start.elapsed().as_nanos() as u64
     }
 
-    /// The wall-clock time.
+    /// Returns the current wall-clock time.
     pub fn now(&self) -> Timestamp {
         self.timestamp(self.now_ns())
     }
 
-    /// The wall-clock time that belongs to a reading.
+    /// Converts a [`now_ns`](Self::now_ns) reading to wall-clock time.
     pub fn timestamp(&self, ns: u64) -> Timestamp {
         Timestamp::from_micros(self.epoch.micros().saturating_add((ns / 1_000) as i64))
     }
 
-    /// The instant that belongs to a reading, to sleep until.
+    /// Converts a [`now_ns`](Self::now_ns) reading to an instant for timers.
     pub fn instant(&self, ns: u64) -> Instant {
         self.start + Duration::from_nanos(ns)
     }

@@ -38,8 +38,8 @@ pub use lane::Work;
 pub use lane::{AckBatch, CustomGrouping};
 pub use replay::{DeadLetter, Replay, Undelivered};
 pub use slot::{
-    Applied, Books, Code, Fault, GroupingFactory, Injector, Instead, Look, Membership, Misread, Monitor, Options,
-    Program, Slot, StartError, Traffic,
+    Applied, Code, DeliveryStats, Fault, GroupingFactory, Injector, Instead, Look, Membership, Misread, Monitor,
+    Options, Program, Slot, StartError, Traffic,
 };
 pub use tap::Tap;
 pub use token::Token;

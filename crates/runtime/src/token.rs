@@ -66,7 +66,7 @@ impl Returns {
     }
 }
 
-/// A kept tuple. [`ack`](Self::ack) it or [`fail`](Self::fail) it; dropping it fails it.
+/// A handle to [`ack`](Self::ack) or [`fail`](Self::fail) a tuple later. Dropping the token fails the tuple.
 #[must_use = "dropping a token fails its tuple"]
 pub struct Token {
     anchors: Vec<(RootId, AtomicU64)>,
@@ -88,20 +88,20 @@ impl Token {
         Self { anchors, returns, node, task, taken_ns }
     }
 
-    /// The tuple is done.
+    /// Acks the tuple.
     pub fn ack(mut self) {
         self.give_back(true);
     }
 
-    /// The tuple takes longer: each of its roots gets its whole timeout again, from when its spout's lane hears of it. A root
-    /// that has timed out or failed already stays so.
+    /// Restarts the message timeout of the tuple's roots when the request reaches their spouts. Has no effect on roots
+    /// that have already failed or timed out.
     pub fn extend(&self) {
         if !self.anchors.is_empty() {
             self.returns.extend(self.anchors.iter().map(|(root, _)| *root));
         }
     }
 
-    /// The tuple can't be done: its root fails.
+    /// Fails the tuple and its roots.
     pub fn fail(self) {}
 
     /// Adds an edge below the token for each of its roots, drawn by `draw`, and hands them to `each`.

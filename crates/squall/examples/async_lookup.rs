@@ -46,7 +46,7 @@ impl Spout for Visits {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             if self.user == 2_000 {
                 return Ok(Next::Done);
             }

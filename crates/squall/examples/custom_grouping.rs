@@ -58,7 +58,7 @@ impl Spout for Orders {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             if self.number == 10_000 {
                 return Ok(Next::Done);
             }

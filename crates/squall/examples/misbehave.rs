@@ -47,7 +47,7 @@ impl Spout for Numbers {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             if self.next >= self.limit {
                 out.watermark(Timestamp::MAX);
                 return Ok(Next::Done);

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use squall::testing::{
-    BoltHarness, CompleteOptions, Faults, Mock, RowFate, SpoutHarness, assert_same_rows, complete_topology,
+    BoltHarness, CompleteOptions, Faults, Mock, RowOutcome, SpoutHarness, assert_same_rows, complete_topology,
 };
 use squall::{
     Bolt, BoltContext, Collector, Declarer, Next, Result, Spout, SpoutCollector, StateHandle, TopologyBuilder, Tuple,
@@ -60,7 +60,7 @@ impl Warn {
 
 impl Bolt for Warn {
     fn declare(&self, streams: &mut Declarer) {
-        streams.emits::<Warning>().keeps::<String, i64>("failures");
+        streams.emits::<Warning>().keyed_state::<String, i64>("failures");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -121,8 +121,8 @@ fn a_user_who_fails_three_times_within_a_minute_is_warned_of() -> Result {
 /// Tests the bolt's state and error handling in isolation.
 fn a_login_without_a_user_fails() {
     let mut bolt = BoltHarness::new(Warn::default).input(["user", "ok"]).keyed(["user"]);
-    assert_eq!(bolt.execute(failed("eve")).fate, RowFate::Acked);
-    let RowFate::Failed(Some(why)) = bolt.execute((None::<String>, false)).fate else { panic!("null must fail") };
+    assert_eq!(bolt.execute(failed("eve")).fate, RowOutcome::Acked);
+    let RowOutcome::Failed(Some(why)) = bolt.execute((None::<String>, false)).fate else { panic!("null must fail") };
     assert_eq!(bolt.state::<String, i64>("failures")["eve"], 1);
     bolt.advance(MINUTE);
     bolt.tick();
@@ -152,7 +152,7 @@ fn nothing_is_lost_under_faults() -> Result {
         let done = complete_topology(topology(), options)?;
         done.assert_all_acked();
         assert_eq!(done.read::<Warning>("warn").len(), 1, "seed {seed}");
-        emitted += done.books().emitted;
+        emitted += done.delivery_stats().emitted;
     }
     println!("under faults 500 logins took {emitted} emissions, and all were acked");
     Ok(())

@@ -55,7 +55,7 @@ impl Spout for Sentences {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, usize>) -> Result<Next> {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             if self.emitted == Self::ROWS {
                 return Ok(Next::Done);
             }
@@ -90,7 +90,7 @@ struct Counter {
 
 impl Bolt for Counter {
     fn declare(&self, streams: &mut Declarer) {
-        streams.emits::<Count>().keeps::<String, i64>("counts");
+        streams.emits::<Count>().keyed_state::<String, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -154,7 +154,7 @@ fn main() -> ExitCode {
 
 #[cfg(test)]
 mod tests {
-    use squall::testing::{BoltHarness, CompleteOptions, RowFate, complete_topology};
+    use squall::testing::{BoltHarness, CompleteOptions, RowOutcome, complete_topology};
 
     use super::*;
 
@@ -164,7 +164,7 @@ mod tests {
         let done = split.execute(Sentence { text: "to be  or not" });
         let words: Vec<&str> = done.read::<Word>().iter().map(|row| row.word).collect();
         assert_eq!(words, ["to", "be", "or", "not"]);
-        assert_eq!(done.fate, RowFate::Acked);
+        assert_eq!(done.fate, RowOutcome::Acked);
     }
 
     #[test]

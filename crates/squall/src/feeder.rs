@@ -43,7 +43,7 @@ pub enum TryFeedError<R> {
 /// # let running = std::thread::spawn(|| Runner::new(program).run().unwrap());
 /// feeder.feed(Word { word: "storm".to_owned() }).unwrap();
 /// feeder.close();
-/// # assert!(running.join().unwrap().is_whole());
+/// # assert!(running.join().unwrap().is_drained());
 /// # assert_eq!(feeder.acked(), 1);
 /// ```
 pub fn feeder<R: IntoRow + Send + 'static>(capacity: usize) -> (Feeder<R>, FeederSpout<R>) {
@@ -238,7 +238,7 @@ impl<R: IntoRow + Send + 'static> Spout for FeederSpout<R> {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Result<Next> {
         let mut queue = self.shared.lock();
-        let rows = out.room().min(queue.rows.len());
+        let rows = out.capacity().min(queue.rows.len());
         queue.rows.drain(..rows).for_each(|row| out.emit_with((), row));
         let next = match (queue.rows.is_empty(), queue.closed) {
             (false, _) => Next::More,

@@ -30,8 +30,8 @@ pub use squall_engine::replay::{ReplayId, ReplayPolicy};
 pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore};
 pub use squall_runtime::{
-    AsyncBolt, AsyncCollector, Bolt, BoltContext, Books, Clock, Collector, ContextError, CustomGrouping, DeadLetter,
-    Declarer, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,
+    AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
+    DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,
     Result, RouteError, Slot, Spout, SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token,
     Undelivered, metrics,
 };
@@ -40,6 +40,10 @@ pub use squall_types::{
     Bytes, Code, ComponentId, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError, RowWriter, Schema,
     Str, StreamId, TaskId, Timestamp, ToValue, Tuple, Value, duration,
 };
+
+/// Deprecated name of `DeliveryStats`.
+#[deprecated(note = "renamed to `DeliveryStats`")]
+pub type Books = DeliveryStats;
 
 /// Compiles the guides' examples as doctests.
 #[cfg(doctest)]

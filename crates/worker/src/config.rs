@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use squall_daemon::config::{
-    Broken, Configured, Exposure, HostPort, Http, Log, LogFormat, LogLevel, Setting, Size, Tls, TlsFiles, Warning,
+    Configured, Exposure, HostPort, Http, Log, LogFormat, LogLevel, Setting, Size, Tls, TlsFiles, Violation, Warning,
     name_of, partial,
 };
 use squall_types::cluster::WorkerName;
@@ -134,19 +134,19 @@ impl Configured for WorkerConfig {
         &SETTINGS
     }
 
-    fn broken(&self) -> Vec<Broken> {
+    fn broken(&self) -> Vec<Violation> {
         let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokenless: false };
         let http = self.http.listen.and_then(|address| exposure.at("http.listen", address));
         let mut broken: Vec<_> = exposure.at("listen", self.listen).into_iter().chain(http).collect();
         broken.extend(partial(&self.tls));
         if self.listen.ip().is_unspecified() && self.advertise.is_none() {
-            broken.push(Broken::NotAdvertised { listen: self.listen });
+            broken.push(Violation::NotAdvertised { listen: self.listen });
         }
         if self.masters.is_empty() {
-            broken.push(Broken::NoMasters);
+            broken.push(Violation::NoMasters);
         }
         if self.slots.count > MOST_SLOTS {
-            broken.push(Broken::TooManySlots { count: self.slots.count, most: MOST_SLOTS });
+            broken.push(Violation::TooManySlots { count: self.slots.count, most: MOST_SLOTS });
         }
         broken
     }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
-use crate::core::{Core, Effect, Event, HealthIssue, Memory, Neighbours, NotStarted, Orders, Patience, State};
+use crate::core::{Core, Effect, Event, HealthIssue, Neighbours, NotStarted, Orders, PersistedState, State, Timeouts};
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::Cgroups;
@@ -67,7 +67,7 @@ pub(crate) struct Parts {
 impl Parts {
     /// Writes down a new life of the worker, without which it can't begin. Waits while the disk is full: slots go on meanwhile, and ending
     /// would help nobody. False: it is told to leave.
-    async fn is_written(&self, memory: &Memory) -> Result<bool, WorkerError> {
+    async fn is_written(&self, memory: &PersistedState) -> Result<bool, WorkerError> {
         loop {
             let error = match self.store.write(memory) {
                 Ok(()) => return Ok(true),
@@ -112,7 +112,7 @@ impl Daemon {
     pub(crate) async fn begin(parts: Parts) -> Result<Option<Self>, WorkerError> {
         let (memory, folders) = (parts.store.read()?, parts.store.slots()?);
         let now_ms = parts.clock.now().get();
-        let mut core = Core::new(Patience::DEFAULT, Duration::ZERO, now_ms, memory, folders.iter().copied().collect());
+        let mut core = Core::new(Timeouts::DEFAULT, Duration::ZERO, now_ms, memory, folders.iter().copied().collect());
         if !parts.is_written(core.memory()).await? {
             return Ok(None);
         }
@@ -139,7 +139,7 @@ impl Daemon {
 
     /// Works until the worker has left, or is dropped.
     pub(crate) async fn run(mut self) -> Result<(), WorkerError> {
-        let mut ticks = interval(Patience::DEFAULT.tick);
+        let mut ticks = interval(Timeouts::DEFAULT.tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut collects = interval(COLLECT);
         let leave = self.parts.leave.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use squall_daemon::certs::{Client, DefaultTimeProvider, Identity, Material, Peer, Server, TimeProvider};
 use squall_daemon::config::TlsFiles;
 use squall_daemon::http::{self, Denied, Monitoring, Readiness};
-use squall_daemon::{Incoming, Machine, Network, Peers, Prober, chain, greeted};
+use squall_daemon::{Incoming, Machine, Network, Peers, Prober, accept_connections, chain};
 use squall_proto::internal::slot_logs_server::SlotLogsServer;
 use squall_proto::v1;
 use squall_types::cluster::{UnixMillis, WorkerName};
@@ -329,7 +329,7 @@ async fn answer(
     health.set_service_status("", tonic_health::ServingStatus::Serving).await;
     let reflection = squall_proto::reflection(squall_proto::SLOT_DESCRIPTORS);
     let refused = metrics.refused.get_or_create(&Kind { kind: "api" }).clone();
-    let incoming = greeted(server, incoming, move || {
+    let incoming = accept_connections(server, incoming, move || {
         refused.inc();
     });
     let serving = tonic::transport::Server::builder()

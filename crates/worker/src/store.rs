@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use squall_daemon::Sha256;
 
-use crate::core::Memory;
+use crate::core::PersistedState;
 use crate::error::WorkerError;
 
 /// What begins the file; a later format has another number.
@@ -90,11 +90,11 @@ impl Store {
     }
 
     /// What was remembered last; nothing, if nothing was.
-    pub(crate) fn read(&self) -> Result<Memory, WorkerError> {
+    pub(crate) fn read(&self) -> Result<PersistedState, WorkerError> {
         let path = self.file();
         match std::fs::read_to_string(&path) {
             Ok(text) => decode(&text).map_err(|what| WorkerError::Damaged { path, what }),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Memory::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(PersistedState::default()),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 Err(WorkerError::Damaged { path, what: "invalid UTF-8" })
             }
@@ -103,7 +103,7 @@ impl Store {
     }
 
     /// Remembers this, or what was remembered before: never half of each.
-    pub(crate) fn write(&self, memory: &Memory) -> io::Result<()> {
+    pub(crate) fn write(&self, memory: &PersistedState) -> io::Result<()> {
         let (path, new) = (self.file(), self.folder.join("memory.new"));
         let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
         file.write_all(encode(memory).as_bytes())?;
@@ -122,12 +122,12 @@ fn set_mode(folder: &Path, mode: u32) -> io::Result<()> {
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode))
 }
 
-fn encode(memory: &Memory) -> String {
+fn encode(memory: &PersistedState) -> String {
     let body = serde_json::to_string(memory).expect("numbers, names and texts are JSON");
     format!("{MAGIC} {}\n{body}\n", checksum(&body))
 }
 
-fn decode(text: &str) -> Result<Memory, &'static str> {
+fn decode(text: &str) -> Result<PersistedState, &'static str> {
     let (head, body) = text.split_once('\n').ok_or("the file is truncated")?;
     let sum = head.strip_prefix(MAGIC).ok_or("unknown format, possibly from a newer release")?;
     let body = body.strip_suffix('\n').ok_or("the file is truncated")?;
@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
 
-    fn memory() -> Memory {
-        let mut memory = Memory::default();
+    fn memory() -> PersistedState {
+        let mut memory = PersistedState::default();
         memory.begin_incarnation(7);
         memory.next_slot_incarnation(3, None);
         memory.masters = vec!["a:1".to_owned()];
@@ -159,7 +159,7 @@ mod tests {
     fn what_is_written_is_read_and_nothing_was_remembered_before() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), false).unwrap();
-        assert_eq!(store.read().unwrap(), Memory::default());
+        assert_eq!(store.read().unwrap(), PersistedState::default());
         store.write(&memory()).unwrap();
         assert_eq!(store.read().unwrap(), memory());
     }

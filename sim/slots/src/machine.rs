@@ -7,7 +7,7 @@ use squall_control::{Capacity, Line, Registration};
 use squall_proto::v1;
 use squall_types::Timestamp;
 use squall_types::cluster::{SlotId, SlotIncarnation, WorkerName};
-use squall_worker::core::{Core, Effect, Event, Exit, Memory, Patience, Planted};
+use squall_worker::core::{Core, Effect, Event, Exit, PersistedState, Planted, Timeouts};
 use squall_worker::wire;
 use tokio::time::Instant;
 
@@ -41,7 +41,7 @@ pub struct Machine {
     /// The daemon, while it lives.
     pub core: Option<Core>,
     /// The disk.
-    memory: Memory,
+    memory: PersistedState,
     /// By slot. More than one is what must never be.
     pub processes: BTreeMap<u16, Vec<Process>>,
     /// What is under way to the daemon, by when it comes.
@@ -52,7 +52,7 @@ pub struct Machine {
 impl Machine {
     /// A machine with nothing on its disk, and its daemon.
     pub fn new(name: WorkerName, common: Common) -> Self {
-        let (memory, processes) = (Memory::default(), BTreeMap::new());
+        let (memory, processes) = (PersistedState::default(), BTreeMap::new());
         let mut machine = Self { name, common, core: None, memory, processes, coming: BTreeMap::new(), sent: 0 };
         machine.start_daemon(Duration::ZERO);
         machine
@@ -62,7 +62,7 @@ impl Machine {
     pub fn start_daemon(&mut self, now: Duration) {
         let folders = self.memory.wanted.keys().chain(self.processes.keys()).copied().collect();
         let now_ms = EPOCH_MS + u64::try_from(now.as_millis()).unwrap_or(0);
-        let mut core = Core::new(Patience::DEFAULT, now, now_ms, self.memory.clone(), folders);
+        let mut core = Core::new(Timeouts::DEFAULT, now, now_ms, self.memory.clone(), folders);
         core.plant(self.common.planted);
         self.memory = core.memory().clone();
         self.core = Some(core);
@@ -108,7 +108,7 @@ impl Machine {
         self.kill_daemon();
         self.processes.clear();
         if wiped {
-            self.memory = Memory::default();
+            self.memory = PersistedState::default();
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::{Command, Options, Rebalance, Stage, State, Stride, Submit, Target, Undone, Upgrade};
+use squall_control::{Command, Options, Rebalance, RollbackReason, Stage, State, Submit, Target, Upgrade, UpgradeStep};
 use squall_master::BareLeader;
 use squall_types::cluster::{BlobId, RaftId, Step, TopologyName, WorkerName};
 use squall_types::topology::Checked;
@@ -95,8 +95,8 @@ impl Operator {
 
     /// Has the upgrade that is under way undone.
     pub fn roll_back(&self, leader: &mut BareLeader) {
-        if let Some(since) = leader.state().beside(&self.name).map(squall_control::Beside::since) {
-            let to = Stride::Undo(Undone::ByHand);
+        if let Some(since) = leader.state().beside(&self.name).map(squall_control::StandbyVersion::since) {
+            let to = UpgradeStep::Undo(RollbackReason::ByHand);
             let _ = leader.decide(Command::StepUpgrade { name: self.name.clone(), since, to });
         }
     }

@@ -70,7 +70,7 @@ impl Spout for Numbers {
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
         let Some(instance) = self.instance else { return Ok(Next::Wait) };
         let at = out.now();
-        for _ in 0..3.min(out.room()) {
+        for _ in 0..3.min(out.capacity()) {
             let Some(root) = self.seat.oracle.root(instance) else { break };
             let row = self.seat.oracle.emits(self.seat.process);
             out.emit_with(root, (root, 0_i64, row, at.micros()));
@@ -140,7 +140,7 @@ struct Hold {
 
 impl Bolt for Hold {
     fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", FIELDS).keeps::<(), i64>("counts");
+        streams.stream("default", FIELDS).keyed_state::<(), i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall_control::{Assignment, Stride, What};
+use squall_control::{Assignment, EventKind, UpgradeStep};
 use squall_types::cluster::{AssignmentVersion, TopologyName};
 
 use super::{Fresh, Violation};
@@ -22,15 +22,15 @@ impl Chain {
     pub fn see(&mut self, master: usize, fresh: &Fresh) -> Result<(), Violation> {
         for event in fresh.events.iter().filter(|event| event.revision.get() > self.read) {
             match &event.what {
-                What::TopologyAssigned { name, version, .. } | What::TopologyMoving { name, version, .. } => {
+                EventKind::TopologyAssigned { name, version, .. } | EventKind::TopologyMoving { name, version, .. } => {
                     let before = self.newest.insert(name.clone(), *version);
                     if let Some(before) = before.filter(|before| before.next() != *version) {
                         return Err(format!("{name}'s assignment {version} came after {before}"));
                     }
                 }
                 // What takes its place counts on from the highest that anybody has had.
-                What::TopologyForgotten(name)
-                | What::TopologyUpgrading { name, to: Some(Stride::Switch | Stride::Undo(_)), .. } => {
+                EventKind::TopologyForgotten(name)
+                | EventKind::TopologyUpgrading { name, to: Some(UpgradeStep::Switch | UpgradeStep::Undo(_)), .. } => {
                     self.newest.remove(name);
                 }
                 _ => {}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use squall_control::plan::Standing;
+use squall_control::plan::WorkerStatus;
 use squall_types::cluster::WorkerName;
 
 use super::{Seen, Violation};
@@ -21,7 +21,7 @@ pub struct Life {
     told: BTreeMap<WorkerName, Vec<Told>>,
     disturbed: BTreeMap<WorkerName, Duration>,
     /// By master: its life and term, and how it found workers last.
-    found: BTreeMap<usize, (u64, u64, BTreeMap<WorkerName, Standing>)>,
+    found: BTreeMap<usize, (u64, u64, BTreeMap<WorkerName, WorkerStatus>)>,
 }
 
 /// A leader has been told that a worker answers.
@@ -59,8 +59,8 @@ impl Life {
         let before = self.found.insert(seen.master, (seen.life, seen.term, workers.clone()));
         let before = before.filter(|(life, term, _)| (*life, *term) == (seen.life, seen.term));
         let was = |worker| before.as_ref().and_then(|(_, _, found)| found.get(worker)).copied();
-        for worker in workers.iter().filter(|(_, is)| **is == Standing::Dead).map(|(worker, _)| worker) {
-            if was(worker) != Some(Standing::Dead) {
+        for worker in workers.iter().filter(|(_, is)| **is == WorkerStatus::Dead).map(|(worker, _)| worker) {
+            if was(worker) != Some(WorkerStatus::Dead) {
                 self.died(now, seen, worker)?;
             }
         }

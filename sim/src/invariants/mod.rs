@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::plan::Standing;
+use squall_control::plan::WorkerStatus;
 use squall_control::{Assignment, Change, Event};
 use squall_types::cluster::{AssignmentVersion, BlobId, RaftId, SlotId, TopologyName, WorkerName};
 
@@ -48,7 +48,7 @@ pub struct Seen {
     /// Whose vote counts, as it knows: lives of disks.
     pub voters: Vec<u64>,
     /// How it finds workers, if it leads.
-    pub workers: Option<BTreeMap<WorkerName, Standing>>,
+    pub workers: Option<BTreeMap<WorkerName, WorkerStatus>>,
     /// What is new in its state; none, if nothing is.
     pub fresh: Option<Fresh>,
 }

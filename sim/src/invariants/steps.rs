@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_control::{Advance, What};
+use squall_control::{Advance, EventKind};
 use squall_types::cluster::{AssignmentVersion, SlotId, TopologyName};
 
 use super::{Fresh, Violation};
@@ -24,7 +24,9 @@ impl Steps {
     /// Looks at what is new at one master.
     pub fn see(&self, fresh: &Fresh) -> Result<(), Violation> {
         for event in &fresh.events {
-            let What::TopologyMoving { name, version, to: Some(Advance::Switch), .. } = &event.what else { continue };
+            let EventKind::TopologyMoving { name, version, to: Some(Advance::Switch), .. } = &event.what else {
+                continue;
+            };
             let now = fresh.assignments.iter().find(|(it, now)| it == name && now.version == *version);
             let change = fresh.changes.iter().find(|(it, _)| it == name);
             let Some(((_, now), (_, change))) = now.zip(change) else { continue };

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_control::{Advance, What};
+use squall_control::{Advance, EventKind};
 use squall_types::TaskId;
 use squall_types::cluster::{AssignmentVersion, ExecutorId, Revision, Step, TopologyVersion, UnixMillis};
 
@@ -18,14 +18,14 @@ fn violation(steps: &[Seen]) -> String {
     steps.iter().find_map(|it| invariants.step(now, std::slice::from_ref(it)).err()).unwrap_or_default()
 }
 
-fn event(revision: u64, what: What) -> Event {
+fn event(revision: u64, what: EventKind) -> Event {
     let (revision, at) = (Revision::new(revision), UnixMillis::ZERO);
     Event { revision, at, what, actor: None, origin: None, request: None }
 }
 
 fn assigned(revision: u64, version: u64) -> Event {
     let (name, version) = ("t".parse().unwrap(), AssignmentVersion::new(version));
-    event(revision, What::TopologyAssigned { name, version, placed: 1, unplaced: 0 })
+    event(revision, EventKind::TopologyAssigned { name, version, placed: 1, unplaced: 0 })
 }
 
 fn with(master: usize, applied: u64, events: Vec<Event>) -> Seen {
@@ -117,7 +117,7 @@ fn an_assignment_that_is_left_out_or_has_another_parent_is_seen() {
     assert!(violation(&[with(0, assignment(2, 1)), with(1, assignment(2, 2))]).contains("another assignment"));
 }
 
-fn leads(standing: Standing) -> Seen {
+fn leads(standing: WorkerStatus) -> Seen {
     Seen { workers: Some([("w".parse().unwrap(), standing)].into()), ..seen(0, 4, 5, 55) }
 }
 
@@ -130,8 +130,8 @@ fn a_worker_that_is_declared_dead_and_answered_or_was_never_disturbed_is_seen() 
         let mut invariants = Invariants::default();
         told.into_iter().for_each(|told| invariants.told(told));
         invariants.disturbed(disturbed, &worker);
-        invariants.step(seconds(59), &[leads(Standing::Suspect)]).unwrap();
-        invariants.step(seconds(60), &[leads(Standing::Dead)]).err().unwrap_or_default()
+        invariants.step(seconds(59), &[leads(WorkerStatus::Suspect)]).unwrap();
+        invariants.step(seconds(60), &[leads(WorkerStatus::Dead)]).err().unwrap_or_default()
     };
     assert_eq!(died(None, seconds(58)), "");
     assert!(died(None, seconds(50)).contains("nothing was wrong with it"));
@@ -162,7 +162,7 @@ fn an_executor_that_moves_before_all_are_ready_is_seen() {
     };
     let name: TopologyName = "t".parse().unwrap();
     let (version, to) = (AssignmentVersion::new(6), Some(Advance::Switch));
-    let switched = event(9, What::TopologyMoving { name: name.clone(), version, executors: 1, to });
+    let switched = event(9, EventKind::TopologyMoving { name: name.clone(), version, executors: 1, to });
     let change = Change { step: Step::Switch, other: Arc::new(assignment(5, 0)) };
     let fresh = Fresh {
         revision: 9,

@@ -1,4 +1,4 @@
-//! Saved rows as the table of `docs/performance.md`.
+//! Renders saved results as a Markdown table.
 
 use super::record::Record;
 use super::spec::Better;

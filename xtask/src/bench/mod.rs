@@ -33,7 +33,7 @@ pub struct Options {
     /// Print a JSON object a line instead of a table.
     #[arg(long)]
     json: bool,
-    /// Print the table of docs/performance.md.
+    /// Print the results as a Markdown table.
     #[arg(long, conflicts_with = "json")]
     markdown: bool,
     /// Measure nothing, but make the table of what `--json` has printed to this file; may be given several times, and of rows of the

@@ -263,7 +263,7 @@ fn columns_of(letter: char) -> usize {
 #[cfg(test)]
 mod tests {
     use squall::metrics::{ComponentSnapshot, Snapshot, UserSnapshot};
-    use squall::{Books, Cause, Delivery, Timestamp};
+    use squall::{Cause, Delivery, DeliveryStats, Timestamp};
 
     use super::*;
 
@@ -366,7 +366,7 @@ mod tests {
         assert!(second[3].ends_with("#news") && second.len() == first.len() - 2, "{second:?}");
         assert!(!second.concat().contains("#music") && second.contains(&"draining".to_owned()), "{second:?}");
         let outcome = Outcome {
-            books: Books::default(),
+            books: DeliveryStats::default(),
             last: Snapshot::default(),
             cause: Cause::Stopped,
             ran_for: Duration::ZERO,

@@ -141,8 +141,8 @@ pub enum CliError {
     /// The output file already exists.
     #[error("{} already exists and will not be overwritten", .0.display())]
     Exists(PathBuf),
-    /// The SDK isn't to be found.
-    #[error("no SDK of Squall {}", Looked(looked_in.as_deref()))]
+    /// `squall new` has no SDK to give the project.
+    #[error("cannot find the Squall SDK in {}", looked_in.as_ref().map_or_else(|| "this binary".into(), |path| path.to_string_lossy()))]
     NoSdk {
         /// The folder that was given.
         looked_in: Option<PathBuf>,
@@ -185,18 +185,6 @@ pub enum CliError {
         /// The underlying error.
         source: io::Error,
     },
-}
-
-/// Where the SDK isn't.
-struct Looked<'a>(Option<&'a std::path::Path>);
-
-impl std::fmt::Display for Looked<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.0 {
-            Some(folder) => write!(f, "is in {}", folder.display()),
-            None => write!(f, "was named, and this program doesn't lie in a clone of its repository"),
-        }
-    }
 }
 
 /// So many packages have something.
@@ -345,7 +333,7 @@ impl CliError {
             Self::NotDescribed { .. } => "pass a binary that calls squall::main, or a JSON description with --description".to_owned(),
             Self::File { .. } => "check the path, its permissions and the free disk space".to_owned(),
             Self::Exists(_) => "choose another path, or delete the existing file".to_owned(),
-            Self::NoSdk { .. } => "give --path with a clone of Squall's repository, or --git with its address".to_owned(),
+            Self::NoSdk { .. } => "pass --path with a clone of Squall's repository, or --git with its URL".to_owned(),
             Self::NotOnePackage { .. } => "run `squall -o wide blobs list` and use a prefix that matches exactly one ID".to_owned(),
             Self::PerDaemonSetting { .. } => "remove the setting, run `squall up` without --masters and --workers, or start each daemon with `squall master` or `squall worker`".to_owned(),
             Self::NotYet { next, .. } => next.clone(),

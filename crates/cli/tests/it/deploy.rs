@@ -61,7 +61,7 @@ fn units_start_commands_that_there_are_with_flags_that_they_take() {
         let output = squall(&[verb, "--config", file]);
         let said = String::from_utf8(output.stderr).unwrap();
         // The verb and its flag are known: what is missing is the file.
-        assert!(said.contains(file) && said.contains("can't read"), "{said}");
+        assert!(said.contains(file) && said.contains("cannot read"), "{said}");
         let slots_outlive = unit.contains("\nKillMode=process\n");
         assert_eq!(slots_outlive, verb != "master", "{}", path.display());
     }
@@ -142,7 +142,7 @@ fn in_the_image_a_worker_that_is_killed_is_started_again_and_one_that_ends_is_no
     let killed_once = "if [ -e once ]; then exit 7; fi; touch once; kill -KILL $$";
     let output = kept(killed_once, dir.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(7), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("ended by signal 9"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("killed by signal 9"), "{output:?}");
     assert_eq!(kept("exit 2", dir.path()).status().unwrap().code(), Some(2));
 }
 

@@ -101,10 +101,10 @@ fn nothing_that_is_there_is_touched_and_a_wrong_name_or_place_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("there")).unwrap();
     let (code, _, stderr) = squall(dir.path(), &["new", "there"]);
-    assert!(code == Some(1) && stderr.contains("is there already"), "{stderr}");
+    assert!(code == Some(1) && stderr.contains("already exists"), "{stderr}");
     assert_eq!(squall(dir.path(), &["new", "Not A Name"]).0, Some(2));
     let (code, _, stderr) = squall(dir.path(), &["new", "x", "--path", "there"]);
-    assert!(code == Some(2) && stderr.starts_with("error[SQ7012]: no SDK of Squall is in there\n"), "{stderr}");
+    assert!(code == Some(2) && stderr.starts_with("error[SQ7012]: cannot find the Squall SDK in there\n"), "{stderr}");
     let (code, _, _) = squall(dir.path(), &["new", "x", "--git", "https://example.org/squall"]);
     let manifest = std::fs::read_to_string(dir.path().join("x/Cargo.toml")).unwrap();
     assert!(code == Some(0) && manifest.contains("squall = { git = \"https://example.org/squall\" }"), "{manifest}");

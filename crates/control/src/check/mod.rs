@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_types::cluster::{AssignmentVersion, ExecutorId, SlotId, TopologyName, WorkerName};
 
 use crate::Assignment;
-use crate::plan::{Component, Input, Plan, Standing, Topology};
+use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 use usage::ClusterUsage;
 
 /// A rule that a plan breaks, and where.
@@ -178,7 +178,7 @@ fn lasting_slots<'a>(input: &Input, slots: impl Iterator<Item = &'a SlotId>) -> 
 }
 
 fn is_drained(input: &Input, worker: &WorkerName) -> bool {
-    input.workers.get(worker).is_some_and(|it| it.standing == Standing::Draining)
+    input.workers.get(worker).is_some_and(|it| it.standing == WorkerStatus::Draining)
 }
 
 fn misplaced(
@@ -199,7 +199,7 @@ fn misplaced(
         return Some(Violation::Closed(name.clone(), executor, slot.worker.clone()));
     }
     let lacks = !component.tags.is_subset(&worker.tags);
-    (lacks && worker.standing != Standing::Draining)
+    (lacks && worker.standing != WorkerStatus::Draining)
         .then(|| Violation::Tags(name.clone(), executor, slot.worker.clone()))
 }
 

@@ -9,7 +9,7 @@ use squall_types::topology::Resources;
 use super::usage::{ClusterUsage, Demand};
 use super::{Places, Violation, after, components, lasting_slots, was_at};
 use crate::Assignment;
-use crate::plan::{Component, Input, Plan, Standing, Topology};
+use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 
 /// Executors that leave their place, or lose it, though they could stay there beside all that stays. Every reason to move is something that
 /// speaks against the place itself, or something that stays and leaves no room; what comes new to a place is no reason. Of executors that are
@@ -110,7 +110,7 @@ fn could_stay(
 ) -> bool {
     let Some(worker) = staying.input.workers.get(&slot.worker) else { return false };
     worker.standing.keeps()
-        && worker.standing != Standing::Draining
+        && worker.standing != WorkerStatus::Draining
         && worker.can_run(slot.number)
         && staying.on(&slot.worker).owner(slot.number).is_none_or(|owner| owner == name)
         && staying.fits(name, topology, wants, &slot.worker)

@@ -68,7 +68,7 @@ fn a_slot_that_two_topologies_share_is_found() {
 fn work_on_what_is_gone_or_was_never_there_is_found() {
     let (mut world, mut plan) = placed();
     let (name, executor, slot) = first(&plan, "b");
-    world.stand(slot.worker.as_str(), Standing::Dead);
+    world.stand(slot.worker.as_str(), WorkerStatus::Dead);
     assert!(check(&world.input, &plan).contains(&Violation::Gone(name.clone(), executor, slot)));
     let nowhere = SlotId { worker: "nobody".parse().unwrap(), number: 0 };
     change(&mut plan, "b", |it| drop(it.places.insert(executor, nowhere.clone())));
@@ -77,7 +77,7 @@ fn work_on_what_is_gone_or_was_never_there_is_found() {
 
 #[test]
 fn new_work_for_a_worker_that_takes_none_is_found() {
-    for standing in [Standing::Draining, Standing::CutOff, Standing::Suspect, Standing::Unheard] {
+    for standing in [WorkerStatus::Draining, WorkerStatus::CutOff, WorkerStatus::Suspect, WorkerStatus::Unheard] {
         let (mut world, plan) = placed();
         let (name, executor, slot) = first(&plan, "b");
         world.stand(slot.worker.as_str(), standing);
@@ -154,8 +154,8 @@ fn a_move_for_no_reason_is_found_whatever_limits_there_are() {
 #[test]
 fn a_move_that_had_to_be_is_none_for_nothing() {
     let reasons: [fn(&mut World, &SlotId); 6] = [
-        |world, slot| world.stand(slot.worker.as_str(), Standing::Dead),
-        |world, slot| world.stand(slot.worker.as_str(), Standing::Draining),
+        |world, slot| world.stand(slot.worker.as_str(), WorkerStatus::Dead),
+        |world, slot| world.stand(slot.worker.as_str(), WorkerStatus::Draining),
         |world, slot| world.input.workers.get_mut(&slot.worker).unwrap().lost.extend([slot.number]),
         |world, slot| world.input.workers.get_mut(&slot.worker).unwrap().kept.extend([slot.number]),
         |world, slot| {
@@ -209,7 +209,7 @@ fn a_topology_that_is_left_as_it_is_and_cant_stay_so_is_found() {
     world.edit("a", |it| it.options.max_slots = 1);
     assert!(matches!(check(&world.input, &nothing)[..], [Violation::Ceiling(..)]));
     let mut world = whole;
-    world.stand(slot.worker.as_str(), Standing::Dead);
+    world.stand(slot.worker.as_str(), WorkerStatus::Dead);
     assert!(check(&world.input, &nothing).contains(&Violation::Gone(name, executor, slot)));
 }
 
@@ -229,7 +229,7 @@ fn an_executor_that_waits_though_there_is_a_place_is_found() {
     );
 
     world.adopt(&whole);
-    world.stand(slot.worker.as_str(), Standing::Draining);
+    world.stand(slot.worker.as_str(), WorkerStatus::Draining);
     let found = check(&world.input, &Plan::default());
     assert!(!found.is_empty() && found.iter().all(|it| matches!(it, Violation::Idle(..))), "{found:?}");
 }

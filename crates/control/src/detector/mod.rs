@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use squall_types::cluster::{WorkerIncarnation, WorkerName};
 
-use crate::Fate;
-use crate::plan::Standing;
+use crate::LivenessChange;
+use crate::plan::WorkerStatus;
 use probes::{PendingProbe, Probes};
 use worker::{MonitoredWorker, Verdict};
 
@@ -143,7 +143,7 @@ pub enum Effect {
         /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
         /// What became of it.
-        fate: Fate,
+        fate: LivenessChange,
     },
     /// Hold new work off a worker that comes and goes.
     Quarantine {
@@ -215,7 +215,7 @@ impl Detector {
     }
 
     /// How a worker stands, apart from what was decided about it.
-    pub fn standing(&self, worker: &WorkerName) -> Option<Standing> {
+    pub fn standing(&self, worker: &WorkerName) -> Option<WorkerStatus> {
         self.monitors.get(worker).map(MonitoredWorker::standing)
     }
 
@@ -269,8 +269,8 @@ impl Detector {
         }
         let (stood, lost) = (monitor.standing(), !monitor.lost().is_empty());
         let quarantine = monitor.heard(at, incarnation, slots);
-        if matches!(stood, Standing::CutOff | Standing::Dead | Standing::Left) {
-            effects.push(Effect::Became { worker: worker.clone(), incarnation, fate: Fate::Back });
+        if matches!(stood, WorkerStatus::CutOff | WorkerStatus::Dead | WorkerStatus::Left) {
+            effects.push(Effect::Became { worker: worker.clone(), incarnation, fate: LivenessChange::Back });
         }
         if stood != monitor.standing() || lost {
             self.probes.drop_of(&worker);
@@ -295,7 +295,8 @@ impl Detector {
             return Vec::new();
         }
         self.probes.drop_of(worker);
-        let became = Effect::Became { worker: worker.clone(), incarnation: monitor.incarnation(), fate: Fate::Left };
+        let became =
+            Effect::Became { worker: worker.clone(), incarnation: monitor.incarnation(), fate: LivenessChange::Left };
         vec![became, Effect::Changed(worker.clone())]
     }
 
@@ -316,7 +317,7 @@ impl Detector {
         let Some(PendingProbe { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
         let credible = match &by {
             Prober::Leader => false,
-            Prober::Worker(name) => self.standing(name) == Some(Standing::Open),
+            Prober::Worker(name) => self.standing(name) == Some(WorkerStatus::Open),
         };
         if let Some(monitor) = self.monitors.get_mut(&worker) {
             match (answered, credible) {
@@ -329,7 +330,7 @@ impl Detector {
     }
 
     fn witnessed(&mut self, at: Duration, by: &WorkerName, worker: &WorkerName, silent: Duration) -> Vec<Effect> {
-        if self.standing(by) == Some(Standing::Open)
+        if self.standing(by) == Some(WorkerStatus::Open)
             && let Some(monitor) = self.monitors.get_mut(worker).filter(|_| by != worker)
         {
             monitor.witnessed(at.saturating_sub(silent));
@@ -345,10 +346,10 @@ impl Detector {
             let (stood, lost) = (monitor.standing(), monitor.lost().clone());
             let fate = match monitor.tick(at, &self.settings) {
                 Verdict::Nothing => None,
-                Verdict::CutOff => Some(Fate::CutOff),
+                Verdict::CutOff => Some(LivenessChange::CutOff),
                 Verdict::Dead => {
                     let silent_ms = u64::try_from(monitor.silent(at).as_millis()).unwrap_or(u64::MAX);
-                    Some(Fate::Dead { silent_ms })
+                    Some(LivenessChange::Dead { silent_ms })
                 }
             };
             let incarnation = monitor.incarnation();
@@ -363,7 +364,7 @@ impl Detector {
         let live: Vec<_> = self
             .monitors
             .iter()
-            .filter(|(_, it)| it.standing() == Standing::Open)
+            .filter(|(_, it)| it.standing() == WorkerStatus::Open)
             .map(|(name, _)| name.clone())
             .collect();
         for (worker, round, targets) in to_ask {

@@ -74,7 +74,7 @@ impl World {
         for effect in effects {
             match &effect {
                 Effect::Probe { id, by, worker, target, .. } => self.probe(*id, by, worker, *target),
-                Effect::Became { worker, fate: Fate::Dead { .. }, .. } => {
+                Effect::Became { worker, fate: LivenessChange::Dead { .. }, .. } => {
                     let silent = self.signs.get(worker).map(|sign| self.now - *sign);
                     let dead_after = Settings::default().dead_after;
                     assert!(silent.is_none_or(|silent| silent >= dead_after), "{worker} is dead after {silent:?}");
@@ -132,12 +132,12 @@ impl World {
         self.say(Event::Heard { worker: worker.clone(), incarnation, slots });
     }
 
-    fn standing(&self, worker: &str) -> Standing {
+    fn standing(&self, worker: &str) -> WorkerStatus {
         self.detector.standing(&name(worker)).unwrap()
     }
 
     /// What became of workers, in order.
-    fn fates(&self) -> Vec<(String, Fate)> {
+    fn fates(&self) -> Vec<(String, LivenessChange)> {
         let fate = |(_, effect): &(Duration, Effect)| match effect {
             Effect::Became { worker, fate, .. } => Some((worker.to_string(), *fate)),
             _ => None,
@@ -148,7 +148,7 @@ impl World {
     fn dead(&self) -> BTreeSet<String> {
         self.fates()
             .into_iter()
-            .filter(|(_, fate)| matches!(fate, Fate::Dead { .. }))
+            .filter(|(_, fate)| matches!(fate, LivenessChange::Dead { .. }))
             .map(|(worker, _)| worker)
             .collect()
     }
@@ -171,12 +171,12 @@ fn a_dead_worker_is_suspect_at_half_the_time_and_dead_at_the_full() {
     let mut world = World::new(3);
     world.kill("w1");
     world.run(Duration::from_millis(1_400));
-    assert_eq!(world.standing("w1"), Standing::Suspect);
+    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(1_200));
-    assert_eq!(world.standing("w1"), Standing::Suspect);
+    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(400));
-    assert_eq!(world.fates(), [("w1".to_owned(), Fate::Dead { silent_ms: 3_000 })]);
-    assert_eq!([world.standing("w0"), world.standing("w2")], [Standing::Open; 2]);
+    assert_eq!(world.fates(), [("w1".to_owned(), LivenessChange::Dead { silent_ms: 3_000 })]);
+    assert_eq!([world.standing("w0"), world.standing("w2")], [WorkerStatus::Open; 2]);
 }
 
 #[test]
@@ -211,12 +211,12 @@ fn a_worker_that_only_the_masters_dont_reach_is_cut_off_then_back() {
     let mut world = World::new(3);
     world.edit("w1", |it| it.masters = false);
     world.run(secs(30));
-    assert_eq!(world.standing("w1"), Standing::CutOff);
+    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
     assert_eq!(world.detector.lost(&name("w1")), BTreeSet::new());
     world.edit("w1", |it| it.masters = true);
     world.run(secs(1));
-    assert_eq!(world.fates(), [("w1".to_owned(), Fate::CutOff), ("w1".to_owned(), Fate::Back)]);
-    assert_eq!(world.standing("w1"), Standing::Open);
+    assert_eq!(world.fates(), [("w1".to_owned(), LivenessChange::CutOff), ("w1".to_owned(), LivenessChange::Back)]);
+    assert_eq!(world.standing("w1"), WorkerStatus::Open);
 }
 
 #[test]
@@ -224,10 +224,10 @@ fn slots_outlive_their_daemon_until_they_too_are_silent() {
     let mut world = World::new(3);
     world.edit("w1", |it| it.daemon = false);
     world.run(secs(20));
-    assert_eq!(world.standing("w1"), Standing::CutOff);
+    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
     world.edit("w1", |it| it.slots = false);
     world.run(secs(5));
-    assert_eq!(world.standing("w1"), Standing::Dead);
+    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn a_lost_slot_of_a_worker_without_daemon_is_named() {
         }
         lost = detector.lost(&name("w1"));
     }
-    assert_eq!(detector.standing(&name("w1")), Some(Standing::CutOff));
+    assert_eq!(detector.standing(&name("w1")), Some(WorkerStatus::CutOff));
     assert_eq!(lost, BTreeSet::from([1]));
 }
 
@@ -263,10 +263,10 @@ fn the_last_worker_is_cut_off_and_its_death_waits_for_a_witness() {
     world.kill("w0");
     world.kill("w1");
     world.run(secs(4));
-    assert_eq!(world.standing("w0"), Standing::Suspect, "there might be a witness yet");
+    assert_eq!(world.standing("w0"), WorkerStatus::Suspect, "there might be a witness yet");
     world.run(secs(1));
-    let cut_off = ["w0", "w1"].map(|it| (it.to_owned(), Fate::CutOff));
-    assert_eq!((world.standing("w0"), world.standing("w1")), (Standing::CutOff, Standing::CutOff));
+    let cut_off = ["w0", "w1"].map(|it| (it.to_owned(), LivenessChange::CutOff));
+    assert_eq!((world.standing("w0"), world.standing("w1")), (WorkerStatus::CutOff, WorkerStatus::CutOff));
     world.run(secs(60));
     assert_eq!(world.fates(), cut_off, "silence alone is no death, however long");
     world.edit("w1", |it| (it.daemon, it.incarnation) = (true, 2));
@@ -281,8 +281,8 @@ fn a_last_worker_that_comes_back_has_never_been_dead() {
     world.run(secs(20));
     world.edit("w0", |it| (it.daemon, it.slots, it.incarnation) = (true, true, 2));
     world.run(secs(1));
-    assert_eq!(world.fates(), [("w0".to_owned(), Fate::CutOff), ("w0".to_owned(), Fate::Back)]);
-    assert_eq!(world.standing("w0"), Standing::Open);
+    assert_eq!(world.fates(), [("w0".to_owned(), LivenessChange::CutOff), ("w0".to_owned(), LivenessChange::Back)]);
+    assert_eq!(world.standing("w0"), WorkerStatus::Open);
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn who_says_goodbye_has_not_failed() {
     world.say(Event::Left(name("w1")));
     world.edit("w1", |it| (it.daemon, it.slots) = (false, false));
     world.run(secs(10));
-    assert_eq!(world.fates(), [("w1".to_owned(), Fate::Left)]);
+    assert_eq!(world.fates(), [("w1".to_owned(), LivenessChange::Left)]);
     for incarnation in 2..8 {
         world.edit("w1", |it| (it.daemon, it.incarnation) = (true, incarnation));
         world.run(secs(1));
@@ -307,7 +307,7 @@ fn a_stream_that_ends_is_looked_into_before_half_the_time() {
     world.kill("w1");
     world.say(Event::Closed(name("w1")));
     world.run(Duration::from_millis(600));
-    assert_eq!(world.standing("w1"), Standing::Suspect);
+    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     assert_eq!(world.fates(), []);
 }
 
@@ -336,11 +336,11 @@ fn a_lease_runs_for_the_full_time_after_an_election() {
     let mut world = World::elected(3);
     world.kill("w1");
     world.run(Duration::from_millis(1_400));
-    assert_eq!(world.standing("w1"), Standing::Unheard);
+    assert_eq!(world.standing("w1"), WorkerStatus::Unheard);
     world.run(Duration::from_millis(1_500));
-    assert_eq!(world.standing("w1"), Standing::Suspect);
+    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(300));
-    assert_eq!(world.standing("w1"), Standing::Dead);
+    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -353,9 +353,9 @@ fn witnessed_silence_shortens_the_lease_by_the_latest_sign() {
     world.say(silence("w0", 9_000));
     world.say(silence("w2", 2_000));
     world.run(Duration::from_millis(900));
-    assert_eq!(world.standing("w1"), Standing::Suspect);
+    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(200));
-    assert_eq!(world.standing("w1"), Standing::Dead);
+    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -366,9 +366,9 @@ fn streams_that_flow_show_life() {
         world.run(secs(1));
         world.say(Event::Witnessed { by: name("w0"), worker: name("w1"), silent: Duration::from_millis(50) });
     }
-    assert_eq!(world.standing("w1"), Standing::CutOff);
+    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
     world.run(secs(4));
-    assert_eq!(world.standing("w1"), Standing::Dead);
+    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -388,7 +388,7 @@ fn a_daemon_of_the_past_is_not_heard() {
     world.run(secs(1));
     world.edit("w1", |it| it.incarnation = 4);
     world.run(secs(4));
-    assert_eq!(world.standing("w1"), Standing::CutOff);
+    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
 }
 
 #[test]
@@ -398,9 +398,9 @@ fn who_is_on_record_and_was_never_heard_gets_a_lease() {
     let machine = Machine { daemon: false, slots: false, masters: true, incarnation: 1 };
     world.machines.insert(name("w9"), machine);
     world.say(Event::Registered(name("w9"), known));
-    assert_eq!(world.standing("w9"), Standing::Unheard);
+    assert_eq!(world.standing("w9"), WorkerStatus::Unheard);
     world.run(Duration::from_millis(3_200));
-    assert_eq!(world.standing("w9"), Standing::Dead);
+    assert_eq!(world.standing("w9"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -486,7 +486,7 @@ proptest! {
         }
         world.run(secs(2));
         for worker in 0..4 {
-            prop_assert_eq!(world.standing(&format!("w{worker}")), Standing::Open);
+            prop_assert_eq!(world.standing(&format!("w{worker}")), WorkerStatus::Open);
         }
     }
 
@@ -496,12 +496,12 @@ proptest! {
         world.machines.values_mut().for_each(|machine| machine.masters = false);
         world.run(secs(seconds));
         prop_assert_eq!(world.dead(), BTreeSet::new());
-        let stands = |it| matches!(world.detector.standing(it), Some(Standing::Open | Standing::Suspect | Standing::CutOff));
+        let stands = |it| matches!(world.detector.standing(it), Some(WorkerStatus::Open | WorkerStatus::Suspect | WorkerStatus::CutOff));
         prop_assert!(world.machines.keys().all(stands));
-        prop_assert!(seconds < 6 || world.machines.keys().all(|it| world.detector.standing(it) == Some(Standing::CutOff)));
+        prop_assert!(seconds < 6 || world.machines.keys().all(|it| world.detector.standing(it) == Some(WorkerStatus::CutOff)));
         world.machines.values_mut().for_each(|machine| machine.masters = true);
         world.run(secs(1));
-        prop_assert!(world.machines.keys().all(|it| world.detector.standing(it) == Some(Standing::Open)));
+        prop_assert!(world.machines.keys().all(|it| world.detector.standing(it) == Some(WorkerStatus::Open)));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use squall_types::cluster::WorkerIncarnation;
 
 use super::flaps::Flaps;
 use super::{Known, Settings, Target};
-use crate::plan::Standing;
+use crate::plan::WorkerStatus;
 
 /// The detector's view of whether a worker is alive.
 #[derive(Clone, Debug)]
@@ -116,14 +116,14 @@ impl MonitoredWorker {
         &self.lost
     }
 
-    pub const fn standing(&self) -> Standing {
+    pub const fn standing(&self) -> WorkerStatus {
         match self.liveness {
-            Liveness::Quiet if self.leased => Standing::Unheard,
-            Liveness::Quiet => Standing::Open,
-            Liveness::Suspect(_) => Standing::Suspect,
-            Liveness::CutOff(_) => Standing::CutOff,
-            Liveness::Dead => Standing::Dead,
-            Liveness::Left => Standing::Left,
+            Liveness::Quiet if self.leased => WorkerStatus::Unheard,
+            Liveness::Quiet => WorkerStatus::Open,
+            Liveness::Suspect(_) => WorkerStatus::Suspect,
+            Liveness::CutOff(_) => WorkerStatus::CutOff,
+            Liveness::Dead => WorkerStatus::Dead,
+            Liveness::Left => WorkerStatus::Left,
         }
     }
 

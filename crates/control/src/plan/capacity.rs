@@ -6,7 +6,7 @@ use squall_types::cluster::{TopologyName, WorkerName};
 use squall_types::topology::Resources;
 
 use super::units::Piece;
-use super::{Input, Options, Standing, Topology, Worker};
+use super::{Input, Options, Topology, Worker, WorkerStatus};
 
 /// A worker and the resources allocated on it so far.
 pub(super) struct WorkerCapacity<'a> {
@@ -151,7 +151,7 @@ impl<'a> CapacityTable<'a> {
     /// What keeps executors that need these tags off a worker, however much room there is.
     pub fn shut(&self, room: &WorkerCapacity<'a>, topology: usize, tags: &BTreeSet<String>) -> Option<Obstacle> {
         if !room.worker.standing.takes() {
-            Some(Obstacle::Standing)
+            Some(Obstacle::WorkerStatus)
         } else if !tags.is_subset(&room.worker.tags) {
             Some(Obstacle::Tags)
         } else {
@@ -175,7 +175,7 @@ impl<'a> CapacityTable<'a> {
 /// A constraint that excludes a worker. Constraints are checked in this order, and the first failure is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obstacle {
-    Standing,
+    WorkerStatus,
     Tags,
     AntiAffinity,
     NoFreeSlot,
@@ -199,9 +199,9 @@ fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
 }
 
 /// The order in which workers are asked: those in quarantine last.
-pub(super) const fn reluctance(standing: Standing) -> u8 {
+pub(super) const fn reluctance(standing: WorkerStatus) -> u8 {
     match standing {
-        Standing::Open => 0,
+        WorkerStatus::Open => 0,
         _ => 1,
     }
 }

@@ -3,7 +3,7 @@
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 
 use super::capacity::{CapacityTable, Obstacle, WorkerCapacity};
-use super::explanation::{Against, Candidate, Drawback, Explanation, KeptOff, Refused, Unit, UnitMember};
+use super::explanation::{Candidate, Comparison, Drawback, Exclusion, Explanation, Refused, Unit, UnitMember};
 use super::keep::{Retained, keep, stay, together};
 use super::place::Placing;
 use super::placements::SlotIndex;
@@ -155,7 +155,7 @@ fn new(
 
 /// The first field in which two scores differ, in the order in which scores are compared.
 fn drawback(score: &Score, best: &Score) -> Drawback {
-    let small = |here: u32, best: u32| Against { here, best };
+    let small = |here: u32, best: u32| Comparison { here, best };
     if score.reluctance != best.reluctance {
         Drawback::Quarantined
     } else if score.overloaded != best.overloaded {
@@ -171,7 +171,7 @@ fn drawback(score: &Score, best: &Score) -> Drawback {
     } else if score.zone != best.zone {
         Drawback::Zone(small(score.zone, best.zone))
     } else if score.load != best.load {
-        Drawback::Load(Against { here: score.load, best: best.load })
+        Drawback::Load(Comparison { here: score.load, best: best.load })
     } else {
         Drawback::Name
     }
@@ -185,14 +185,18 @@ fn refused(
 ) -> Option<Refused> {
     let obstacle = placing.obstacle(table, piece, room)?;
     let why = match obstacle {
-        Obstacle::Standing => KeptOff::Standing(room.worker.standing),
-        Obstacle::Tags => KeptOff::Tags(piece.tags.difference(&room.worker.tags).cloned().collect()),
+        Obstacle::WorkerStatus => Exclusion::WorkerStatus(room.worker.standing),
+        Obstacle::Tags => Exclusion::Tags(piece.tags.difference(&room.worker.tags).cloned().collect()),
         // There is one, for it is the obstacle.
-        Obstacle::AntiAffinity => KeptOff::AntiAffinity(table.conflict(room, placing.number)?.clone()),
-        Obstacle::NoFreeSlot => KeptOff::NoFreeSlot { slots: room.worker.slots },
-        Obstacle::Ceiling => KeptOff::Ceiling { max_slots: placing.topology.options.max_slots },
-        Obstacle::Memory => KeptOff::Memory { needed_mib: piece.needs.memory_mib.into(), left_mib: room.memory_left() },
-        Obstacle::Cpu => KeptOff::Cpu { needed_percent: piece.needs.cpu_percent.into(), left_percent: room.cpu_left() },
+        Obstacle::AntiAffinity => Exclusion::AntiAffinity(table.conflict(room, placing.number)?.clone()),
+        Obstacle::NoFreeSlot => Exclusion::NoFreeSlot { slots: room.worker.slots },
+        Obstacle::Ceiling => Exclusion::Ceiling { max_slots: placing.topology.options.max_slots },
+        Obstacle::Memory => {
+            Exclusion::Memory { needed_mib: piece.needs.memory_mib.into(), left_mib: room.memory_left() }
+        }
+        Obstacle::Cpu => {
+            Exclusion::Cpu { needed_percent: piece.needs.cpu_percent.into(), left_percent: room.cpu_left() }
+        }
     };
     Some(Refused { worker: room.name.clone(), why })
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use squall_types::ComponentId;
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName, WorkerName};
 
-use super::{Reason, Standing};
+use super::{Reason, WorkerStatus};
 use crate::Unplaced;
 
 /// What speaks for and against every place for one executor, with everything else where it is.
@@ -75,20 +75,20 @@ pub enum Drawback {
     /// Fewer of those that the executor takes rows from are in it.
     Neighbours,
     /// Executors of the component in it.
-    Component(Against<u32>),
+    Component(Comparison<u32>),
     /// Executors of the topology in it.
-    Topology(Against<u32>),
+    Topology(Comparison<u32>),
     /// Slots of the topology in its zone.
-    Zone(Against<u32>),
+    Zone(Comparison<u32>),
     /// How full its worker would be, in thousandths of what it has.
-    Load(Against<u64>),
+    Load(Comparison<u64>),
     /// Nothing does: a hash of the names tells them apart.
     Name,
 }
 
 /// A value at this slot and at the best slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Against<T> {
+pub struct Comparison<T> {
     /// Here.
     pub here: T,
     /// There.
@@ -101,14 +101,14 @@ pub struct Refused {
     /// The worker.
     pub worker: WorkerName,
     /// The first thing that stands in the way.
-    pub why: KeptOff,
+    pub why: Exclusion,
 }
 
 /// The first constraint that excludes a worker for an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeptOff {
+pub enum Exclusion {
     /// The worker takes no work.
-    Standing(Standing),
+    WorkerStatus(WorkerStatus),
     /// Tags that the worker lacks.
     Tags(Vec<String>),
     /// A topology there that the executor's own shares no worker with.
@@ -148,16 +148,16 @@ impl fmt::Display for Drawback {
             Self::Overloaded => write!(f, "its worker would be overloaded"),
             Self::Share => write!(f, "it already has its share of the component's executors"),
             Self::Neighbours => write!(f, "it has fewer upstream executors"),
-            Self::Component(Against { here, best }) => {
+            Self::Component(Comparison { here, best }) => {
                 write!(f, "it has {here} executor(s) of the component; the best slot has {best}")
             }
-            Self::Topology(Against { here, best }) => {
+            Self::Topology(Comparison { here, best }) => {
                 write!(f, "it has {here} executor(s) of the topology; the best slot has {best}")
             }
-            Self::Zone(Against { here, best }) => {
+            Self::Zone(Comparison { here, best }) => {
                 write!(f, "the topology has {here} slot(s) in this zone and {best} in the best slot's zone")
             }
-            Self::Load(Against { here, best }) => {
+            Self::Load(Comparison { here, best }) => {
                 write!(
                     f,
                     "its worker's load would be {}, compared with {} for the best slot",
@@ -180,10 +180,10 @@ impl fmt::Display for Percent {
 }
 
 /// In words that follow the worker's name.
-impl fmt::Display for KeptOff {
+impl fmt::Display for Exclusion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Standing(standing) => f.write_str(standing.words()),
+            Self::WorkerStatus(standing) => f.write_str(standing.words()),
             Self::Tags(tags) => write!(f, "isn't tagged {}", tags.join(", ")),
             Self::AntiAffinity(topology) => write!(f, "runs {topology}, which anti-affinity excludes"),
             Self::NoFreeSlot { slots: 0 } => write!(f, "has no slots"),

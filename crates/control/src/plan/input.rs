@@ -31,7 +31,7 @@ pub struct Worker {
     /// The zone or rack that it shares its bad luck with; empty if none is told.
     pub zone: String,
     /// Whether it keeps its work, and takes new.
-    pub standing: Standing,
+    pub standing: WorkerStatus,
     /// Slots whose process is lost while nobody is left on the worker to start it again.
     pub lost: BTreeSet<u16>,
     /// Slots where a process of an earlier cluster epoch runs on: nothing else can be there before somebody ends it.
@@ -55,7 +55,7 @@ impl Worker {
 /// | unheard, suspect, cut off | yes | no |
 /// | left, dead | no | no |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum WorkerStatus {
     /// Well.
     Open,
     /// It came and went too often of late.
@@ -74,7 +74,7 @@ pub enum Standing {
     Dead,
 }
 
-impl Standing {
+impl WorkerStatus {
     /// Whether work may stay there.
     pub const fn keeps(self) -> bool {
         !matches!(self, Self::Left | Self::Dead)

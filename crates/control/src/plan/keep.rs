@@ -8,7 +8,7 @@ use squall_types::cluster::{ExecutorId, SlotId};
 use super::capacity::CapacityTable;
 use super::placements::{Placements, SlotIndex};
 use super::units::{Piece, Pieces};
-use super::{Reason, Standing, Topology};
+use super::{Reason, Topology, WorkerStatus};
 
 /// An executor without a place as yet.
 pub(super) struct Leaving {
@@ -157,7 +157,7 @@ impl Retained {
         };
         let untagged = own.iter().position(|own| matches!(own, Some(Reason::Tags(_))));
         let shared = match (&reason, untagged) {
-            (Reason::Tags(_), Some(which)) => Reason::Beside(components[piece.members[which]].executors[number]),
+            (Reason::Tags(_), Some(which)) => Reason::Colocated(components[piece.members[which]].executors[number]),
             _ => reason,
         };
         for (&component, own) in piece.members.iter().zip(own) {
@@ -220,8 +220,8 @@ pub(super) fn stay(
     let at = table.worker_index(&slot.worker).ok_or_else(|| Reason::Forgotten(worker()))?;
     let room = &table.workers[at];
     let refused = match room.worker.standing {
-        Standing::Dead => Some(Reason::Died(worker())),
-        Standing::Left => Some(Reason::Left(worker())),
+        WorkerStatus::Dead => Some(Reason::Died(worker())),
+        WorkerStatus::Left => Some(Reason::Left(worker())),
         _ if slot.number >= room.worker.slots => Some(Reason::SlotGone(slot.clone())),
         _ if room.worker.lost.contains(&slot.number) => Some(Reason::SlotLost(slot.clone())),
         _ if room.worker.kept.contains(&slot.number) => Some(Reason::SlotKept(slot.clone())),
@@ -242,7 +242,7 @@ pub(super) fn stay(
         return Err(Reason::Cpu(worker()));
     }
     // Before the ceiling, for which slots that are being drained don't count.
-    if room.worker.standing == Standing::Draining {
+    if room.worker.standing == WorkerStatus::Draining {
         return Err(Reason::Drained(worker()));
     }
     if !placements.has((at, slot.number)) && !placements.may_open(topology) {

@@ -28,7 +28,7 @@ mod units;
 mod unplaced;
 
 pub use explain::explain;
-pub use explanation::{Against, Candidate, Drawback, Explanation, KeptOff, Refused, Unit, UnitMember};
-pub use input::{Component, Edge, Input, Options, Standing, Topology, Worker};
+pub use explanation::{Candidate, Comparison, Drawback, Exclusion, Explanation, Refused, Unit, UnitMember};
+pub use input::{Component, Edge, Input, Options, Topology, Worker, WorkerStatus};
 pub use make::plan;
 pub use outcome::{Move, Plan, Reason, Stuck};

@@ -73,7 +73,7 @@ pub enum Reason {
     /// Its worker lost a tag that it needs.
     Tags(WorkerName),
     /// It goes with this one, which lacks a tag there and shares a slot with it.
-    Beside(ExecutorId),
+    Colocated(ExecutorId),
     /// A topology that its own shares no worker with is there.
     AntiAffinity {
         /// The worker.
@@ -109,7 +109,9 @@ impl fmt::Display for Reason {
             Self::SlotGone(slot) => write!(f, "{} no longer has slot {}", slot.worker, slot.number),
             Self::SlotTaken(slot) => write!(f, "{slot} is held by another topology"),
             Self::Tags(worker) => write!(f, "{worker} lacks a required tag"),
-            Self::Beside(mate) => write!(f, "it is co-located with {mate}, which requires a tag that the worker lacks"),
+            Self::Colocated(mate) => {
+                write!(f, "it is co-located with {mate}, which requires a tag that the worker lacks")
+            }
             Self::AntiAffinity { worker, topology } => {
                 write!(f, "anti-affinity with {topology}, which runs on {worker}")
             }

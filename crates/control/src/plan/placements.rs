@@ -6,7 +6,7 @@ use squall_types::cluster::{ExecutorId, SlotId};
 
 use super::capacity::CapacityTable;
 use super::units::Piece;
-use super::{Standing, Topology};
+use super::{Topology, WorkerStatus};
 
 /// A slot of the topology: its worker's number, and its own.
 pub(super) type SlotIndex = (usize, u16);
@@ -81,7 +81,7 @@ impl Placements {
             self.slots.push(Slot { at, counts: vec![0; self.shares.len()], all: 0 });
             let room = &table.workers[at.0];
             self.zones[room.zone] += 1;
-            self.lasting += usize::from(room.worker.standing != Standing::Draining);
+            self.lasting += usize::from(room.worker.standing != WorkerStatus::Draining);
         }
         self.slots[number].counts[component] += 1;
         self.slots[number].all += 1;

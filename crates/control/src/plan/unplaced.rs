@@ -13,7 +13,7 @@ pub(super) fn why_not(table: &CapacityTable<'_>, placing: &Placing<'_>, piece: &
     let closest: Vec<&WorkerCapacity<'_>> =
         met.iter().filter(|(obstacle, _)| *obstacle == furthest).map(|(_, room)| *room).collect();
     match furthest {
-        Obstacle::Standing => Unplaced::NoWorkers,
+        Obstacle::WorkerStatus => Unplaced::NoWorkers,
         Obstacle::Tags => Unplaced::NoWorkerWithTags(piece.tags.iter().cloned().collect()),
         Obstacle::AntiAffinity => Unplaced::AntiAffinity { worker: closest[0].name.clone() },
         Obstacle::NoFreeSlot => {

@@ -6,7 +6,7 @@ use squall_types::cluster::{Epoch, RequestId, Revision, TopologyVersion, UnixMil
 use super::{Done, State};
 use crate::command::{Command, Envelope};
 use crate::requests::{Verdict, WINDOW};
-use crate::{Event, Refusal, Subject, Supported, What};
+use crate::{Event, EventKind, Refusal, Subject, Supported};
 
 /// What applying a command came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl State {
             Ok((reply, whats)) => (Ok(reply), whats),
             Err(refusal) => (Err(refusal), Vec::new()),
         };
-        let event = |what: What| Event {
+        let event = |what: EventKind| Event {
             revision: self.revision,
             at: self.now,
             what,
@@ -116,9 +116,9 @@ impl State {
             Command::RaiseLevel(level) => self.raise_level(*level),
             Command::BeginEpoch(by) => {
                 self.epoch = self.epoch.next();
-                Ok((Reply::Epoch(self.epoch), vec![What::EpochBegun { epoch: self.epoch, by: *by }]))
+                Ok((Reply::Epoch(self.epoch), vec![EventKind::EpochBegun { epoch: self.epoch, by: *by }]))
             }
-            Command::Audit(audit) => Ok((Reply::Done, vec![What::Audited(audit.clone())])),
+            Command::Audit(audit) => Ok((Reply::Done, vec![EventKind::Audited(audit.clone())])),
         }
     }
 

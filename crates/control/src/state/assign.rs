@@ -7,8 +7,8 @@ use squall_types::cluster::{SlotId, Step, TopologyName};
 
 use super::fencing::losers;
 use super::{Deployed, Done, Reply, Stage, State};
-use crate::command::{Assign, Undone};
-use crate::{Assignment, Misfit, Refusal, Supported, What};
+use crate::command::{Assign, RollbackReason};
+use crate::{Assignment, EventKind, Misfit, Refusal, Supported};
 
 impl State {
     /// Takes all assignments of a plan, or none.
@@ -65,11 +65,11 @@ impl State {
         self.slots.retain(|_, owner| !assign.assignments.contains_key(owner));
     }
 
-    fn take(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<What> {
+    fn take(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<EventKind> {
         // What was lost can't be handed over.
         let lost = self.beside(name).filter(|beside| matches!(beside.stage, Stage::Drain | Stage::Hand));
         let lost = lost.and_then(|_| self.topologies.get(name)?.slots().next().cloned());
-        let mut whats = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, Undone::Lost(slot)));
+        let mut whats = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, RollbackReason::Lost(slot)));
         let had = self.slots_of(name);
         let Some(deployed) = self.topologies.get_mut(name) else { return whats };
         let before = deployed.assignment.replace(Arc::new(assignment.clone()));
@@ -84,7 +84,7 @@ impl State {
         let before = before.filter(|before| before.topology == assignment.topology);
         self.begin_anew(name, &had, before.map_or_else(BTreeSet::new, |before| losers(&before, assignment)));
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-        whats.push(What::TopologyAssigned {
+        whats.push(EventKind::TopologyAssigned {
             name: name.clone(),
             version: assignment.version,
             placed: count(assignment.places.len()),

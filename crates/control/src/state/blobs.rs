@@ -9,7 +9,7 @@ use squall_types::cluster::{BlobId, RaftId, Revision, TopologyName, TopologyVers
 
 use super::topologies::limit;
 use super::{Done, Reply, State};
-use crate::{BlobUse, Limit, Refusal, What};
+use crate::{BlobUse, EventKind, Limit, Refusal};
 
 /// For how long a package is kept that nothing refers to.
 pub const UNUSED_BLOBS_KEPT: Duration = Duration::from_secs(3_600);
@@ -67,7 +67,7 @@ impl State {
             revision: self.revision,
         };
         self.blobs.insert(id, blob);
-        Ok((Reply::Done, vec![What::BlobStored { id, size }]))
+        Ok((Reply::Done, vec![EventKind::BlobStored { id, size }]))
     }
 
     pub(super) fn collect_blobs(&mut self, ids: &BTreeSet<BlobId>) -> Done {
@@ -80,7 +80,7 @@ impl State {
         for id in ids {
             self.blobs.remove(id);
         }
-        Ok((Reply::Done, ids.iter().copied().map(What::BlobCollected).collect()))
+        Ok((Reply::Done, ids.iter().copied().map(EventKind::BlobCollected).collect()))
     }
 
     /// What it doesn't have on record isn't lost; its place there may be that of another life of its disk.
@@ -89,7 +89,7 @@ impl State {
         let mut lost = Vec::new();
         for id in ids {
             if self.blobs.get_mut(id).is_some_and(|blob| blob.held_by.remove(&master)) {
-                lost.push(What::BlobLost { id: *id, by: by.clone() });
+                lost.push(EventKind::BlobLost { id: *id, by: by.clone() });
             }
         }
         Ok((Reply::Done, lost))

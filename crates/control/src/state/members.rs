@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use squall_types::cluster::{FeatureLevel, MasterName, RaftId, Revision};
 
 use super::{Done, Reply, State};
-use crate::{Author, Event, LevelBlocker, Line, Refusal, Subject, What};
+use crate::{Author, Event, EventKind, LevelBlocker, Line, Refusal, Subject};
 
 /// A master's entry in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct RaftMember {
     /// Its name.
     pub name: MasterName,
     /// Where it listens.
@@ -23,13 +23,13 @@ pub struct Seat {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// What Raft's membership says, with the name and the address that it reported last.
-    pub seat: Seat,
+    pub seat: RaftMember,
     /// The commands that it understands, as it reported; [`FeatureLevel::ZERO`] until it has.
     pub level: FeatureLevel,
 }
 
 impl Member {
-    pub(super) fn new(seat: Seat, level: FeatureLevel) -> Self {
+    pub(super) fn new(seat: RaftMember, level: FeatureLevel) -> Self {
         Self { seat, level }
     }
 }
@@ -39,7 +39,7 @@ impl State {
     ///
     /// Members as they are listed already change nothing, the revision neither: a master that restores a snapshot is told of them once more,
     /// and the others are not.
-    pub fn members_changed(&mut self, revision: Revision, members: &BTreeMap<RaftId, Seat>) -> Vec<Event> {
+    pub fn members_changed(&mut self, revision: Revision, members: &BTreeMap<RaftId, RaftMember>) -> Vec<Event> {
         self.members_changed_by(revision, members, None)
     }
 
@@ -47,7 +47,7 @@ impl State {
     pub fn members_changed_by(
         &mut self,
         revision: Revision,
-        members: &BTreeMap<RaftId, Seat>,
+        members: &BTreeMap<RaftId, RaftMember>,
         author: Option<&Author>,
     ) -> Vec<Event> {
         if revision <= self.revision || self.lists(members) {
@@ -65,7 +65,7 @@ impl State {
         }
         let gone: Vec<_> = self.members.keys().copied().filter(|id| !members.contains_key(id)).collect();
         for raft_id in gone {
-            let left = self.members.remove(&raft_id).map(|it| What::MasterLeft { name: it.seat.name, raft_id });
+            let left = self.members.remove(&raft_id).map(|it| EventKind::MasterLeft { name: it.seat.name, raft_id });
             whats.extend(left);
             self.holds_no_blobs(raft_id);
         }
@@ -87,8 +87,9 @@ impl State {
     /// # Errors
     /// If they have.
     pub fn members_as_at(&self, expected: Revision) -> Result<(), Refusal> {
-        let changes =
-            |what: &What| matches!(what, What::MasterJoined { .. } | What::MasterVote { .. } | What::MasterLeft { .. });
+        let changes = |what: &EventKind| {
+            matches!(what, EventKind::MasterJoined { .. } | EventKind::MasterVote { .. } | EventKind::MasterLeft { .. })
+        };
         let actual = match self.events_since(expected.next()) {
             Ok(events) => events.filter(|event| changes(&event.what)).map(|event| event.revision).last(),
             Err(compacted) => Some(compacted.oldest),
@@ -99,21 +100,21 @@ impl State {
         }
     }
 
-    fn lists(&self, members: &BTreeMap<RaftId, Seat>) -> bool {
+    fn lists(&self, members: &BTreeMap<RaftId, RaftMember>) -> bool {
         self.members.iter().map(|(id, member)| (id, &member.seat)).eq(members)
     }
 
-    fn seat(&mut self, raft_id: RaftId, seat: &Seat) -> Option<What> {
+    fn seat(&mut self, raft_id: RaftId, seat: &RaftMember) -> Option<EventKind> {
         let (name, voter) = (seat.name.clone(), seat.voter);
         match self.members.get_mut(&raft_id) {
             Some(member) => {
                 let changed = member.seat.voter != voter;
                 member.seat = seat.clone();
-                changed.then_some(What::MasterVote { name, voter })
+                changed.then_some(EventKind::MasterVote { name, voter })
             }
             None => {
                 self.members.insert(raft_id, Member::new(seat.clone(), FeatureLevel::ZERO));
-                Some(What::MasterJoined { name, raft_id, voter })
+                Some(EventKind::MasterJoined { name, raft_id, voter })
             }
         }
     }
@@ -126,13 +127,13 @@ impl State {
         level: FeatureLevel,
     ) -> Done {
         let member = self.members.get_mut(&raft_id).ok_or(Refusal::UnknownMaster(raft_id))?;
-        let seat = Seat { name: name.clone(), address: address.clone(), voter: member.seat.voter };
+        let seat = RaftMember { name: name.clone(), address: address.clone(), voter: member.seat.voter };
         let reported = Member { seat, level };
         if *member == reported {
             return Ok((Reply::Done, Vec::new()));
         }
         *member = reported;
-        Ok((Reply::Done, vec![What::MasterReported { name: name.clone(), level }]))
+        Ok((Reply::Done, vec![EventKind::MasterReported { name: name.clone(), level }]))
     }
 
     pub(super) fn raise_level(&mut self, asked: FeatureLevel) -> Done {
@@ -146,6 +147,6 @@ impl State {
             return Err(Refusal::Level { asked, current: self.level, blocker });
         }
         self.level = asked;
-        Ok((Reply::Done, vec![What::LevelRaised(asked)]))
+        Ok((Reply::Done, vec![EventKind::LevelRaised(asked)]))
     }
 }

@@ -13,7 +13,7 @@ use squall_types::cluster::{AssignmentVersion, Revision, Step, TopologyName};
 use super::assign::executors;
 use super::{Done, Reply, State};
 use crate::command::{Advance, Assign};
-use crate::{Assignment, Refusal, Supported, What};
+use crate::{Assignment, EventKind, Refusal, Supported};
 
 /// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl State {
         places: Option<&Assignment>,
         change: Option<Change>,
         to: Option<Advance>,
-    ) -> Option<What> {
+    ) -> Option<EventKind> {
         let had = self.slots_of(name);
         let deployed = self.topologies.get_mut(name)?;
         let parent = deployed.parent();
@@ -134,7 +134,7 @@ impl State {
         self.claim_slots(name);
         // Who lets something go step by step hands it over.
         self.begin_anew(name, &had, BTreeSet::new());
-        Some(What::TopologyMoving { name: name.clone(), version, executors: moved, to })
+        Some(EventKind::TopologyMoving { name: name.clone(), version, executors: moved, to })
     }
 
     /// Ends a change without a step: what it was about is no more.

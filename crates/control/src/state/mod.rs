@@ -26,18 +26,18 @@ use squall_types::cluster::{
 use crate::log::EventLog;
 use crate::requests::Requests;
 use crate::token::Tokens;
-use crate::{Command, Refusal, Supported, What};
+use crate::{Command, EventKind, Refusal, Supported};
 
 pub use apply::{Outcome, Reply};
 pub use blobs::{Blob, UNUSED_BLOBS_KEPT};
 pub use deployed::{Deployed, VERSIONS_KEPT, Version};
 pub(crate) use fencing::SlotHistory;
-pub use members::{Member, Seat};
+pub use members::{Member, RaftMember};
 pub use migrations::Change;
 pub use read::Counts;
-pub use recovery::Birth;
+pub use recovery::NewEpoch;
 pub(crate) use upgrades::Upgrades;
-pub use upgrades::{Beside, Stage};
+pub use upgrades::{Stage, StandbyVersion};
 pub use workers::{Admin, Quarantine, Worker};
 
 /// The initial data of a cluster, identical on all founding masters.
@@ -50,7 +50,7 @@ pub struct Seed {
     /// The feature level that all first members understand.
     pub level: FeatureLevel,
     /// The first members.
-    pub members: BTreeMap<RaftId, Seat>,
+    pub members: BTreeMap<RaftId, RaftMember>,
 }
 
 /// Everything that the masters have decided. The same on each of them at the same revision, to the byte.
@@ -136,7 +136,7 @@ impl State {
     /// The state of a cluster that is born.
     pub fn new(seed: Seed) -> Self {
         let level = seed.level.max(Supported::OLDEST);
-        let member = |(id, seat): (RaftId, Seat)| (id, Member::new(seat, level));
+        let member = |(id, seat): (RaftId, RaftMember)| (id, Member::new(seat, level));
         Self {
             cluster: seed.cluster,
             epoch: Epoch::new(1),
@@ -222,4 +222,4 @@ impl Serialize for Later<'_> {
 }
 
 /// What applying a command came to.
-type Done = Result<(Reply, Vec<What>), Refusal>;
+type Done = Result<(Reply, Vec<EventKind>), Refusal>;

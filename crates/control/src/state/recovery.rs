@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 use squall_types::cluster::{AssignmentVersion, BlobId, Epoch, RaftId, RequestId, Revision, UnixMillis, UserName};
 
-use super::{Seat, State};
+use super::{RaftMember, State};
 use crate::command::{Command, Envelope};
-use crate::{Assignment, Line, Rebirth};
+use crate::{Assignment, Line, RecoveryKind};
 
 /// How far a life begins at least beyond all that is known: that counts only where the clock is behind.
 const APART: u64 = 1_000_000;
 
 /// The parameters of a new cluster epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct NewEpoch {
     /// What it comes from.
-    pub by: Rebirth,
+    pub by: RecoveryKind,
     /// The wall time.
     pub at: UnixMillis,
     /// Random bits that no other request has.
@@ -31,7 +31,7 @@ pub struct Birth {
     /// Where it was done.
     pub origin: Line,
     /// The one master that it begins with: its disk's new life, and its seat.
-    pub master: (RaftId, Seat),
+    pub master: (RaftId, RaftMember),
     /// The packages that this master has on its disk.
     pub packages: BTreeSet<BlobId>,
     /// The latest life that other masters of the cluster know of.
@@ -44,10 +44,10 @@ impl State {
     /// The epoch is the number of microseconds since 1970, or higher if more is known to have been; revisions and assignments go on from the
     /// same number. So a backup that is older than the last rebirth begins a newer life all the same.
     #[must_use]
-    pub fn reborn(mut self, birth: Birth) -> Self {
+    pub fn reborn(mut self, birth: NewEpoch) -> Self {
         self.now = self.now.max(birth.at);
         let first = self.first_number(&birth);
-        let Birth { by, random, actor, origin, master: (id, seat), packages, .. } = birth;
+        let NewEpoch { by, random, actor, origin, master: (id, seat), packages, .. } = birth;
         self.members_changed(Revision::new(first), &BTreeMap::from([(id, seat)]));
         for package in packages {
             if let Some(blob) = self.blobs.get_mut(&package) {
@@ -69,7 +69,7 @@ impl State {
     }
 
     /// What the new life is numbered from. Clocks tell milliseconds: chance tells those apart that begin in the same one.
-    fn first_number(&self, birth: &Birth) -> u64 {
+    fn first_number(&self, birth: &NewEpoch) -> u64 {
         let chance = u64::try_from(birth.random % 1_000).expect("a small number");
         let time = self.now.get().saturating_mul(1_000).saturating_add(chance);
         let assigned = self.topologies.values().map(|it| it.parent().get()).max().unwrap_or(0);

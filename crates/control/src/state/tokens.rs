@@ -3,7 +3,7 @@
 use super::topologies::limit;
 use super::{Done, Reply, State};
 use crate::command::NewToken;
-use crate::{Limit, Refusal, Token, TokenId, What};
+use crate::{EventKind, Limit, Refusal, Token, TokenId};
 
 /// The most tokens in a cluster.
 const MOST_TOKENS: usize = 10_000;
@@ -23,11 +23,11 @@ impl State {
             revision: self.revision,
         };
         self.tokens.insert(new.id, token);
-        Ok((Reply::Done, vec![What::TokenCreated { id: new.id, user: new.user.clone(), role: new.role }]))
+        Ok((Reply::Done, vec![EventKind::TokenCreated { id: new.id, user: new.user.clone(), role: new.role }]))
     }
 
     pub(super) fn revoke_token(&mut self, id: TokenId) -> Done {
         let token = self.tokens.remove(id).ok_or(Refusal::UnknownToken(id))?;
-        Ok((Reply::Done, vec![What::TokenRevoked { id, user: token.user }]))
+        Ok((Reply::Done, vec![EventKind::TokenRevoked { id, user: token.user }]))
     }
 }

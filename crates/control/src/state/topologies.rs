@@ -9,7 +9,7 @@ use squall_types::nearest;
 
 use super::{Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
 use crate::command::{Options, Rebalance, Submit};
-use crate::{Lifecycle, Limit, Refusal, Spread, Step, Supported, What};
+use crate::{EventKind, Lifecycle, Limit, Refusal, Spread, Step, Supported};
 
 /// The most bytes in a topology's description.
 const LONGEST_DESCRIPTION: usize = 1 << 20;
@@ -137,14 +137,14 @@ impl State {
     }
 
     pub(super) fn activate(&mut self, name: &TopologyName) -> Done {
-        self.switch(name, Step::Activate, Lifecycle::Active, What::TopologyActivated(name.clone()))
+        self.switch(name, Step::Activate, Lifecycle::Active, EventKind::TopologyActivated(name.clone()))
     }
 
     pub(super) fn deactivate(&mut self, name: &TopologyName) -> Done {
-        self.switch(name, Step::Deactivate, Lifecycle::Inactive, What::TopologyDeactivated(name.clone()))
+        self.switch(name, Step::Deactivate, Lifecycle::Inactive, EventKind::TopologyDeactivated(name.clone()))
     }
 
-    fn switch(&mut self, name: &TopologyName, step: Step, to: Lifecycle, what: What) -> Done {
+    fn switch(&mut self, name: &TopologyName, step: Step, to: Lifecycle, what: EventKind) -> Done {
         if self.in_phase_for(name, step)?.lifecycle == to {
             return Ok((Reply::Done, Vec::new()));
         }
@@ -180,7 +180,7 @@ impl State {
         if rebalance.evenly {
             deployed.evenly_since = Some(self.revision);
         }
-        Ok((Reply::Done, vec![What::TopologyRebalanced { name: name.clone(), evenly: rebalance.evenly }]))
+        Ok((Reply::Done, vec![EventKind::TopologyRebalanced { name: name.clone(), evenly: rebalance.evenly }]))
     }
 
     pub(super) fn kill(&mut self, name: &TopologyName, wait: Option<Duration>) -> Done {
@@ -197,7 +197,7 @@ impl State {
         let deployed = self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?;
         deployed.lifecycle = Lifecycle::Killed { stops_at };
         deployed.revision = revision;
-        whats.push(What::TopologyKilled { name: name.clone(), stops_at });
+        whats.push(EventKind::TopologyKilled { name: name.clone(), stops_at });
         Ok((Reply::StopsAt(stops_at), whats))
     }
 
@@ -218,7 +218,7 @@ impl State {
         for version in gone.versions() {
             self.unrefer(version.package, name, version.version);
         }
-        Ok((Reply::Done, vec![What::TopologyForgotten(name.clone())]))
+        Ok((Reply::Done, vec![EventKind::TopologyForgotten(name.clone())]))
     }
 
     /// The topology, if the step can be taken where it is in its life.
@@ -246,8 +246,8 @@ fn submitted(
     name: TopologyName,
     version: TopologyVersion,
     rolled_back_to: Option<TopologyVersion>,
-) -> (Reply, Vec<What>) {
-    (Reply::Version(version), vec![What::TopologySubmitted { name, version, rolled_back_to }])
+) -> (Reply, Vec<EventKind>) {
+    (Reply::Version(version), vec![EventKind::TopologySubmitted { name, version, rolled_back_to }])
 }
 
 /// Zero slots mean as many as it has executors.

@@ -16,8 +16,8 @@ use squall_types::cluster::{
 use super::assign::executors;
 use super::compatibility::takes_over;
 use super::{Change, Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
-use crate::command::{Stride, Submit, Target, Undone, Upgrade};
-use crate::{Assignment, Lifecycle, Refusal, Supported, Unplaced, What};
+use crate::command::{RollbackReason, Submit, Target, Upgrade, UpgradeStep};
+use crate::{Assignment, EventKind, Lifecycle, Refusal, Supported, Unplaced};
 
 /// How far an upgrade has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub enum Stage {
 
 /// The standby version of a topology during a blue-green upgrade.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Beside {
+pub struct StandbyVersion {
     pub(super) stage: Stage,
     pub(super) since: Revision,
     pub(super) since_at: UnixMillis,
@@ -49,7 +49,7 @@ pub struct Beside {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Upgrades {
     /// Those that are under way.
-    pub(super) beside: BTreeMap<TopologyName, Beside>,
+    pub(super) beside: BTreeMap<TopologyName, StandbyVersion>,
     /// The highest version of topologies whose upgrade was undone: no other is ever called by it.
     pub(super) burnt: BTreeMap<TopologyName, TopologyVersion>,
 }
@@ -60,7 +60,7 @@ impl Upgrades {
     }
 }
 
-impl Beside {
+impl StandbyVersion {
     /// How far it has come.
     pub const fn stage(&self) -> Stage {
         self.stage
@@ -103,12 +103,12 @@ impl Beside {
 
 impl State {
     /// What stands beside a topology that is upgraded.
-    pub fn beside(&self, name: &TopologyName) -> Option<&Beside> {
+    pub fn beside(&self, name: &TopologyName) -> Option<&StandbyVersion> {
         self.upgrades.beside.get(name)
     }
 
     /// All upgrades that are under way.
-    pub fn upgrades(&self) -> impl Iterator<Item = (&TopologyName, &Beside)> {
+    pub fn upgrades(&self) -> impl Iterator<Item = (&TopologyName, &StandbyVersion)> {
         self.upgrades.beside.iter()
     }
 
@@ -159,7 +159,7 @@ impl State {
         self.fits_beside(&other, assignment)?;
         other.assignment = Some(Arc::new(assignment.clone()));
         let (package, version) = (other.current.package, other.current.version);
-        let beside = Beside {
+        let beside = StandbyVersion {
             stage: Stage::Prepare,
             since: self.revision,
             since_at: self.now,
@@ -243,7 +243,7 @@ impl State {
     }
 
     /// Takes the next step of an upgrade.
-    pub(super) fn step_upgrade(&mut self, name: &TopologyName, since: Revision, to: &Stride) -> Done {
+    pub(super) fn step_upgrade(&mut self, name: &TopologyName, since: Revision, to: &UpgradeStep) -> Done {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let Some(beside) = self.upgrades.beside.get(name) else {
             return Err(Refusal::Overtaken { name: name.clone() });
@@ -255,30 +255,30 @@ impl State {
             if beside.is_new() { beside.other.current.version } else { self.topologies[name].current.version };
         let stage = beside.stage;
         let ran_ms = match (stage, to) {
-            (Stage::Prepare, Stride::Drain) => {
+            (Stage::Prepare, UpgradeStep::Drain) => {
                 self.is_still(name)?;
                 self.next_stage(name, Stage::Drain);
                 None
             }
-            (Stage::Drain, Stride::Hand) => {
+            (Stage::Drain, UpgradeStep::Hand) => {
                 self.next_stage(name, Stage::Hand);
                 None
             }
-            (Stage::Hand, Stride::Switch) => {
+            (Stage::Hand, UpgradeStep::Switch) => {
                 self.switch_versions(name);
                 self.next_stage(name, Stage::Wait);
                 None
             }
-            (Stage::Wait, Stride::Finish) => {
+            (Stage::Wait, UpgradeStep::Finish) => {
                 self.drop_beside(name);
                 None
             }
-            (Stage::Return, Stride::Finish) => {
+            (Stage::Return, UpgradeStep::Finish) => {
                 let what = self.upgrading(name, version, Some(to.clone()), Some(0));
                 self.burn(name);
                 return Ok((Reply::Done, what.into_iter().collect()));
             }
-            (Stage::Prepare | Stage::Drain | Stage::Hand | Stage::Wait, Stride::Undo(why)) => {
+            (Stage::Prepare | Stage::Drain | Stage::Hand | Stage::Wait, UpgradeStep::Undo(why)) => {
                 return Ok((Reply::Done, self.undo_upgrade(name, why.clone())));
             }
             _ => return self.is_not_upgraded(name).map(|()| (Reply::Done, Vec::new())),
@@ -336,7 +336,7 @@ impl State {
     }
 
     /// Has the old version go on. What has happened.
-    pub(super) fn undo_upgrade(&mut self, name: &TopologyName, why: Undone) -> Vec<What> {
+    pub(super) fn undo_upgrade(&mut self, name: &TopologyName, why: RollbackReason) -> Vec<EventKind> {
         let Some(beside) = self.upgrades.beside.get(name) else { return Vec::new() };
         let stage = beside.stage;
         let ran_ms = (stage == Stage::Wait)
@@ -348,7 +348,7 @@ impl State {
         };
         match stage {
             Stage::Prepare | Stage::Drain | Stage::Hand => {
-                let what = self.upgrading(name, version, Some(Stride::Undo(why)), None);
+                let what = self.upgrading(name, version, Some(UpgradeStep::Undo(why)), None);
                 self.burn(name);
                 what.into_iter().collect()
             }
@@ -356,7 +356,7 @@ impl State {
                 self.changes.remove(name);
                 self.go_back(name);
                 self.next_stage(name, Stage::Return);
-                self.upgrading(name, version, Some(Stride::Undo(why)), ran_ms).into_iter().collect()
+                self.upgrading(name, version, Some(UpgradeStep::Undo(why)), ran_ms).into_iter().collect()
             }
             // It is undone already.
             Stage::Return => Vec::new(),
@@ -400,17 +400,17 @@ impl State {
     }
 
     /// A topology is killed: there is nothing to go on with, or to go back to.
-    pub(super) fn end_upgrade(&mut self, name: &TopologyName) -> Vec<What> {
-        match self.beside(name).map(Beside::stage) {
+    pub(super) fn end_upgrade(&mut self, name: &TopologyName) -> Vec<EventKind> {
+        match self.beside(name).map(StandbyVersion::stage) {
             None => Vec::new(),
-            Some(Stage::Prepare | Stage::Drain | Stage::Hand) => self.undo_upgrade(name, Undone::Killed),
+            Some(Stage::Prepare | Stage::Drain | Stage::Hand) => self.undo_upgrade(name, RollbackReason::Killed),
             Some(Stage::Return) => {
                 self.burn(name);
                 Vec::new()
             }
             Some(Stage::Wait) => {
                 let version = self.topologies.get(name).map(|it| it.current.version).unwrap_or_default();
-                let what = self.upgrading(name, version, Some(Stride::Finish), None);
+                let what = self.upgrading(name, version, Some(UpgradeStep::Finish), None);
                 self.drop_beside(name);
                 what.into_iter().collect()
             }
@@ -421,7 +421,7 @@ impl State {
     pub(super) fn end_upgrades(&mut self) {
         let names: Vec<_> = self.upgrades.beside.keys().cloned().collect();
         for name in names {
-            let is_new = self.beside(&name).is_some_and(Beside::is_new);
+            let is_new = self.beside(&name).is_some_and(StandbyVersion::is_new);
             if is_new { self.burn(&name) } else { self.drop_beside(&name) }
         }
     }
@@ -436,16 +436,16 @@ impl State {
         &self,
         name: &TopologyName,
         version: TopologyVersion,
-        to: Option<Stride>,
+        to: Option<UpgradeStep>,
         ran_ms: Option<u64>,
-    ) -> Option<What> {
+    ) -> Option<EventKind> {
         let deployed = self.topologies.get(name)?;
         let beside = self.beside(name).map(|it| it.other.current.version);
         let versions = [Some(deployed.current.version), beside];
         // Of what has ended the topology's list of versions knows.
         let before = deployed.earlier.last().map(|it| it.version);
         let from = versions.into_iter().flatten().find(|it| *it != version).or(before).unwrap_or(version);
-        Some(What::TopologyUpgrading { name: name.clone(), from, version, to, ran_ms })
+        Some(EventKind::TopologyUpgrading { name: name.clone(), from, version, to, ran_ms })
     }
 
     /// Refuses what can't be done while a topology is upgraded.
@@ -461,7 +461,7 @@ impl State {
 
     /// Whether upgrades fit the topologies that they are of.
     pub(super) fn upgrades_fit(&self) -> bool {
-        let fits = |(name, beside): (&TopologyName, &Beside)| {
+        let fits = |(name, beside): (&TopologyName, &StandbyVersion)| {
             self.topologies.get(name).is_some_and(|deployed| {
                 let apart = |slot: &SlotId| deployed.slots().all(|it| it != slot);
                 beside.other.name == *name

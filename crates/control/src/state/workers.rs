@@ -7,7 +7,7 @@ use squall_types::nearest;
 use super::topologies::{NAMES_COMPARED, limit};
 use super::{Done, Reply, State};
 use crate::command::{Registration, WorkerRecord};
-use crate::{Limit, Refusal, What};
+use crate::{EventKind, Limit, Refusal};
 
 /// The most workers in a cluster.
 const MOST_WORKERS: usize = 20_000;
@@ -72,19 +72,19 @@ impl State {
             limit(Limit::Workers, self.workers.len() + 1, MOST_WORKERS)?;
         }
         self.workers.insert(name.clone(), worker);
-        let what = What::WorkerRegistered { name: name.clone(), incarnation: registration.incarnation };
+        let what = EventKind::WorkerRegistered { name: name.clone(), incarnation: registration.incarnation };
         Ok((Reply::Done, vec![what]))
     }
 
     pub(super) fn drain(&mut self, name: &WorkerName) -> Done {
-        self.set_admin(name, Admin::Draining, What::WorkerDraining(name.clone()))
+        self.set_admin(name, Admin::Draining, EventKind::WorkerDraining(name.clone()))
     }
 
     pub(super) fn undrain(&mut self, name: &WorkerName) -> Done {
-        self.set_admin(name, Admin::Open, What::WorkerOpened(name.clone()))
+        self.set_admin(name, Admin::Open, EventKind::WorkerOpened(name.clone()))
     }
 
-    fn set_admin(&mut self, name: &WorkerName, admin: Admin, what: What) -> Done {
+    fn set_admin(&mut self, name: &WorkerName, admin: Admin, what: EventKind) -> Done {
         let revision = self.revision;
         let worker = self.worker_mut(name)?;
         if worker.admin == admin {
@@ -100,7 +100,7 @@ impl State {
             return Err(Refusal::WorkerInUse { name: name.clone(), topology: topology.clone() });
         }
         self.workers.remove(name);
-        Ok((Reply::Done, vec![What::WorkerForgotten(name.clone())]))
+        Ok((Reply::Done, vec![EventKind::WorkerForgotten(name.clone())]))
     }
 
     /// All records or none. What is recorded of a life that isn't the worker's latest is no news, and left out.
@@ -108,7 +108,7 @@ impl State {
         let mut news = Vec::new();
         for record in records {
             if self.worker_mut(&record.worker)?.registration.incarnation == record.incarnation {
-                news.push(What::WorkerFate { name: record.worker.clone(), fate: record.fate });
+                news.push(EventKind::WorkerFate { name: record.worker.clone(), fate: record.fate });
             }
         }
         Ok((Reply::Done, news))
@@ -123,8 +123,8 @@ impl State {
         }
         (worker.quarantine, worker.revision) = (quarantine, revision);
         let what = until.map_or_else(
-            || What::WorkerReleased(name.clone()),
-            |until| What::WorkerQuarantined { name: name.clone(), until },
+            || EventKind::WorkerReleased(name.clone()),
+            |until| EventKind::WorkerQuarantined { name: name.clone(), until },
         );
         Ok((Reply::Done, vec![what]))
     }

@@ -8,8 +8,9 @@ use crate::common::{
     words, worker,
 };
 use squall_control::{
-    Admin, Audit, Author, BlobUse, Command, EVENTS_KEPT, Fate, LevelBlocker, Limit, Line, NewToken, Quarantine,
-    Rebirth, Refusal, Reply, SecretHash, Subject, TokenId, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, WorkerRecord,
+    Admin, Audit, Author, BlobUse, Command, EVENTS_KEPT, LevelBlocker, Limit, Line, LivenessChange, NewToken,
+    Quarantine, RecoveryKind, Refusal, Reply, SecretHash, Subject, TokenId, UNUSED_BLOBS_KEPT, VERSIONS_KEPT,
+    WorkerRecord,
 };
 use squall_types::cluster::{Epoch, FeatureLevel, RequestId, Revision, TopologyVersion, UnixMillis, WorkerIncarnation};
 use squall_types::{Retry, codes};
@@ -67,8 +68,11 @@ fn draining_and_opening_happen_once() {
 fn unknown_workers_are_refused_with_the_name_that_was_meant() {
     let mut log = Log::new();
     log.done(register("node-1", 1, 4));
-    let records =
-        vec![WorkerRecord { worker: worker("nod-1"), incarnation: WorkerIncarnation::new(1), fate: Fate::Back }];
+    let records = vec![WorkerRecord {
+        worker: worker("nod-1"),
+        incarnation: WorkerIncarnation::new(1),
+        fate: LivenessChange::Back,
+    }];
     for command in [
         Command::Drain(worker("nod-1")),
         Command::Undrain(worker("nod-1")),
@@ -100,11 +104,11 @@ fn what_became_of_workers_is_told_and_changes_no_worker() {
     let record =
         |of: &str, life, fate| WorkerRecord { worker: worker(of), incarnation: WorkerIncarnation::new(life), fate };
     let records = vec![
-        record("w1", 1, Fate::Dead { silent_ms: 3_000 }),
-        record("w1", 0, Fate::Left),
-        record("w2", 1, Fate::CutOff),
-        record("w2", 1, Fate::Back),
-        record("w2", 1, Fate::Left),
+        record("w1", 1, LivenessChange::Dead { silent_ms: 3_000 }),
+        record("w1", 0, LivenessChange::Left),
+        record("w2", 1, LivenessChange::CutOff),
+        record("w2", 1, LivenessChange::Back),
+        record("w2", 1, LivenessChange::Left),
     ];
     let kinds = log.done(Command::RecordWorkers(records));
     assert_eq!(kinds, ["worker-dead", "worker-cut-off", "worker-back", "worker-left"], "an earlier life is no news");
@@ -394,8 +398,8 @@ fn two_tokens_share_neither_id_nor_secret() {
 fn each_rebirth_begins_an_epoch() {
     let mut log = Log::new();
     assert_eq!(log.state.epoch(), Epoch::new(1));
-    assert_eq!(log.reply(Command::BeginEpoch(Rebirth::Recovered)), Reply::Epoch(Epoch::new(2)));
-    assert_eq!(log.reply(Command::BeginEpoch(Rebirth::Restored)), Reply::Epoch(Epoch::new(3)));
+    assert_eq!(log.reply(Command::BeginEpoch(RecoveryKind::Recovered)), Reply::Epoch(Epoch::new(2)));
+    assert_eq!(log.reply(Command::BeginEpoch(RecoveryKind::Restored)), Reply::Epoch(Epoch::new(3)));
     assert_eq!(log.state.epoch(), Epoch::new(3));
 }
 

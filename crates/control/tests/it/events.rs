@@ -2,7 +2,8 @@
 
 use crate::common::{Log, blob, name, raft_id, register, submit, worker};
 use squall_control::{
-    Audit, Command, Compacted, EVENTS_KEPT, Fate, Line, Rebirth, State, Subject, Supported, TokenId, What, WorkerRecord,
+    Audit, Command, Compacted, EVENTS_KEPT, EventKind, Line, LivenessChange, RecoveryKind, State, Subject, Supported,
+    TokenId, WorkerRecord,
 };
 use squall_types::cluster::SlotId;
 use squall_types::cluster::{
@@ -82,8 +83,11 @@ fn who_comes_too_late_is_told_from_where_events_are_kept() {
 fn the_events_of_one_revision_go_together() {
     let mut log = Log::with_words();
     let records = |fates: usize| {
-        let record =
-            |_| WorkerRecord { worker: worker("w1"), incarnation: WorkerIncarnation::new(1), fate: Fate::Back };
+        let record = |_| WorkerRecord {
+            worker: worker("w1"),
+            incarnation: WorkerIncarnation::new(1),
+            fate: LivenessChange::Back,
+        };
         Command::RecordWorkers((0..fates).map(record).collect())
     };
     log.done(records(3));
@@ -105,17 +109,18 @@ fn every_master_keeps_the_same_events_snapshots_included() {
 
 /// All that can happen, as it is told.
 #[allow(clippy::too_many_lines, reason = "a table, an entry for each thing that can happen")]
-fn told() -> Vec<(What, &'static str, &'static str, &'static str)> {
+fn told() -> Vec<(EventKind, &'static str, &'static str, &'static str)> {
     let (words, node) = (|| name("words"), || worker("node-1"));
     let (two, three) = (TopologyVersion::new(2), TopologyVersion::new(3));
     let (master, id) = (|| "b".parse().unwrap(), raft_id(2));
     let (user, token) = (|| "ann".parse().unwrap(), TokenId::new(0xab));
-    let fate = |fate| What::WorkerFate { name: worker("node-1"), fate };
+    let fate = |fate| EventKind::WorkerFate { name: worker("node-1"), fate };
     let assigned = |unplaced| {
         let (name, version) = (name("words"), AssignmentVersion::new(4));
-        What::TopologyAssigned { name, version, placed: 6, unplaced }
+        EventKind::TopologyAssigned { name, version, placed: 6, unplaced }
     };
-    let submitted = |version, rolled_back_to| What::TopologySubmitted { name: name("words"), version, rolled_back_to };
+    let submitted =
+        |version, rolled_back_to| EventKind::TopologySubmitted { name: name("words"), version, rolled_back_to };
     let (topology, worker, cluster) = ("topology words", "worker node-1", "cluster");
     vec![
         (submitted(two, None), "topology-submitted", topology, "words was submitted as version 2"),
@@ -125,143 +130,143 @@ fn told() -> Vec<(What, &'static str, &'static str, &'static str)> {
             topology,
             "words was rolled back to version 2, as version 3",
         ),
-        (What::TopologyActivated(words()), "topology-activated", topology, "words was activated"),
-        (What::TopologyDeactivated(words()), "topology-deactivated", topology, "words was deactivated"),
+        (EventKind::TopologyActivated(words()), "topology-activated", topology, "words was activated"),
+        (EventKind::TopologyDeactivated(words()), "topology-deactivated", topology, "words was deactivated"),
         (
-            What::TopologyRebalanced { name: words(), evenly: false },
+            EventKind::TopologyRebalanced { name: words(), evenly: false },
             "topology-rebalanced",
             topology,
             "words was rebalanced",
         ),
         (
-            What::TopologyRebalanced { name: words(), evenly: true },
+            EventKind::TopologyRebalanced { name: words(), evenly: true },
             "topology-rebalanced",
             topology,
             "words was rebalanced evenly",
         ),
         (
-            What::TopologyKilled { name: words(), stops_at: UnixMillis::new(5) },
+            EventKind::TopologyKilled { name: words(), stops_at: UnixMillis::new(5) },
             "topology-killed",
             topology,
             "words was killed; it stops at 1970-01-01T00:00:00.005Z",
         ),
-        (What::TopologyForgotten(words()), "topology-forgotten", topology, "words was stopped and removed"),
+        (EventKind::TopologyForgotten(words()), "topology-forgotten", topology, "words was stopped and removed"),
         (assigned(0), "topology-assigned", topology, "words has assignment 4: all 6 executors are placed"),
         (assigned(2), "topology-assigned", topology, "words has assignment 4: 6 executors are placed, 2 are not"),
         (
-            What::WorkerRegistered { name: node(), incarnation: WorkerIncarnation::new(3) },
+            EventKind::WorkerRegistered { name: node(), incarnation: WorkerIncarnation::new(3) },
             "worker-registered",
             worker,
             "node-1 registered with incarnation 3",
         ),
-        (What::WorkerDraining(node()), "worker-draining", worker, "node-1 is being drained"),
-        (What::WorkerOpened(node()), "worker-opened", worker, "node-1 accepts work again"),
-        (What::WorkerForgotten(node()), "worker-forgotten", worker, "node-1 was forgotten"),
+        (EventKind::WorkerDraining(node()), "worker-draining", worker, "node-1 is being drained"),
+        (EventKind::WorkerOpened(node()), "worker-opened", worker, "node-1 accepts work again"),
+        (EventKind::WorkerForgotten(node()), "worker-forgotten", worker, "node-1 was forgotten"),
         (
-            fate(Fate::Dead { silent_ms: 3_100 }),
+            fate(LivenessChange::Dead { silent_ms: 3_100 }),
             "worker-dead",
             worker,
             "node-1 is dead: no response from its daemon or slots for 3100 ms",
         ),
         (
-            fate(Fate::CutOff),
+            fate(LivenessChange::CutOff),
             "worker-cut-off",
             worker,
             "node-1 is unreachable: the masters receive no heartbeats, but it is not confirmed dead",
         ),
-        (fate(Fate::Back), "worker-back", worker, "node-1 is reachable again"),
-        (fate(Fate::Left), "worker-left", worker, "node-1 left"),
+        (fate(LivenessChange::Back), "worker-back", worker, "node-1 is reachable again"),
+        (fate(LivenessChange::Left), "worker-left", worker, "node-1 left"),
         (
-            What::WorkerQuarantined { name: node(), until: UnixMillis::new(9) },
+            EventKind::WorkerQuarantined { name: node(), until: UnixMillis::new(9) },
             "worker-quarantined",
             worker,
             "node-1 is flapping and is quarantined until 1970-01-01T00:00:00.009Z",
         ),
-        (What::WorkerReleased(node()), "worker-released", worker, "node-1 is no longer quarantined"),
+        (EventKind::WorkerReleased(node()), "worker-released", worker, "node-1 is no longer quarantined"),
         (
-            What::MasterJoined { name: master(), raft_id: id, voter: false },
+            EventKind::MasterJoined { name: master(), raft_id: id, voter: false },
             "master-joined",
             "master b",
             "b joined as a learner",
         ),
         (
-            What::MasterJoined { name: master(), raft_id: id, voter: true },
+            EventKind::MasterJoined { name: master(), raft_id: id, voter: true },
             "master-joined",
             "master b",
             "b joined as a voter",
         ),
-        (What::MasterVote { name: master(), voter: true }, "master-vote", "master b", "b became a voter"),
-        (What::MasterVote { name: master(), voter: false }, "master-vote", "master b", "b is no longer a voter"),
+        (EventKind::MasterVote { name: master(), voter: true }, "master-vote", "master b", "b became a voter"),
+        (EventKind::MasterVote { name: master(), voter: false }, "master-vote", "master b", "b is no longer a voter"),
         (
-            What::MasterLeft { name: master(), raft_id: id },
+            EventKind::MasterLeft { name: master(), raft_id: id },
             "master-left",
             "master b",
             "b (0000000000000002) is no longer a member",
         ),
         (
-            What::MasterReported { name: master(), level: FeatureLevel::new(2) },
+            EventKind::MasterReported { name: master(), level: FeatureLevel::new(2) },
             "master-reported",
             "master b",
             "b supports feature level 2",
         ),
         (
-            What::BlobStored { id: blob(0xab), size: 12 },
+            EventKind::BlobStored { id: blob(0xab), size: 12 },
             "blob-stored",
             "blob abababababab",
             "package abababababab of 12 bytes was stored",
         ),
         (
-            What::BlobCollected(blob(0xab)),
+            EventKind::BlobCollected(blob(0xab)),
             "blob-collected",
             "blob abababababab",
             "unused package abababababab was deleted",
         ),
         (
-            What::BlobLost { id: blob(0xab), by: master() },
+            EventKind::BlobLost { id: blob(0xab), by: master() },
             "blob-lost",
             "blob abababababab",
             "package abababababab is missing from b's disk",
         ),
         (
-            What::TokenCreated { id: token, user: user(), role: Role::Operate },
+            EventKind::TokenCreated { id: token, user: user(), role: Role::Operate },
             "token-created",
             "token 00000000000000ab",
             "token 00000000000000ab was created for ann with role operate",
         ),
         (
-            What::TokenRevoked { id: token, user: user() },
+            EventKind::TokenRevoked { id: token, user: user() },
             "token-revoked",
             "token 00000000000000ab",
             "token 00000000000000ab of ann was revoked",
         ),
-        (What::LevelRaised(FeatureLevel::new(2)), "level-raised", cluster, "the cluster's feature level is 2"),
+        (EventKind::LevelRaised(FeatureLevel::new(2)), "level-raised", cluster, "the cluster's feature level is 2"),
         (
-            What::EpochBegun { epoch: Epoch::new(2), by: Rebirth::Restored },
+            EventKind::EpochBegun { epoch: Epoch::new(2), by: RecoveryKind::Restored },
             "epoch-begun",
             cluster,
             "epoch 2 began from a backup",
         ),
         (
-            What::EpochBegun { epoch: Epoch::new(3), by: Rebirth::Recovered },
+            EventKind::EpochBegun { epoch: Epoch::new(3), by: RecoveryKind::Recovered },
             "epoch-begun",
             cluster,
             "epoch 3 began from a surviving master's data",
         ),
-        (What::Audited(Audit::BackupTaken), "backup-taken", cluster, "a backup was taken"),
+        (EventKind::Audited(Audit::BackupTaken), "backup-taken", cluster, "a backup was taken"),
         (
-            What::Audited(Audit::LeadershipTransferred { to: id }),
+            EventKind::Audited(Audit::LeadershipTransferred { to: id }),
             "leadership-transferred",
             cluster,
             "leadership was transferred to 0000000000000002",
         ),
         (
-            What::Audited(Audit::AccessDenied { call: Line::lossy("Cluster/Drain") }),
+            EventKind::Audited(Audit::AccessDenied { call: Line::lossy("Cluster/Drain") }),
             "access-denied",
             cluster,
             "permission denied for Cluster/Drain",
         ),
         (
-            What::Audited(Audit::StateLost {
+            EventKind::Audited(Audit::StateLost {
                 topology: "words".parse().unwrap(),
                 slot: SlotId { worker: "w1".parse().unwrap(), number: 2 },
                 components: Line::lossy("count, top"),
@@ -284,6 +289,6 @@ fn everything_that_can_happen_has_a_kind_a_subject_and_words() {
 fn an_event_is_read_back_as_it_was_written() {
     for (what, ..) in told() {
         let bytes = postcard::to_stdvec(&what).unwrap();
-        assert_eq!(postcard::from_bytes::<What>(&bytes).unwrap(), what);
+        assert_eq!(postcard::from_bytes::<EventKind>(&bytes).unwrap(), what);
     }
 }

@@ -8,8 +8,8 @@ use crate::common::{
 };
 use proptest::prelude::*;
 use squall_control::{
-    Advance, Assign, Assignment, Audit, Birth, Change, Command, DecodeError, Envelope, Line, Misfit, Rebalance,
-    Rebirth, Refusal, State, Submit, Supported, Unplaced,
+    Advance, Assign, Assignment, Audit, Change, Command, DecodeError, Envelope, Line, Misfit, NewEpoch, Rebalance,
+    RecoveryKind, Refusal, State, Submit, Supported, Unplaced,
 };
 use squall_types::cluster::{AssignmentVersion, Epoch, FeatureLevel, Revision, SlotId, Step, TopologyName, UnixMillis};
 use squall_types::{Code, codes};
@@ -184,7 +184,7 @@ fn each_command_leads_from_each_stage_where_it_should_or_is_refused() {
         ("kill", |_| kill("words", 0), [Ok(None), prepare_at, switch_at]),
         ("drain", |_| Command::Drain(worker("w2")), [Ok(None), prepare_at, switch_at]),
         ("update", |_| update("words", &words(2)), [Ok(None); 3]),
-        ("new epoch", |_| Command::BeginEpoch(Rebirth::Recovered), [Ok(None), prepare_at, switch_at]),
+        ("new epoch", |_| Command::BeginEpoch(RecoveryKind::Recovered), [Ok(None), prepare_at, switch_at]),
     ];
     for (what, command, expected) in table {
         for (from, expected) in STAGES.into_iter().zip(expected) {
@@ -374,8 +374,8 @@ fn a_cluster_that_is_reborn_knows_of_no_move_and_the_slots_of_now_alone() {
     for (step, of) in [(Step::Prepare, "w1"), (Step::Switch, "w2")] {
         let log = at(Some(step));
         let last = now(&log);
-        let birth = Birth {
-            by: Rebirth::Recovered,
+        let birth = NewEpoch {
+            by: RecoveryKind::Recovered,
             at: UnixMillis::new(log.now + 1_000),
             random: 7,
             actor: None,

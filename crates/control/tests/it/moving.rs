@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::{Log, kill, name, next_assignment, parallel, register, slot, submit, update, words, worker};
 use proptest::prelude::*;
-use squall_control::{Advance, Assign, Command, Deployed, Rebirth, State, Supported};
+use squall_control::{Advance, Assign, Command, Deployed, RecoveryKind, State, Supported};
 use squall_types::cluster::{AssignmentVersion, ExecutorId, Revision, SlotId, Step, TopologyName, TopologyVersion};
 
 const TOPOLOGIES: [&str; 3] = ["a", "b", "c"];
@@ -239,7 +239,7 @@ fn carry_out(act: &Act, log: &mut Log, model: &mut Model) -> (bool, bool) {
             (register(WORKERS[*of], 1, SLOTS), true)
         }
         Act::Forget(of) => (Command::ForgetWorker(worker(WORKERS[*of])), model.forget(*of)),
-        Act::Reborn => (Command::BeginEpoch(Rebirth::Recovered), true),
+        Act::Reborn => (Command::BeginEpoch(RecoveryKind::Recovered), true),
         Act::Plan { prepare, goals: wanted } => {
             let assignments = goals(log, wanted);
             let side = |it: &squall_control::Assignment| Side { topology: it.topology, places: it.places.clone() };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::common::{Log, kill, name, parallel, rebalance, register, slot, submission, worker};
 use proptest::prelude::*;
 use squall_control::check::check;
-use squall_control::plan::{Input, Options, Plan, Reason, Standing, Topology, Worker, plan};
+use squall_control::plan::{Input, Options, Plan, Reason, Topology, Worker, WorkerStatus, plan};
 use squall_control::{Admin, Assign, Command, Deployed, Rebalance, State, Submit};
 use squall_types::cluster::{AssignmentVersion, Revision, WorkerName};
 
@@ -14,9 +14,9 @@ fn input(state: &State, dead: &BTreeSet<WorkerName>) -> Input {
     let worker = |(name, worker): (&WorkerName, &squall_control::Worker)| {
         let registration = &worker.registration;
         let standing = match worker.admin {
-            _ if dead.contains(name) => Standing::Dead,
-            Admin::Draining => Standing::Draining,
-            Admin::Open => Standing::Open,
+            _ if dead.contains(name) => WorkerStatus::Dead,
+            Admin::Draining => WorkerStatus::Draining,
+            Admin::Open => WorkerStatus::Open,
         };
         let worker = Worker {
             slots: registration.slots,

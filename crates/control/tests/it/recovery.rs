@@ -6,12 +6,12 @@ use std::time::Duration;
 use crate::common::{
     Log, START, blob, deployed_slots, name, raft_id, register, seat, slot, store, submit, with_package,
 };
-use squall_control::{Birth, Command, Line, Rebirth, Refusal, State, Supported, What};
+use squall_control::{Command, EventKind, Line, NewEpoch, RecoveryKind, Refusal, State, Supported};
 use squall_types::cluster::{AssignmentVersion, Epoch, Revision, UnixMillis};
 
-fn birth(at: u64) -> Birth {
-    Birth {
-        by: Rebirth::Restored,
+fn birth(at: u64) -> NewEpoch {
+    NewEpoch {
+        by: RecoveryKind::Restored,
         at: UnixMillis::new(at),
         random: u128::from(at) + 77,
         actor: Some("root".parse().unwrap()),
@@ -77,7 +77,7 @@ fn every_number_that_orders_decisions_is_beyond_any_that_the_old_life_can_have_h
 #[test]
 fn a_backup_that_is_older_than_the_last_rebirth_begins_a_newer_life_all_the_same() {
     let log = lived();
-    let recovered = log.state.clone().reborn(Birth { by: Rebirth::Recovered, ..birth(START + 60_000) });
+    let recovered = log.state.clone().reborn(NewEpoch { by: RecoveryKind::Recovered, ..birth(START + 60_000) });
     let mut recovered = go_on(recovered, &log);
     recovered.assign("words", &[slot("w1", 1)]).reply.unwrap();
     recovered.done(submit("third"));
@@ -99,14 +99,14 @@ fn a_clock_that_is_behind_begins_no_life_before_one_that_is_known() {
     let recovered = log.state.clone().reborn(birth(START + 60_000));
     assert!(recovered.clone().reborn(birth(0)).epoch() > recovered.epoch());
     assert_eq!(log.state.clone().reborn(birth(0)).now(), log.state.now());
-    let restored = log.state.reborn(Birth { heard: recovered.epoch(), ..birth(0) });
+    let restored = log.state.reborn(NewEpoch { heard: recovered.epoch(), ..birth(0) });
     assert!(restored.epoch() > recovered.epoch(), "the other masters know better");
 }
 
 #[test]
 fn two_lives_that_begin_in_the_same_millisecond_are_told_apart_by_chance() {
     let state = lived().state;
-    let [one, other] = [1, 2].map(|random| state.clone().reborn(Birth { random, ..birth(START + 60_000) }));
+    let [one, other] = [1, 2].map(|random| state.clone().reborn(NewEpoch { random, ..birth(START + 60_000) }));
     assert_ne!(one.epoch(), other.epoch());
     assert!(one.revision().get() < 1 << 53, "JSON's numbers hold it");
 }
@@ -126,7 +126,9 @@ fn the_rebirth_is_on_record_with_who_did_it_and_where() {
     let log = lived();
     let after = log.state.clone().reborn(birth(START + 60_000));
     let event = after.events_since(after.revision()).unwrap().next().unwrap();
-    assert!(matches!(event.what, What::EpochBegun { by: Rebirth::Restored, epoch } if epoch == after.epoch()));
+    assert!(
+        matches!(event.what, EventKind::EpochBegun { by: RecoveryKind::Restored, epoch } if epoch == after.epoch())
+    );
     assert_eq!(event.actor.as_ref().map(squall_types::cluster::UserName::as_str), Some("root"));
     assert_eq!(event.origin.as_ref().map(Line::as_str), Some("offline on a"));
     let kinds: Vec<_> =

@@ -8,8 +8,8 @@ use crate::common::{
 };
 use proptest::prelude::*;
 use squall_control::{
-    Advance, Assign, Assignment, Command, Line, Phase, Refusal, Reply, Stage, State, Stride, Submit, Supported, Target,
-    Undone, Unplaced, Upgrade,
+    Advance, Assign, Assignment, Command, Line, Phase, Refusal, Reply, RollbackReason, Stage, State, Submit, Supported,
+    Target, Unplaced, Upgrade, UpgradeStep,
 };
 use squall_types::cluster::{FeatureLevel, Revision, SlotId, Step, TopologyVersion, UnixMillis};
 use squall_types::codes;
@@ -43,8 +43,8 @@ fn to_two(state: &State) -> Command {
     upgrade(state, target(&words(4), 2), &[slot("w2", 0), slot("w2", 1)])
 }
 
-fn step(log: &Log, to: Stride) -> Command {
-    let since = log.state.beside(&name("words")).map_or(Revision::ZERO, squall_control::Beside::since);
+fn step(log: &Log, to: UpgradeStep) -> Command {
+    let since = log.state.beside(&name("words")).map_or(Revision::ZERO, squall_control::StandbyVersion::since);
     Command::StepUpgrade { name: name("words"), since, to }
 }
 
@@ -64,7 +64,7 @@ fn at(stage: Stage) -> Log {
     let mut log = running();
     log.done(to_two(&log.state));
     for (reached, next) in
-        [(Stage::Prepare, Stride::Drain), (Stage::Drain, Stride::Hand), (Stage::Hand, Stride::Switch)]
+        [(Stage::Prepare, UpgradeStep::Drain), (Stage::Drain, UpgradeStep::Hand), (Stage::Hand, UpgradeStep::Switch)]
     {
         if reached == stage {
             return log;
@@ -72,7 +72,7 @@ fn at(stage: Stage) -> Log {
         log.done(step(&log, next));
     }
     if stage == Stage::Return {
-        log.done(step(&log, Stride::Undo(Undone::ByHand)));
+        log.done(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
     }
     log
 }
@@ -91,7 +91,7 @@ fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_o
     assert_eq!(begun.events[0].text(), "version 2 of words is starting alongside version 1");
     assert_eq!(sides(&log), (1, old.clone(), Some((Stage::Prepare, 2, new.clone()))));
     for (to, stage, kind) in
-        [(Stride::Drain, Stage::Drain, "upgrade-draining"), (Stride::Hand, Stage::Hand, "upgrade-handing")]
+        [(UpgradeStep::Drain, Stage::Drain, "upgrade-draining"), (UpgradeStep::Hand, Stage::Hand, "upgrade-handing")]
     {
         assert_eq!(log.done(step(&log, to)), [kind]);
         assert_eq!(sides(&log), (1, old.clone(), Some((stage, 2, new.clone()))));
@@ -99,7 +99,7 @@ fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_o
     let versions =
         |log: &Log| (log.deployed("words").parent(), log.state.beside(&name("words")).unwrap().other().parent());
     let before = versions(&log);
-    assert_eq!(log.done(step(&log, Stride::Switch)), ["upgrade-switched"]);
+    assert_eq!(log.done(step(&log, UpgradeStep::Switch)), ["upgrade-switched"]);
     assert_eq!(sides(&log), (2, new.clone(), Some((Stage::Wait, 1, old))));
     let change = log.state.change(&name("words")).unwrap();
     assert_eq!(
@@ -109,7 +109,7 @@ fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_o
     );
     assert!(versions(&log).0 > before.0.max(before.1), "newer than all that either has had");
     assert_eq!(log.state.slots().len(), 4);
-    assert_eq!(log.done(step(&log, Stride::Finish)), ["upgrade-finished"]);
+    assert_eq!(log.done(step(&log, UpgradeStep::Finish)), ["upgrade-finished"]);
     assert_eq!(sides(&log), (2, new, None));
     assert_eq!(log.state.slots().len(), 2);
     let kept: Vec<_> = log.deployed("words").versions().map(|it| it.version.get()).collect();
@@ -124,7 +124,7 @@ fn what_is_undone_before_the_switch_was_not_and_its_number_is_nobodys_again() {
         let mut log = at(stage);
         let before = log.deployed("words").clone();
         let said = Line::lossy("exit code 1");
-        let undone = log.run(step(&log, Stride::Undo(Undone::Failing { slot: slot("w2", 0), said })));
+        let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::Failing { slot: slot("w2", 0), said })));
         let text = undone.events[0].text();
         assert!(text.contains("exit code 1") && text.ends_with("version 1 continues, and nothing is lost"), "{text}");
         assert_eq!((log.deployed("words"), sides(&log).2), (&before, None));
@@ -138,13 +138,13 @@ fn what_is_undone_after_the_switch_goes_back_once_the_new_version_has_ended() {
     let mut log = at(Stage::Wait);
     let ran = log.deployed("words").parent();
     log.passes(7);
-    let undone = log.run(step(&log, Stride::Undo(Undone::ByHand)));
+    let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
     let text = undone.events[0].text();
     assert!(text.contains("an operator requested it") && text.contains("in 7.0 s are discarded"), "{text}");
     let (old, new) = (vec![slot("w1", 0), slot("w1", 1)], vec![slot("w2", 0), slot("w2", 1)]);
     assert_eq!(sides(&log), (1, old.clone(), Some((Stage::Return, 2, new))));
     assert!(log.deployed("words").parent() > ran && log.state.change(&name("words")).is_none());
-    let finished = log.run(step(&log, Stride::Finish));
+    let finished = log.run(step(&log, UpgradeStep::Finish));
     assert_eq!(finished.events[0].text(), "version 2 of words has stopped; version 1 is running again");
     assert_eq!((sides(&log), log.state.slots().len(), is_used(&log, 2)), ((1, old, None), 2, false));
     assert_eq!(log.deployed("words").versions().count(), 1);
@@ -153,7 +153,13 @@ fn what_is_undone_after_the_switch_goes_back_once_the_new_version_has_ended() {
 
 #[test]
 fn no_stride_is_skipped_or_taken_twice() {
-    let all = [Stride::Drain, Stride::Hand, Stride::Switch, Stride::Finish, Stride::Undo(Undone::ByHand)];
+    let all = [
+        UpgradeStep::Drain,
+        UpgradeStep::Hand,
+        UpgradeStep::Switch,
+        UpgradeStep::Finish,
+        UpgradeStep::Undo(RollbackReason::ByHand),
+    ];
     for (stage, fine) in [
         (Stage::Prepare, vec![0, 4]),
         (Stage::Drain, vec![1, 4]),
@@ -345,11 +351,13 @@ fn a_kill_ends_what_stands_beside() {
 fn activating_and_deactivating_is_of_both_versions() {
     let mut log = at(Stage::Wait);
     log.done(Command::Deactivate(name("words")));
-    log.done(step(&log, Stride::Undo(Undone::ByHand)));
+    log.done(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
     assert_eq!(log.deployed("words").lifecycle().phase(), Phase::Inactive);
     let mut log = at(Stage::Prepare);
     log.done(Command::Deactivate(name("words")));
-    [Stride::Drain, Stride::Hand, Stride::Switch].into_iter().for_each(|to| drop(log.done(step(&log, to))));
+    [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch]
+        .into_iter()
+        .for_each(|to| drop(log.done(step(&log, to))));
     assert_eq!(log.deployed("words").lifecycle().phase(), Phase::Inactive);
 }
 
@@ -376,8 +384,13 @@ fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
         some => some.to_vec(),
     };
     let package = 1 + u8::try_from(detail % 3).unwrap();
-    let strides =
-        [Stride::Drain, Stride::Hand, Stride::Switch, Stride::Finish, Stride::Undo(Undone::Lost(slot("w1", 0)))];
+    let strides = [
+        UpgradeStep::Drain,
+        UpgradeStep::Hand,
+        UpgradeStep::Switch,
+        UpgradeStep::Finish,
+        UpgradeStep::Undo(RollbackReason::Lost(slot("w1", 0))),
+    ];
     match kind {
         0 | 1 => upgrade(&log.state, target(&words(u32::from(detail % 3) + 1), package), &slots(2)),
         2 => upgrade(&log.state, Target::Earlier(None), &slots(2)),

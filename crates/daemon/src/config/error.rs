@@ -7,7 +7,7 @@ use squall_types::{Code, codes};
 
 use super::layers::Origin;
 use super::raw::Raw;
-use super::rules::Broken;
+use super::rules::Violation;
 use super::value::InvalidValue;
 
 /// A single configuration error.
@@ -53,7 +53,7 @@ pub enum ConfigError {
     },
     /// Settings don't go together.
     #[error(transparent)]
-    Broken(#[from] Broken),
+    Violation(#[from] Violation),
     /// There is no place for data.
     #[error("no data directory: neither data_dir nor HOME is set")]
     NoDataDir,
@@ -67,7 +67,7 @@ impl ConfigError {
             Self::Syntax { .. } => codes::CONFIG_SYNTAX,
             Self::Unknown { .. } => codes::CONFIG_UNKNOWN,
             Self::Malformed { .. } => codes::CONFIG_MALFORMED,
-            Self::Broken(broken) => broken.code(),
+            Self::Violation(broken) => broken.code(),
             Self::NoDataDir => codes::CONFIG_HOMELESS,
         }
     }
@@ -82,7 +82,7 @@ impl ConfigError {
             Self::Malformed { key, .. } => {
                 format!("see docs/configuration.md for valid values of {key}; `squall config show` prints the default")
             }
-            Self::Broken(broken) => broken.next_step().to_owned(),
+            Self::Violation(broken) => broken.next_step().to_owned(),
             Self::NoDataDir => "set data_dir, or --data-dir".to_owned(),
         }
     }

@@ -122,7 +122,7 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
         if homeless && !loading.effective.origins.contains_key("data_dir") {
             loading.errors.push(ConfigError::NoDataDir);
         }
-        loading.errors.extend(loading.effective.config.broken().into_iter().map(ConfigError::Broken));
+        loading.errors.extend(loading.effective.config.broken().into_iter().map(ConfigError::Violation));
     }
     ConfigErrors::check(loading.errors)?;
     Ok(loading.effective)

@@ -4,7 +4,7 @@
 //! `SQUALL_…` variables, the flags, the samples in `config/` and the reference in `docs/` all derive from that table.
 //!
 //! Invariants: unknown settings are rejected with a suggestion. Every value records its origin. A configuration
-//! returned by [`load`] violates none of the rules in [`Broken`].
+//! returned by [`load`] violates none of the rules in [`Violation`].
 
 mod error;
 mod host;
@@ -23,7 +23,7 @@ pub use layers::{Effective, Layers, Origin, Shown, default_data_dir, load, varia
 pub use parts::{Http, Log, LogFormat, LogLevel, Tls, TlsFiles, name_of};
 pub use raw::Raw;
 pub use render::{sample, section};
-pub use rules::{Broken, Exposure, Warning, partial};
+pub use rules::{Exposure, Violation, Warning, partial};
 pub use settings::{Configured, Setting, kind_of};
 pub use size::{NotASize, Size};
-pub use value::{InvalidValue, Take};
+pub use value::{InvalidValue, SettingValue};

@@ -10,7 +10,7 @@ use super::size::Size;
 
 /// A violation of a configuration rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
+pub enum Violation {
     /// Reachable from other machines, and anyone could do anything.
     #[error("{key} = \"{address}\" can be reached from other machines, but TLS is not configured")]
     OffLoopbackPlain {
@@ -84,7 +84,7 @@ pub enum Broken {
     },
 }
 
-impl Broken {
+impl Violation {
     /// The error's stable code.
     pub const fn code(&self) -> Code {
         match self {
@@ -148,20 +148,20 @@ pub struct Exposure<'a> {
 
 impl Exposure<'_> {
     /// The rule that it breaks to listen there.
-    pub fn at(self, key: &'static str, address: SocketAddr) -> Option<Broken> {
+    pub fn at(self, key: &'static str, address: SocketAddr) -> Option<Violation> {
         if address.ip().is_loopback() || self.insecure {
             return None;
         }
         if *self.tls == Tls::default() {
-            return Some(Broken::OffLoopbackPlain { key, address });
+            return Some(Violation::OffLoopbackPlain { key, address });
         }
-        self.tokenless.then_some(Broken::OffLoopbackTokenless { key, address })
+        self.tokenless.then_some(Violation::OffLoopbackTokenless { key, address })
     }
 }
 
 /// What is missing of a certificate that is there in parts.
-pub fn partial(tls: &Tls) -> Option<Broken> {
+pub fn partial(tls: &Tls) -> Option<Violation> {
     let parts = [("tls.cert", &tls.cert), ("tls.key", &tls.key), ("tls.ca", &tls.ca)];
     let missing = parts.iter().find(|(_, part)| part.is_none()).map(|(key, _)| *key);
-    missing.filter(|_| parts.iter().any(|(_, part)| part.is_some())).map(|missing| Broken::PartialTls { missing })
+    missing.filter(|_| parts.iter().any(|(_, part)| part.is_some())).map(|missing| Violation::PartialTls { missing })
 }

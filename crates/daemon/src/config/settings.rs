@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use super::raw::Raw;
-use super::rules::{Broken, Warning};
-use super::value::{InvalidValue, Take};
+use super::rules::{Violation, Warning};
+use super::value::{InvalidValue, SettingValue};
 
 /// One setting of configuration `C`.
 pub struct Setting<C: 'static> {
@@ -34,7 +34,7 @@ pub trait Configured: Clone + Sized + 'static {
     fn settings() -> &'static [Setting<Self>];
 
     /// All rules that it breaks.
-    fn broken(&self) -> Vec<Broken>;
+    fn broken(&self) -> Vec<Violation>;
 
     /// What has to be said at each start.
     fn warnings(&self) -> Vec<Warning>;
@@ -58,7 +58,7 @@ impl<C: Configured> Setting<C> {
 }
 
 /// What a field of this type takes, in words.
-pub fn kind_of<C, T: Take>(_: fn(&C) -> &T) -> &'static str {
+pub fn kind_of<C, T: SettingValue>(_: fn(&C) -> &T) -> &'static str {
     T::KIND
 }
 
@@ -73,10 +73,10 @@ macro_rules! settings {
                 help: $help,
                 example: $example,
                 set: |config, raw| {
-                    config.$($field).+ = $crate::config::Take::take(raw)?;
+                    config.$($field).+ = $crate::config::SettingValue::take(raw)?;
                     Ok(())
                 },
-                show: |config| $crate::config::Take::show(&config.$($field).+),
+                show: |config| $crate::config::SettingValue::show(&config.$($field).+),
             },)*]);
     };
     ($config:ty; $($rows:tt)*) => {

@@ -39,7 +39,7 @@ pub enum InvalidValue {
 }
 
 /// A type that a setting can have.
-pub trait Take: Sized {
+pub trait SettingValue: Sized {
     /// What is written for it, in words.
     const KIND: &'static str;
 
@@ -57,11 +57,11 @@ fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
-fn word<T: Take>(raw: &Raw) -> Result<&str, InvalidValue> {
+fn word<T: SettingValue>(raw: &Raw) -> Result<&str, InvalidValue> {
     raw.text().ok_or(InvalidValue::Type(T::KIND))
 }
 
-impl Take for bool {
+impl SettingValue for bool {
     const KIND: &'static str = "true or false";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -78,7 +78,7 @@ impl Take for bool {
 }
 
 /// Zero is none: no limit of 0 makes sense.
-impl Take for u32 {
+impl SettingValue for u32 {
     const KIND: &'static str = "an integer from 1 to 4294967295";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -95,7 +95,7 @@ impl Take for u32 {
     }
 }
 
-impl Take for Duration {
+impl SettingValue for Duration {
     const KIND: &'static str = "a duration such as \"500ms\"";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -107,7 +107,7 @@ impl Take for Duration {
     }
 }
 
-impl Take for PathBuf {
+impl SettingValue for PathBuf {
     const KIND: &'static str = "a path";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -121,7 +121,7 @@ impl Take for PathBuf {
 
 macro_rules! take_parsed {
     ($($type:ty, $kind:literal;)*) => {$(
-        impl Take for $type {
+        impl SettingValue for $type {
             const KIND: &'static str = $kind;
 
             fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -145,7 +145,7 @@ take_parsed! {
 
 macro_rules! take_choice {
     ($type:ty, $kind:literal, $($word:literal => $value:path),*) => {
-        impl Take for $type {
+        impl SettingValue for $type {
             const KIND: &'static str = $kind;
 
             fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -172,7 +172,7 @@ take_choice!(
 );
 
 /// An empty text unsets it.
-impl<T: Take> Take for Option<T> {
+impl<T: SettingValue> SettingValue for Option<T> {
     const KIND: &'static str = T::KIND;
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -185,7 +185,7 @@ impl<T: Take> Take for Option<T> {
 }
 
 /// Where all is text, commas stand between the items.
-impl Take for Vec<HostPort> {
+impl SettingValue for Vec<HostPort> {
     const KIND: &'static str = "a list of HOST:PORT addresses";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -199,13 +199,13 @@ impl Take for Vec<HostPort> {
     }
 
     fn show(&self) -> Option<String> {
-        let items: Vec<_> = self.iter().filter_map(Take::show).collect();
+        let items: Vec<_> = self.iter().filter_map(SettingValue::show).collect();
         Some(format!("[{}]", items.join(", ")))
     }
 }
 
 /// Where all is text, commas stand between the items.
-impl Take for Vec<String> {
+impl SettingValue for Vec<String> {
     const KIND: &'static str = "a list of strings";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
@@ -227,7 +227,7 @@ impl Take for Vec<String> {
 }
 
 /// A text that may be empty.
-impl Take for String {
+impl SettingValue for String {
     const KIND: &'static str = "a string";
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {

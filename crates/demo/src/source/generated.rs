@@ -48,8 +48,8 @@ impl Generated {
             return Next::Done;
         }
         let seconds = now.since(self.start).as_secs_f64();
-        let (due, away) = self.due(seconds, out.room());
-        let posts = due.min(out.room() as u64);
+        let (due, away) = self.due(seconds, out.capacity());
+        let posts = due.min(out.capacity() as u64);
         for _ in 0..posts {
             self.generator.write(seconds, &mut self.text);
             out.emit_with((), Post { text: &self.text, at: now, emitted: now });

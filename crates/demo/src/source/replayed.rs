@@ -163,7 +163,7 @@ impl Replayed {
         if is_over {
             return self.end(out);
         }
-        while out.room() > 0 {
+        while out.capacity() > 0 {
             match self.step(out.now()) {
                 Step::Skip => {}
                 Step::Look => return Next::More,

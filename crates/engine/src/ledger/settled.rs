@@ -20,12 +20,12 @@ pub enum Outcome {
     Failed(FailureKind),
 }
 
-/// Why a root failed.
+/// The reason a root failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
     /// A bolt failed one of its tuples.
     Failed,
-    /// Its time was up.
+    /// The root was not acked within the message timeout.
     TimedOut,
     /// Tuples that may have belonged to it were lost with a task, a slot or a stream.
     Lost,

@@ -4,7 +4,7 @@ use squall_types::{Code, Retry};
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// A table is registered with other types than it is declared or already registered with.
-    #[error("state {table:?} has other types where it is declared, or was registered before")]
+    #[error("state {table:?} was declared or registered with different types")]
     TypesDiffer {
         /// The table's name.
         table: String,
@@ -21,7 +21,7 @@ pub enum StateError {
         supported: u16,
     },
     /// The snapshot ends too early.
-    #[error("the snapshot is cut off: {found} of {expected} bytes")]
+    #[error("the snapshot is truncated: {found} of {expected} bytes")]
     Truncated {
         /// Bytes the snapshot should have.
         expected: u64,

@@ -28,10 +28,11 @@ impl<K: Borrow<Q> + From<Q::Owned>, Q: ToOwned + Eq + Hash + ?Sized> Key<K> for 
     }
 }
 
-/// One table's entries in one key group. Their order depends on the store's seed and on what was done to the map, nothing else.
+/// The entries of one table in one key group. Iteration order depends only on the store's seed and the operations
+/// applied.
 ///
-/// A component has a thousand groups, so where it knows a few thousand keys most groups hold one or a few. One entry is therefore kept apart
-/// and compared before anything is hashed: a key that is alone in its group costs no hash, no search and no allocation of a table.
+/// With about a thousand key groups, many hold only one key. The first entry is therefore stored inline and needs no
+/// hashing or table allocation.
 pub struct GroupMap<K, V> {
     first: Option<(K, V)>,
     /// All others.
@@ -56,7 +57,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         Self { first: None, others, hasher: FixedState::with_seed(seed) }
     }
 
-    /// A key's value.
+    /// Returns the value for a key.
     #[inline]
     pub fn get<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
     where
@@ -69,7 +70,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         }
     }
 
-    /// A key's value, to change.
+    /// Returns a mutable reference to the value for a key.
     #[inline]
     pub fn get_mut<Q: Eq + Hash + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
@@ -85,7 +86,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         }
     }
 
-    /// A key's value, made first if there is none. An owned key is made only then.
+    /// Returns the value for a key, inserting `value()` if it is missing. The key is cloned only on insertion.
     #[inline]
     pub fn get_or_insert_with<Q: Key<K> + ?Sized>(&mut self, key: &Q, value: impl FnOnce() -> V) -> &mut V
     where
@@ -110,7 +111,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         }
     }
 
-    /// A key's value, the type's default if there is none yet.
+    /// Returns the value for a key, inserting the default if it is missing.
     #[inline]
     pub fn get_or_default<Q: Key<K> + ?Sized>(&mut self, key: &Q) -> &mut V
     where
@@ -120,7 +121,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         self.get_or_insert_with(key, V::default)
     }
 
-    /// Sets a key's value, and gives the one before.
+    /// Inserts a value and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.is_empty() {
             self.first = Some((key, value));
@@ -139,7 +140,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         }
     }
 
-    /// Takes a key out, and gives its value.
+    /// Removes a key and returns its value.
     pub fn remove<Q: Eq + Hash + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -152,29 +153,29 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         Some(entry.remove().0.1)
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     #[inline]
     pub fn len(&self) -> usize {
         usize::from(self.first.is_some()) + self.others.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the map has no entries.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.first.is_none() && self.others.is_empty()
     }
 
-    /// The entries.
+    /// Iterates over the entries.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.first.iter().chain(&self.others).map(|(key, value)| (key, value))
     }
 
-    /// The entries, values to change.
+    /// Iterates over the entries with mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         self.first.iter_mut().chain(&mut self.others).map(|(key, value)| (&*key, value))
     }
 
-    /// Keeps the entries that `keep` says yes to.
+    /// Retains only the entries for which `keep` returns `true`.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         self.first.take_if(|(key, value)| !keep(key, value));
         self.others.retain(|(key, value)| keep(key, value));

@@ -22,7 +22,7 @@ pub use form::entry;
 pub use group_map::{GroupMap, Key, StateKey, StateValue};
 use table::{Registered, Table};
 
-/// A registered table: what [`StateStore::group`] finds it by. Good only for the store that gave it out.
+/// A handle to a keyed state table. Valid only for the [`StateStore`] that created it.
 pub struct StateHandle<K, V> {
     table: usize,
     types: PhantomData<fn() -> (K, V)>,
@@ -46,16 +46,16 @@ pub struct StateStore {
 }
 
 impl StateStore {
-    /// An empty store for a component with so many key groups. `seed` goes into the hash of every table.
+    /// Creates an empty store with `groups` key groups. `seed` seeds each table's hasher.
     pub fn new(groups: u16, seed: u64) -> Self {
         Self { groups, seed, tables: Vec::new(), unclaimed: BTreeMap::new() }
     }
 
-    /// The table of this name, new or as it was: a restarted task finds its state, and so does one whose state was restored first.
+    /// Opens the named table, creating it if needed. Existing and restored entries are preserved.
     ///
     /// # Errors
-    /// [`StateError::TypesDiffer`] if the name is registered with other types, [`StateError::Entry`] if restored entries are not of
-    /// these types. Nothing has changed then.
+    /// Returns [`StateError::TypesDiffer`] if the table has different types, or [`StateError::Entry`] if restored
+    /// entries cannot be decoded. The store is unchanged on error.
     pub fn register<K: StateKey, V: StateValue>(&mut self, name: &str) -> Result<StateHandle<K, V>, StateError> {
         if let Some(table) = self.tables.iter().position(|table| table.name() == name) {
             return match self.tables[table].typed::<K, V>() {
@@ -72,7 +72,7 @@ impl StateStore {
         Ok(StateHandle { table: self.tables.len() - 1, types: PhantomData })
     }
 
-    /// A table's entries in one group; empty if there were none. A group that the component doesn't have counts as [`KeyGroup::NONE`].
+    /// Returns a table's entries in one key group. An out-of-range group is treated as [`KeyGroup::NONE`].
     #[inline]
     pub fn group<K: StateKey, V: StateValue>(
         &mut self,
@@ -82,7 +82,7 @@ impl StateStore {
         self.table(handle).group(group)
     }
 
-    /// A table's groups that hold entries, in the order of their numbers.
+    /// Iterates over a table's non-empty key groups in ascending order.
     pub fn groups_mut<K: StateKey, V: StateValue>(
         &mut self,
         handle: &StateHandle<K, V>,
@@ -101,27 +101,27 @@ impl StateStore {
         }
     }
 
-    /// Whether no table holds an entry, restored ones that nobody has registered included.
+    /// Returns `true` if all tables are empty, including restored tables that are not registered yet.
     pub fn is_empty(&self) -> bool {
         self.entries() == 0
     }
 
-    /// Entries in all tables, restored ones that nobody has registered included. Looks at every group.
+    /// Counts the entries in all tables, including unregistered ones. Visits every key group.
     pub fn entries(&self) -> usize {
         let unclaimed = self.unclaimed.values().flat_map(BTreeMap::values).map(RawGroup::entries);
         self.tables.iter().map(|table| table.entries()).chain(unclaimed).sum()
     }
 
-    /// The groups that hold entries in any table, restored ones that nobody has registered included, in the order of their numbers.
+    /// Returns the key groups that have entries in any table, including unregistered ones.
     pub fn held_groups(&self) -> BTreeSet<KeyGroup> {
         let unclaimed = self.unclaimed.values().flat_map(BTreeMap::keys).copied();
         self.tables.iter().flat_map(|table| table.held_groups()).chain(unclaimed).collect()
     }
 
-    /// The content of one group in all tables, as bytes: equal content, equal bytes, whatever was registered in which order.
+    /// Serializes one key group of all tables. Equal content produces equal bytes, regardless of registration order.
     ///
     /// # Errors
-    /// [`StateError::NoSuchGroup`], or [`StateError::Encode`] if a key or a value can't be serialized.
+    /// Returns [`StateError::NoSuchGroup`], or [`StateError::Encode`] if a key or value cannot be serialized.
     pub fn snapshot(&self, group: KeyGroup) -> Result<Vec<u8>, StateError> {
         self.check(group)?;
         let mut snapshot = Snapshot::new(group);
@@ -136,11 +136,12 @@ impl StateStore {
         Ok(snapshot.to_bytes())
     }
 
-    /// Replaces the content of one group in all tables by a snapshot's. Tables that nobody has registered yet are kept as they are, and
-    /// go into later snapshots.
+    /// Replaces one key group of all tables from a snapshot. Unregistered tables stay encoded and are included in later
+    /// snapshots.
     ///
     /// # Errors
-    /// The bytes are no snapshot, are from a newer version, damaged, of another group, or of other types. Nothing has changed then.
+    /// Fails if the snapshot is invalid, has a newer format, or has a different key group or types. The store is
+    /// unchanged on error.
     pub fn restore(&mut self, group: KeyGroup, bytes: &[u8]) -> Result<(), StateError> {
         self.check(group)?;
         let mut snapshot = Snapshot::from_bytes(group, bytes)?;
@@ -161,7 +162,7 @@ impl StateStore {
         Ok(())
     }
 
-    /// Forgets the content of one group in all tables, as when the group has moved to another task.
+    /// Removes one key group from all tables, for example after it migrates to another task.
     pub fn drop_group(&mut self, group: KeyGroup) {
         self.tables.iter_mut().for_each(|table| table.drop_group(group));
         self.unclaimed.retain(|_, groups| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use squall_control::{Line, Seat, State, Supported};
+use squall_control::{Line, RaftMember, State, Supported};
 use squall_proto::internal;
 use squall_proto::internal::formation_client::FormationClient;
 use squall_types::cluster::{ClusterId, RaftId, UnixMillis};
@@ -140,8 +140,8 @@ pub(super) async fn ask(peers: &Peers, at: &str, me: &LocalMaster) -> Result<Ide
 }
 
 fn first_state(seed: &Seed, level: squall_types::cluster::FeatureLevel, at: UnixMillis) -> State {
-    let seat = |founder: &super::core::Founder| -> (RaftId, Seat) {
-        (founder.id, Seat { name: founder.name.clone(), address: Line::lossy(&founder.address), voter: true })
+    let seat = |founder: &super::core::Founder| -> (RaftId, RaftMember) {
+        (founder.id, RaftMember { name: founder.name.clone(), address: Line::lossy(&founder.address), voter: true })
     };
     let members = seed.founders.iter().map(seat).collect();
     State::new(squall_control::Seed { cluster: seed.cluster, at, level, members })

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Broken, Configured, MasterConfig, Setting, Warning};
+use super::{Configured, MasterConfig, Setting, Violation, Warning};
 
 impl Configured for MasterConfig {
     const ROLE: &'static str = "master";
@@ -15,7 +15,7 @@ impl Configured for MasterConfig {
         &SETTINGS
     }
 
-    fn broken(&self) -> Vec<Broken> {
+    fn broken(&self) -> Vec<Violation> {
         self.breaks()
     }
 

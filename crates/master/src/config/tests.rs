@@ -114,27 +114,27 @@ fn values_are_typed_in_every_layer() {
 fn an_unknown_setting_is_refused_with_the_nearest_in_every_layer() {
     assert_eq!(
         refused("\nlisen = \"127.0.0.1:1\"\n", &[], &[]),
-        ["SQ6003 m.toml:2: there is no setting lisen; did you mean listen?"]
+        ["SQ6003 m.toml:2: unknown setting lisen; did you mean listen?"]
     );
     assert_eq!(
         refused("[log]\nformt = \"json\"\n", &[], &[]),
-        ["SQ6003 m.toml:2: there is no setting log.formt; did you mean log.format?"]
+        ["SQ6003 m.toml:2: unknown setting log.formt; did you mean log.format?"]
     );
     assert_eq!(
         refused("", &[("SQUALL_LISTN", "127.0.0.1:1")], &[]),
-        ["SQ6003 SQUALL_LISTN: there is no setting SQUALL_LISTN; did you mean SQUALL_LISTEN?"]
+        ["SQ6003 SQUALL_LISTN: unknown setting SQUALL_LISTN; did you mean SQUALL_LISTEN?"]
     );
     assert_eq!(
         refused("", &[], &[("log.formatt", "json")]),
-        ["SQ6003 --log-formatt: there is no setting log.formatt; did you mean log.format?"]
+        ["SQ6003 --log-formatt: unknown setting log.formatt; did you mean log.format?"]
     );
     assert_eq!(
         refused("[quux]\na = 1\n", &[], &[]),
-        ["SQ6003 m.toml:1: there is no setting quux; `squall config show` lists all settings"]
+        ["SQ6003 m.toml:1: unknown setting quux; `squall config show` lists all settings"]
     );
     assert_eq!(
         refused("log = \"json\"\n", &[], &[]),
-        ["SQ6003 m.toml:1: there is no setting log; did you mean log.format?"]
+        ["SQ6003 m.toml:1: unknown setting log; did you mean log.format?"]
     );
 }
 
@@ -152,18 +152,18 @@ fn variables_of_others_are_let_be() {
 #[test]
 fn a_value_of_the_wrong_kind_is_refused_with_what_would_be_right() {
     for (file, hint) in [
-        ("listen = 7400\n", "an IP address and a port is wanted here"),
-        ("listen = \"localhost\"\n", "as in 127.0.0.1:7400"),
-        ("insecure = \"true\"\n", "true or false is wanted here"),
-        ("masters = \"a:1\"\n", "a list of hosts with ports is wanted here"),
-        ("masters = [\"a\"]\n", "\"a\" is no HOST:PORT"),
-        ("[workers]\nheartbeat = 500\n", "a duration such as \"500ms\" is wanted here"),
-        ("[workers]\nheartbeat = \"500\"\n", "as in 30s or 1500ms"),
-        ("[limits]\nmessage = \"8MB\"\n", "as in 64MiB"),
-        ("[limits]\nstreams = 0\n", "a whole number from 1"),
-        ("[limits]\nstreams = 99999999999999999999\n", "a whole number from 1"),
-        ("[log]\nformat = \"xml\"\n", "it is one of `text`, `json`"),
-        ("name = \"a b\"\n", "master name \"a b\" is not legal"),
+        ("listen = 7400\n", "expected an IP address and a port"),
+        ("listen = \"localhost\"\n", "such as 127.0.0.1:7400"),
+        ("insecure = \"true\"\n", "expected true or false"),
+        ("masters = \"a:1\"\n", "expected a list of HOST:PORT addresses"),
+        ("masters = [\"a\"]\n", "invalid address \"a\"; expected HOST:PORT"),
+        ("[workers]\nheartbeat = 500\n", "expected a duration such as \"500ms\""),
+        ("[workers]\nheartbeat = \"500\"\n", "such as 30s or 1500ms"),
+        ("[limits]\nmessage = \"8MB\"\n", "such as 64MiB"),
+        ("[limits]\nstreams = 0\n", "an integer from 1"),
+        ("[limits]\nstreams = 99999999999999999999\n", "an integer from 1"),
+        ("[log]\nformat = \"xml\"\n", "expected one of `text`, `json`"),
+        ("name = \"a b\"\n", "invalid master name \"a b\""),
     ] {
         let errors = refused(file, &[], &[]);
         assert!(
@@ -182,7 +182,7 @@ fn all_that_is_wrong_is_said_at_once() {
 #[test]
 fn a_file_that_is_no_toml_is_refused_with_the_line() {
     let errors = refused("listen = \"127.0.0.1:1\"\nname = \n", &[], &[]);
-    assert!(errors[0].starts_with("SQ6002 m.toml:2: this is no TOML"), "{errors:?}");
+    assert!(errors[0].starts_with("SQ6002 m.toml:2: invalid TOML"), "{errors:?}");
     assert!(refused("name = \"a\"\nname = \"b\"\n", &[], &[])[0].starts_with("SQ6002 m.toml:2"));
 }
 
@@ -191,8 +191,9 @@ fn off_loopback_needs_tls_and_tokens_or_an_explicit_word() {
     let open = "listen = \"0.0.0.0:7400\"\nadvertise = \"a:7400\"\n";
     let tls = "[tls]\ncert = \"c\"\nkey = \"k\"\nca = \"a\"\n";
     assert!(
-        refused(open, &[], &[])[0]
-            .starts_with("SQ6006 listen = \"0.0.0.0:7400\" can be reached from other machines, but there is no TLS")
+        refused(open, &[], &[])[0].starts_with(
+            "SQ6006 listen = \"0.0.0.0:7400\" can be reached from other machines, but TLS is not configured"
+        )
     );
     assert!(refused("[http]\nlisten = \"10.0.0.1:1\"\n", &[], &[])[0].starts_with("SQ6006 http.listen"));
     let tokenless = format!("{open}{tls}[tokens]\nrequired = false\n");
@@ -213,7 +214,7 @@ fn settings_that_do_not_go_together_are_refused() {
         ("[workers]\ndead_after = \"1s\"\n", "less than 3 × workers.heartbeat (500ms)"),
         ("[workers]\nheartbeat = \"1ms\"\n", "less than 10ms"),
         ("[limits]\nmessage = \"1MiB\"\n", "less than 2MiB"),
-        ("masters = [\"a:1\", \"127.0.0.1:7400\", \"a:1\"]\n", "masters has a:1 twice"),
+        ("masters = [\"a:1\", \"127.0.0.1:7400\", \"a:1\"]\n", "masters lists a:1 twice"),
         ("masters = [\"a:1\"]\n", "own address, 127.0.0.1:7400"),
     ] {
         let errors = refused(file, &[], &[]);

@@ -5,7 +5,8 @@ mod settings;
 use std::collections::BTreeSet;
 
 use squall_control::{
-    Audit, Beside, Deployed, Event, Lifecycle, Options, Outcome, Reply, Stage, State, Unplaced, Version, What,
+    Audit, Deployed, Event, EventKind, Lifecycle, Options, Outcome, Reply, Stage, StandbyVersion, State, Unplaced,
+    Version,
 };
 use squall_daemon::redact;
 use squall_proto::v1;
@@ -198,7 +199,7 @@ pub(crate) fn is_moving(state: &State, name: &TopologyName) -> bool {
 }
 
 /// The version that stands beside a topology.
-pub(crate) fn beside(beside: &Beside, reported: &SlotReports) -> v1::Beside {
+pub(crate) fn beside(beside: &StandbyVersion, reported: &SlotReports) -> v1::Beside {
     use v1::beside::Stage as Shown;
     let stage = match beside.stage() {
         Stage::Prepare => Shown::Prepare,
@@ -259,7 +260,7 @@ pub(crate) fn versions(topology: &Deployed) -> v1::VersionsResponse {
 pub(crate) fn event(state: &State, event: &Event) -> v1::Event {
     let text = match &event.what {
         // Of the disk's life alone nobody could tell who that is.
-        What::Audited(Audit::LeadershipTransferred { to }) => {
+        EventKind::Audited(Audit::LeadershipTransferred { to }) => {
             let name = state.members().get(to).map(|member| &member.seat.name);
             name.map_or_else(|| event.text(), |name| format!("leadership was transferred to {name}"))
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_control::plan::Standing;
+use squall_control::plan::WorkerStatus;
 use squall_control::{Admin, Deployed, State};
 use squall_proto::v1;
 use squall_raft::{Health as HostHealth, Role, Status};
@@ -69,7 +69,8 @@ impl ClusterSnapshot<'_> {
     /// Those whose process is up. Those of workers that haven't been heard since an election are, until their lease is over.
     fn slots_running(&self) -> usize {
         let Some(view) = self.view else { return 0 };
-        let unheard = |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|it| it.standing == Standing::Unheard);
+        let unheard =
+            |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|it| it.standing == WorkerStatus::Unheard);
         let runs = |report: &v1::SlotReport| report.state() == v1::SlotState::Running;
         let is_up = |(slot, topology): &(&SlotId, &Deployed)| {
             unheard(slot) || view.reported.of_version(slot, topology).is_some_and(runs)
@@ -230,23 +231,25 @@ impl ClusterSnapshot<'_> {
         let concern = |(name, seen): (&WorkerName, &WorkerView)| {
             let in_use = self.state.slots_on(name).next().is_some();
             let next_step = match seen.standing {
-                Standing::Open | Standing::Unheard | Standing::Draining => return None,
-                Standing::Left if !in_use => return None,
-                Standing::Quarantined => format!(
+                WorkerStatus::Open | WorkerStatus::Unheard | WorkerStatus::Draining => return None,
+                WorkerStatus::Left if !in_use => return None,
+                WorkerStatus::Quarantined => format!(
                     "check the worker's log, network and load for why it keeps disconnecting; after \
                      fixing the cause: squall undrain {name}"
                 ),
-                Standing::Suspect => {
+                WorkerStatus::Suspect => {
                     "wait: the worker either responds, or another worker confirms the failure and its \
                      executors are reassigned"
                         .to_owned()
                 }
-                Standing::CutOff => "restart the worker daemon or fix its connection to the masters; its slots keep \
+                WorkerStatus::CutOff => {
+                    "restart the worker daemon or fix its connection to the masters; its slots keep \
                      running. If the whole machine is down, another live worker must confirm that: \
                      start one if there is none"
-                    .to_owned(),
-                Standing::Left => "no action needed: its executors are being reassigned".to_owned(),
-                Standing::Dead => format!("restart the worker, or if it is permanently gone: squall forget {name}"),
+                        .to_owned()
+                }
+                WorkerStatus::Left => "no action needed: its executors are being reassigned".to_owned(),
+                WorkerStatus::Dead => format!("restart the worker, or if it is permanently gone: squall forget {name}"),
             };
             let cause = format!("the worker {}", seen.standing.words());
             Some(amber(format!("worker {name}"), codes::WORKER_AMBER, cause, next_step))
@@ -404,14 +407,14 @@ struct Used {
     memory_mib: u64,
 }
 
-fn state(standing: Standing) -> v1::WorkerState {
+fn state(standing: WorkerStatus) -> v1::WorkerState {
     match standing {
-        Standing::Open | Standing::Quarantined | Standing::Draining => v1::WorkerState::Alive,
-        Standing::Unheard => v1::WorkerState::Unspecified,
-        Standing::Suspect => v1::WorkerState::Suspect,
-        Standing::CutOff => v1::WorkerState::CutOff,
-        Standing::Left => v1::WorkerState::Left,
-        Standing::Dead => v1::WorkerState::Dead,
+        WorkerStatus::Open | WorkerStatus::Quarantined | WorkerStatus::Draining => v1::WorkerState::Alive,
+        WorkerStatus::Unheard => v1::WorkerState::Unspecified,
+        WorkerStatus::Suspect => v1::WorkerState::Suspect,
+        WorkerStatus::CutOff => v1::WorkerState::CutOff,
+        WorkerStatus::Left => v1::WorkerState::Left,
+        WorkerStatus::Dead => v1::WorkerState::Dead,
     }
 }
 

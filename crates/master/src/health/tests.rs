@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use squall_control::{Command, Stride, Undone};
+use squall_control::{Command, RollbackReason, UpgradeStep};
 use squall_raft::Standing as Vote;
 use squall_types::cluster::{ClusterId, Revision};
 
@@ -16,7 +16,7 @@ fn me() -> Me {
     Me { id: id(1), name: "m1".parse().unwrap(), address: "m1:7400".to_owned(), cluster: ClusterId::new(7).unwrap() }
 }
 
-fn view(workers: &[(&str, Standing)]) -> View {
+fn view(workers: &[(&str, WorkerStatus)]) -> View {
     let seen = |standing| WorkerView {
         standing,
         silent: Duration::ZERO,
@@ -49,7 +49,7 @@ fn a_cluster_in_which_all_is_well_is_green() {
     history.stores(blob(1), &[1, 2, 3]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w1", 0)]);
-    let well = view(&[("w1", Standing::Open)]);
+    let well = view(&[("w1", WorkerStatus::Open)]);
     assert_eq!(said(&history, &leading(&voters(3)), Some(&well), false), []);
 }
 
@@ -60,7 +60,7 @@ fn a_topology_of_whose_tuples_many_fail_is_amber() {
     history.stores(blob(1), &[1, 2, 3]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w1", 0)]);
-    let mut seen = view(&[("w1", Standing::Open)]);
+    let mut seen = view(&[("w1", WorkerStatus::Open)]);
     for (ended, failed, is_amber) in [(0, 0, false), (1_000, 99, false), (1_000, 100, true), (1, 1, true)] {
         seen.roots = [("words".to_owned(), Roots { ended, failed })].into();
         let concerns = said(&history, &leading(&voters(3)), Some(&seen), false);
@@ -73,7 +73,7 @@ fn a_topology_of_whose_tuples_many_fail_is_amber() {
 fn a_daemon_that_is_not_let_in_is_named() {
     let mut history = History::new(3);
     history.registers("w1", 5, "w1:7500");
-    let mut seen = view(&[("w1", Standing::Dead)]);
+    let mut seen = view(&[("w1", WorkerStatus::Dead)]);
     seen.turned_away = [(worker("w1"), "this is its life 4".to_owned())].into();
     let concerns = said(&history, &leading(&voters(3)), Some(&seen), false);
     let amber = |code| concern(v1::Health::Amber, "worker w1", code);
@@ -85,7 +85,7 @@ fn a_topology_without_a_program_is_red_once_it_is_placed() {
     let mut history = History::new(3);
     history.registers("w1", 1, "w1:7500");
     history.submits("words", None);
-    let well = view(&[("w1", Standing::Open)]);
+    let well = view(&[("w1", WorkerStatus::Open)]);
     assert_eq!(said(&history, &leading(&voters(3)), Some(&well), false), [], "it isn't placed yet");
     history.assigns("words", &[slot("w1", 0)]);
     let red = concern(v1::Health::Red, "topology words", "SQ6528");
@@ -103,11 +103,10 @@ fn masters_that_are_silent_behind_or_without_a_vote_are_amber() {
     let amber = |name: &str| concern(v1::Health::Amber, name, "SQ6517");
     assert_eq!(said(&history, &raft, Some(&view(&[])), false), [amber("master m2"), amber("master m3")]);
 
-    let seats = history
-        .state
-        .members()
-        .iter()
-        .map(|(id, it)| (*id, squall_control::Seat { voter: it.seat.name.as_str() != "m3", ..it.seat.clone() }));
+    let seats =
+        history.state.members().iter().map(|(id, it)| {
+            (*id, squall_control::RaftMember { voter: it.seat.name.as_str() != "m3", ..it.seat.clone() })
+        });
     let seats = seats.collect();
     history.state.members_changed(history.state.revision().next(), &seats);
     let learner = leading(&[(1, Vote::Voter), (2, Vote::Voter), (3, Vote::Learner)]);
@@ -135,8 +134,12 @@ fn each_worker_that_is_not_well_is_amber_and_one_that_left_only_while_it_has_wor
     history.stores(blob(1), &[1]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w3", 0)]);
-    let seen =
-        view(&[("w1", Standing::Unheard), ("w2", Standing::Left), ("w3", Standing::Left), ("w4", Standing::CutOff)]);
+    let seen = view(&[
+        ("w1", WorkerStatus::Unheard),
+        ("w2", WorkerStatus::Left),
+        ("w3", WorkerStatus::Left),
+        ("w4", WorkerStatus::CutOff),
+    ]);
     let amber = |name: &str| concern(v1::Health::Amber, name, "SQ6518");
     assert_eq!(said(&history, &leading(&voters(1)), Some(&seen), false), [amber("worker w3"), amber("worker w4")]);
 }
@@ -192,7 +195,7 @@ fn a_topology_answers_for_no_other_that_had_its_name() {
         crate::leader::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &SlotReports::default());
     history.done(lost.unwrap());
     history.upgrades("words", &[slot("w1", 1)]);
-    history.steps("words", Stride::Undo(Undone::Lost(slot("w1", 1))));
+    history.steps("words", UpgradeStep::Undo(RollbackReason::Lost(slot("w1", 1))));
     let concerns = |history: &History| {
         let (state, now) = (&history.state, history.now);
         (losses(state, now, None).len(), undone(state, now, None).len())

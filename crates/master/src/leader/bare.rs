@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prometheus_client::metrics::counter::Counter;
 use squall_control::detector::{self, Prober};
-use squall_control::plan::{Move, Standing};
-use squall_control::{Command, Envelope, Event, Line, Registration, Seat, Seed, State, Supported, Upgrade};
+use squall_control::plan::{Move, WorkerStatus};
+use squall_control::{Command, Envelope, Event, Line, RaftMember, Registration, Seed, State, Supported, Upgrade};
 use squall_proto::{Failure, v1};
 use squall_types::cluster::{
     ClusterId, RaftId, RequestId, Revision, SlotId, UnixMillis, WorkerIncarnation, WorkerName,
@@ -63,7 +63,7 @@ pub struct BareLeader {
 impl BareLeader {
     /// Of a cluster without workers and topologies. Nobody leads it.
     pub fn new(cluster: ClusterId, at: UnixMillis) -> Self {
-        let seat = Seat { name: "m".parse().expect("legal"), address: Line::lossy("m:7400"), voter: true };
+        let seat = RaftMember { name: "m".parse().expect("legal"), address: Line::lossy("m:7400"), voter: true };
         let members = RaftId::new(1).map(|id| (id, seat)).into_iter().collect();
         let state = State::new(Seed { cluster, at, level: Supported::NEWEST, members });
         let detector::Settings { heartbeat, dead_after, .. } = detector::Settings::default();
@@ -271,7 +271,7 @@ impl BareLeader {
 /// Workers with the bug: those that are cut off are dead.
 fn taken_for_dead(term: &Term) -> BTreeMap<WorkerName, WorkerView> {
     let mut seen = term.monitored.seen(Instant::now());
-    let cut_off = seen.values_mut().filter(|seen| seen.standing == Standing::CutOff);
-    cut_off.for_each(|seen| seen.standing = Standing::Dead);
+    let cut_off = seen.values_mut().filter(|seen| seen.standing == WorkerStatus::CutOff);
+    cut_off.for_each(|seen| seen.standing = WorkerStatus::Dead);
     seen
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use squall_control::{Assignment, Beside, Deployed, Event, Lifecycle, Stage, State, Subject, What};
+use squall_control::{Assignment, Deployed, Event, EventKind, Lifecycle, Stage, StandbyVersion, State, Subject};
 use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, SlotId, Step, TopologyName, WorkerName};
 
@@ -86,7 +86,7 @@ fn rest(topology: &Deployed) -> Option<v1::UpgradePart> {
 fn part(
     state: &State,
     known: (&SlotReports, &FencedIncarnations),
-    beside: &Beside,
+    beside: &StandbyVersion,
     is_beside: bool,
 ) -> Option<v1::UpgradePart> {
     use v1::upgrade_part::Kind;
@@ -164,12 +164,12 @@ impl SentTopologies {
                     touched.extend(topology.chain(others).chain(beside).map(|slot| slot.worker.clone()));
                 }
                 // It may be in another zone now, which all have to know that send to it.
-                (Subject::Worker(name), What::WorkerRegistered { .. }) => {
+                (Subject::Worker(name), EventKind::WorkerRegistered { .. }) => {
                     for topology in self.by_worker.get(&name).into_iter().flatten() {
                         touched.extend(self.by_topology.get(topology).into_iter().flatten().cloned());
                     }
                 }
-                (Subject::Cluster, What::EpochBegun { .. }) => touched.extend(self.by_worker.keys().cloned()),
+                (Subject::Cluster, EventKind::EpochBegun { .. }) => touched.extend(self.by_worker.keys().cloned()),
                 (
                     Subject::Worker(_) | Subject::Cluster | Subject::Master(_) | Subject::Blob(_) | Subject::Token(_),
                     _,
@@ -210,7 +210,7 @@ impl SentTopologies {
 
 #[cfg(test)]
 mod tests {
-    use squall_control::{Command, NewToken, Rebirth, SecretHash, Stride, TokenId, Undone};
+    use squall_control::{Command, NewToken, RecoveryKind, RollbackReason, SecretHash, TokenId, UpgradeStep};
     use squall_types::cluster::{Revision, Role};
 
     use super::*;
@@ -319,16 +319,16 @@ mod tests {
         assert_eq!(told(&history), [old(None), None]);
         history.upgrades("one", &[slot("w1", 2), slot("w1", 3)]);
         assert_eq!(told(&history), [old(None), coming(None)]);
-        history.steps("one", Stride::Drain);
+        history.steps("one", UpgradeStep::Drain);
         assert_eq!(told(&history), [old(Some((Close, 0))), coming(None)]);
-        history.steps("one", Stride::Hand);
+        history.steps("one", UpgradeStep::Hand);
         assert_eq!(told(&history), [old(Some((Keep, 2))), coming(Some((Take, 2)))]);
-        history.steps("one", Stride::Switch);
+        history.steps("one", UpgradeStep::Switch);
         let runs = Some((2, 2, Some((Switch, 0)), None, vec![2, 3]));
         assert_eq!(told(&history), [old(Some((Keep, 2))), runs]);
-        history.steps("one", Stride::Undo(Undone::ByHand));
+        history.steps("one", UpgradeStep::Undo(RollbackReason::ByHand));
         assert_eq!(told(&history), [old(Some((Keep, 2))), None], "the new version is ended first");
-        history.steps("one", Stride::Finish);
+        history.steps("one", UpgradeStep::Finish);
         assert_eq!(told(&history), [old(None), None]);
     }
 
@@ -354,7 +354,7 @@ mod tests {
             expires_at: None,
         }));
         assert_eq!(touched(&told, &history, since), [""; 0]);
-        history.done(Command::BeginEpoch(Rebirth::Restored));
+        history.done(Command::BeginEpoch(RecoveryKind::Restored));
         assert_eq!(touched(&told, &history, since), ["w1", "w2", "w3"]);
     }
 }

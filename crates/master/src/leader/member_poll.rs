@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::{Audit, Command, Line, Member, NewToken, Seat, SecretHash, State, Supported, TokenId};
+use squall_control::{Audit, Command, Line, Member, NewToken, RaftMember, SecretHash, State, Supported, TokenId};
 use squall_proto::internal;
 use squall_proto::internal::formation_client::FormationClient;
 use squall_types::cluster::{FeatureLevel, MasterName, RaftId, Role};
@@ -33,8 +33,9 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
             let (state, status) = (core.read(), core.log.status().borrow().clone());
             let others = state.members().iter().filter(|(id, _)| **id != core.me.id);
             // One that has moved is on record where it was before.
-            let reached =
-                |id: RaftId, seat: &Seat| status.address(id).map_or_else(|| seat.address.to_string(), str::to_owned);
+            let reached = |id: RaftId, seat: &RaftMember| {
+                status.address(id).map_or_else(|| seat.address.to_string(), str::to_owned)
+            };
             others.map(|(id, member)| (*id, reached(*id, &member.seat))).collect()
         };
         let asked = others.into_iter().map(|(id, address)| ask(&core, id, address));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use squall_control::detector::{self, Detector, Effect, Event, Known, ProbeId, Prober};
-use squall_control::{Command, Fate, State, WorkerRecord};
+use squall_control::{Command, LivenessChange, State, WorkerRecord};
 use squall_proto::v1;
 use squall_types::cluster::{Fingerprint, UnixMillis, WorkerIncarnation, WorkerName};
 use tokio::time::Instant;
@@ -179,7 +179,7 @@ impl MonitoredWorkers {
                     self.probes.extend(address.map(|(address, slot)| Probe { id: id.0, by, address, slot, within }));
                 }
                 Effect::Became { worker, incarnation, fate } => {
-                    if matches!(fate, Fate::Dead { .. } | Fate::Left) {
+                    if matches!(fate, LivenessChange::Dead { .. } | LivenessChange::Left) {
                         self.commands.extend(losses::of_worker(state, &worker, reported));
                     }
                     self.commands.push(Command::RecordWorkers(vec![WorkerRecord { worker, incarnation, fate }]));

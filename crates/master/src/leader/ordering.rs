@@ -31,7 +31,7 @@ pub(super) fn in_turn(state: &State, decisions: Decisions) -> Decisions {
 
 #[cfg(test)]
 mod tests {
-    use squall_control::{Assign, Command, Envelope, Line, Registration, Seat, Seed, Submit, Supported};
+    use squall_control::{Assign, Command, Envelope, Line, RaftMember, Registration, Seed, Submit, Supported};
     use squall_types::cluster::{
         AssignmentVersion, ClusterId, ExecutorId, RaftId, RequestId, Revision, SlotId, UnixMillis,
     };
@@ -69,7 +69,7 @@ mod tests {
 
     /// `a`, `b` and `c` in slots 0, 1 and 2 of four.
     fn state() -> State {
-        let seat = Seat { name: "m".parse().unwrap(), address: Line::lossy("m:1"), voter: true };
+        let seat = RaftMember { name: "m".parse().unwrap(), address: Line::lossy("m:1"), voter: true };
         let members = [(RaftId::new(1).unwrap(), seat)].into();
         let cluster = ClusterId::new(7).unwrap();
         let mut state = State::new(Seed { cluster, at: START, level: Supported::NEWEST, members });

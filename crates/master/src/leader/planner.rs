@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::plan::{self, Input, Plan, Standing};
-use squall_control::{Admin, Advance, Assign, Assignment, Command, Deployed, State, Stride, Supported, What};
+use squall_control::plan::{self, Input, Plan, WorkerStatus};
+use squall_control::{Admin, Advance, Assign, Assignment, Command, Deployed, EventKind, State, Supported, UpgradeStep};
 use squall_types::cluster::{ExecutorId, Revision, SlotId, Step, TopologyName, UnixMillis, WorkerName};
 use squall_types::codes;
 use tokio::sync::watch;
@@ -190,52 +190,52 @@ async fn until(deadline: Option<Instant>) {
 }
 
 /// What an event says of moves that couldn't be prepared.
-fn heed(backoff: &mut MigrationBackoff, what: &What, now: Duration) {
+fn heed(backoff: &mut MigrationBackoff, what: &EventKind, now: Duration) {
     match what {
-        What::TopologyMoving { name, to: Some(Advance::Undo), .. } => backoff.undone(name, now),
-        What::TopologyMoving { name, to: Some(Advance::Switch), .. }
-        | What::TopologySubmitted { name, .. }
-        | What::TopologyRebalanced { name, .. }
-        | What::TopologyForgotten(name) => backoff.forget(name),
+        EventKind::TopologyMoving { name, to: Some(Advance::Undo), .. } => backoff.undone(name, now),
+        EventKind::TopologyMoving { name, to: Some(Advance::Switch), .. }
+        | EventKind::TopologySubmitted { name, .. }
+        | EventKind::TopologyRebalanced { name, .. }
+        | EventKind::TopologyForgotten(name) => backoff.forget(name),
         // An operator waits for it.
-        What::WorkerDraining(_) => backoff.forget_all(),
+        EventKind::WorkerDraining(_) => backoff.forget_all(),
         _ => {}
     }
 }
 
 /// Whether plans may come out otherwise after this.
-const fn calls_for_a_plan(what: &What) -> bool {
+const fn calls_for_a_plan(what: &EventKind) -> bool {
     match what {
-        What::TopologySubmitted { .. }
-        | What::TopologyRebalanced { .. }
-        | What::TopologyForgotten(_)
-        | What::WorkerRegistered { .. }
-        | What::WorkerDraining(_)
-        | What::WorkerOpened(_)
-        | What::WorkerForgotten(_)
-        | What::WorkerQuarantined { .. }
-        | What::WorkerReleased(_)
-        | What::EpochBegun { .. }
-        | What::TopologyMoving { to: Some(Advance::Finish | Advance::Undo), .. }
-        | What::TopologyUpgrading { to: Some(Stride::Finish | Stride::Undo(_)), .. } => true,
-        What::TopologyActivated(_)
-        | What::TopologyDeactivated(_)
-        | What::TopologyKilled { .. }
-        | What::TopologyAssigned { .. }
-        | What::TopologyMoving { .. }
-        | What::TopologyUpgrading { .. }
-        | What::WorkerFate { .. }
-        | What::MasterJoined { .. }
-        | What::MasterVote { .. }
-        | What::MasterLeft { .. }
-        | What::MasterReported { .. }
-        | What::BlobStored { .. }
-        | What::BlobCollected(_)
-        | What::BlobLost { .. }
-        | What::TokenCreated { .. }
-        | What::TokenRevoked { .. }
-        | What::LevelRaised(_)
-        | What::Audited(_) => false,
+        EventKind::TopologySubmitted { .. }
+        | EventKind::TopologyRebalanced { .. }
+        | EventKind::TopologyForgotten(_)
+        | EventKind::WorkerRegistered { .. }
+        | EventKind::WorkerDraining(_)
+        | EventKind::WorkerOpened(_)
+        | EventKind::WorkerForgotten(_)
+        | EventKind::WorkerQuarantined { .. }
+        | EventKind::WorkerReleased(_)
+        | EventKind::EpochBegun { .. }
+        | EventKind::TopologyMoving { to: Some(Advance::Finish | Advance::Undo), .. }
+        | EventKind::TopologyUpgrading { to: Some(UpgradeStep::Finish | UpgradeStep::Undo(_)), .. } => true,
+        EventKind::TopologyActivated(_)
+        | EventKind::TopologyDeactivated(_)
+        | EventKind::TopologyKilled { .. }
+        | EventKind::TopologyAssigned { .. }
+        | EventKind::TopologyMoving { .. }
+        | EventKind::TopologyUpgrading { .. }
+        | EventKind::WorkerFate { .. }
+        | EventKind::MasterJoined { .. }
+        | EventKind::MasterVote { .. }
+        | EventKind::MasterLeft { .. }
+        | EventKind::MasterReported { .. }
+        | EventKind::BlobStored { .. }
+        | EventKind::BlobCollected(_)
+        | EventKind::BlobLost { .. }
+        | EventKind::TokenCreated { .. }
+        | EventKind::TokenRevoked { .. }
+        | EventKind::LevelRaised(_)
+        | EventKind::Audited(_) => false,
     }
 }
 
@@ -369,13 +369,15 @@ pub(super) fn as_decided(
 }
 
 /// How a worker stands: how it is comes first, then what was decided about it.
-fn standing(worker: &squall_control::Worker, seen: Option<&WorkerView>, now: UnixMillis) -> Standing {
-    let is = seen.map_or(Standing::Unheard, |seen| seen.standing);
+fn standing(worker: &squall_control::Worker, seen: Option<&WorkerView>, now: UnixMillis) -> WorkerStatus {
+    let is = seen.map_or(WorkerStatus::Unheard, |seen| seen.standing);
     let leaving = seen.is_some_and(|seen| seen.leaving);
     match (is, worker.admin) {
-        (Standing::Open | Standing::Quarantined, Admin::Draining) => Standing::Draining,
-        (Standing::Open | Standing::Quarantined, Admin::Open) if leaving => Standing::Draining,
-        (Standing::Open, Admin::Open) if worker.quarantine.is_some_and(|it| now < it.until) => Standing::Quarantined,
+        (WorkerStatus::Open | WorkerStatus::Quarantined, Admin::Draining) => WorkerStatus::Draining,
+        (WorkerStatus::Open | WorkerStatus::Quarantined, Admin::Open) if leaving => WorkerStatus::Draining,
+        (WorkerStatus::Open, Admin::Open) if worker.quarantine.is_some_and(|it| now < it.until) => {
+            WorkerStatus::Quarantined
+        }
         (is, _) => is,
     }
 }
@@ -416,7 +418,7 @@ mod tests {
     #[test]
     fn an_even_spread_is_still_to_come_once_only_what_was_lost_has_come_up() {
         let mut history = History::new(1);
-        let standings = [("w1", Standing::Dead), ("w2", Standing::Draining), ("w3", Standing::Open)];
+        let standings = [("w1", WorkerStatus::Dead), ("w2", WorkerStatus::Draining), ("w3", WorkerStatus::Open)];
         let seen = BTreeMap::from(standings.map(|(name, standing)| {
             history.registers(name, 1, &format!("{name}:7500"));
             (

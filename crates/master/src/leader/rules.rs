@@ -105,7 +105,7 @@ fn fitting(input: &Input, others: &Assignments, proposed: Assignments) -> Assign
 
 #[cfg(test)]
 mod tests {
-    use squall_control::plan::Standing;
+    use squall_control::plan::WorkerStatus;
     use squall_types::cluster::SlotId;
 
     use super::*;
@@ -119,9 +119,9 @@ mod tests {
         history.submits("words", None);
         history.assigns("words", &[slot("w1", 0), slot("w3", 0)]);
         let mut input = planner_input(&history.state, &BTreeMap::new(), history.now);
-        input.workers.values_mut().for_each(|worker| worker.standing = Standing::Open);
+        input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Open);
         input.workers.get_mut(&worker("w1")).unwrap().memory_mib = 64;
-        input.workers.get_mut(&worker("w3")).unwrap().standing = Standing::Dead;
+        input.workers.get_mut(&worker("w3")).unwrap().standing = WorkerStatus::Dead;
         input.topologies.get_mut(&topology("words")).unwrap().options.hard_memory = true;
         (history, input)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::{Admin, Beside, Command, Deployed, Line, Stage, State, Stride, Undone};
+use squall_control::{Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, State, UpgradeStep};
 use squall_proto::v1;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId, TopologyName, UnixMillis};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -53,7 +53,7 @@ pub(super) struct Upgrades(BTreeMap<TopologyName, (Revision, Duration)>);
 
 /// An upgrade and the status of its slots.
 struct UpgradeView<'a> {
-    beside: &'a Beside,
+    beside: &'a StandbyVersion,
     topology: &'a Deployed,
     /// Whether nothing of the topology moves.
     still: bool,
@@ -86,14 +86,14 @@ impl UpgradeView<'_> {
     }
 
     /// A process of the new version that doesn't stay up, or can't read what it takes over.
-    fn unfit(&self) -> Option<Undone> {
+    fn unfit(&self) -> Option<RollbackReason> {
         let new = self.newer();
         new.slots().find_map(|slot| {
             let told = (self.told)(slot, new)?;
             if !told.misread.is_empty() {
-                return Some(Undone::Unreadable { slot: slot.clone(), said: Line::lossy(&told.misread) });
+                return Some(RollbackReason::Unreadable { slot: slot.clone(), said: Line::lossy(&told.misread) });
             }
-            told.failing.then(|| Undone::Failing { slot: slot.clone(), said: Line::lossy(&told.text) })
+            told.failing.then(|| RollbackReason::Failing { slot: slot.clone(), said: Line::lossy(&told.text) })
         })
     }
 
@@ -118,7 +118,7 @@ impl UpgradeView<'_> {
 
 impl Upgrades {
     /// What becomes of an upgrade now, if anything does.
-    fn next(&mut self, name: &TopologyName, seeing: &UpgradeView<'_>, at: Duration) -> Option<Stride> {
+    fn next(&mut self, name: &TopologyName, seeing: &UpgradeView<'_>, at: Duration) -> Option<UpgradeStep> {
         let UpgradeView { beside, still, gone, .. } = seeing;
         let entry = self.0.entry(name.clone()).or_insert((beside.since(), at));
         if entry.0 != beside.since() {
@@ -126,14 +126,14 @@ impl Upgrades {
         }
         let late = at.saturating_sub(entry.1) >= patience(beside.stage());
         let (old, new, since) = (seeing.older(), seeing.newer(), beside.since());
-        let undo = |why| Some(Stride::Undo(why));
+        let undo = |why| Some(UpgradeStep::Undo(why));
         let too_late = |slot: &SlotId, of: &Deployed| {
-            let why = Undone::Late { slot: slot.clone(), said: seeing.said(slot, of) };
-            late.then_some(Stride::Undo(why))
+            let why = RollbackReason::Late { slot: slot.clone(), said: seeing.said(slot, of) };
+            late.then_some(UpgradeStep::Undo(why))
         };
         if matches!(beside.stage(), Stage::Prepare | Stage::Drain | Stage::Hand) {
             if let Some(slot) = new.slots().find(|slot| gone(slot)) {
-                return undo(Undone::Lost(slot.clone()));
+                return undo(RollbackReason::Lost(slot.clone()));
             }
             if let Some(why) = seeing.unfit() {
                 return undo(why);
@@ -144,31 +144,31 @@ impl Upgrades {
                 let version = new.assignment().map_or(AssignmentVersion::ZERO, |it| it.version);
                 match seeing.lacking(new, |told| told.running && told.done >= version) {
                     Some(slot) => too_late(slot, new),
-                    None => still.then_some(Stride::Drain),
+                    None => still.then_some(UpgradeStep::Drain),
                 }
             }
             Stage::Drain => {
                 if let Some(slot) = old.slots().find(|slot| gone(slot)).or_else(|| seeing.begun_anew()) {
-                    return undo(Undone::Lost(slot.clone()));
+                    return undo(RollbackReason::Lost(slot.clone()));
                 }
                 match seeing.lacking(old, |told| told.down || told.upgraded >= since) {
                     Some(slot) => too_late(slot, old),
-                    None => Some(Stride::Hand),
+                    None => Some(UpgradeStep::Hand),
                 }
             }
             Stage::Hand => {
                 if let Some(slot) = seeing.lost() {
-                    return undo(Undone::Lost(slot.clone()));
+                    return undo(RollbackReason::Lost(slot.clone()));
                 }
                 match seeing.lacking(new, |told| told.upgraded >= since) {
                     Some(slot) => too_late(slot, new),
-                    None => Some(Stride::Switch),
+                    None => Some(UpgradeStep::Switch),
                 }
             }
             Stage::Wait => {
                 // There is no way back any more.
                 if seeing.lost().is_some() {
-                    return Some(Stride::Finish);
+                    return Some(UpgradeStep::Finish);
                 }
                 if let Some(why) = seeing.unfit() {
                     return undo(why);
@@ -182,13 +182,13 @@ impl Upgrades {
                 match seeing.lacking(new, |told| told.running) {
                     // One that is just being started again is no failure.
                     Some(_) if waited < beside.keeps() + RESTARTS => None,
-                    Some(slot) => undo(Undone::Late { slot: slot.clone(), said: seeing.said(slot, new) }),
-                    None => Some(Stride::Finish),
+                    Some(slot) => undo(RollbackReason::Late { slot: slot.clone(), said: seeing.said(slot, new) }),
+                    None => Some(UpgradeStep::Finish),
                 }
             }
             Stage::Return => {
                 let ended = |slot: &SlotId| gone(slot) || (seeing.told)(slot, new).is_none();
-                new.slots().all(ended).then_some(Stride::Finish)
+                new.slots().all(ended).then_some(UpgradeStep::Finish)
             }
         }
     }
@@ -223,7 +223,7 @@ pub(super) fn steps(
     (at, now): (Duration, UnixMillis),
 ) -> Vec<Command> {
     upgrades.0.retain(|name, _| state.beside(name).is_some());
-    let step = |(name, beside): (&TopologyName, &Beside)| {
+    let step = |(name, beside): (&TopologyName, &StandbyVersion)| {
         let topology = state.topology(name)?;
         let told = |slot: &SlotId, of: &Deployed| view.reported.of_version(slot, of).map(told);
         let gone = |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|seen| is_gone(seen, slot));
@@ -273,8 +273,8 @@ mod tests {
             history.submits("words", None);
             history.assigns("words", &[slot("w", 0), slot("w", 1)]);
             history.upgrades("words", &[slot("w", 2), slot("w", 3)]);
-            let back = Stride::Undo(Undone::ByHand);
-            let all = [Stride::Drain, Stride::Hand, Stride::Switch, back];
+            let back = UpgradeStep::Undo(RollbackReason::ByHand);
+            let all = [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch, back];
             let taken = match stage {
                 Stage::Prepare => 0,
                 Stage::Drain => 1,
@@ -300,7 +300,7 @@ mod tests {
             world
         }
 
-        fn beside(&self) -> &Beside {
+        fn beside(&self) -> &StandbyVersion {
             self.history.state.beside(&topology("words")).unwrap()
         }
 
@@ -308,7 +308,7 @@ mod tests {
             numbers.iter().for_each(|number| edit(self.told.get_mut(number).unwrap()));
         }
 
-        fn next(&mut self, seconds: u64) -> Option<Stride> {
+        fn next(&mut self, seconds: u64) -> Option<UpgradeStep> {
             let Self { history, upgrades, told, gone, emptied, moving } = self;
             let name = topology("words");
             let (beside, deployed) = (history.state.beside(&name).unwrap(), history.state.topology(&name).unwrap());
@@ -323,12 +323,12 @@ mod tests {
         }
     }
 
-    fn late(number: u16) -> Option<Stride> {
-        Some(Stride::Undo(Undone::Late { slot: slot("w", number), said: Line::lossy("") }))
+    fn late(number: u16) -> Option<UpgradeStep> {
+        Some(UpgradeStep::Undo(RollbackReason::Late { slot: slot("w", number), said: Line::lossy("") }))
     }
 
-    fn lost(number: u16) -> Option<Stride> {
-        Some(Stride::Undo(Undone::Lost(slot("w", number))))
+    fn lost(number: u16) -> Option<UpgradeStep> {
+        Some(UpgradeStep::Undo(RollbackReason::Lost(slot("w", number))))
     }
 
     #[test]
@@ -341,8 +341,10 @@ mod tests {
         world.moving = true;
         assert_eq!(world.next(2), None, "not while executors move");
         world.moving = false;
-        assert_eq!(world.next(3), Some(Stride::Drain));
-        for (stage, who, next) in [(Stage::Drain, [0, 1], Stride::Hand), (Stage::Hand, [2, 3], Stride::Switch)] {
+        assert_eq!(world.next(3), Some(UpgradeStep::Drain));
+        for (stage, who, next) in
+            [(Stage::Drain, [0, 1], UpgradeStep::Hand), (Stage::Hand, [2, 3], UpgradeStep::Switch)]
+        {
             let mut world = World::at(stage);
             let since = world.beside().since();
             assert_eq!(world.next(0), None);
@@ -367,10 +369,10 @@ mod tests {
         for stage in [Stage::Prepare, Stage::Drain, Stage::Hand, Stage::Wait] {
             let mut failing = World::at(stage);
             failing.says(&[3], |told| told.failing = true);
-            assert!(matches!(failing.next(0), Some(Stride::Undo(Undone::Failing { .. }))), "{stage:?}");
+            assert!(matches!(failing.next(0), Some(UpgradeStep::Undo(RollbackReason::Failing { .. }))), "{stage:?}");
             let mut unfit = World::at(stage);
             unfit.says(&[2], |told| told.misread = "SQ2307".to_owned());
-            assert!(matches!(unfit.next(0), Some(Stride::Undo(Undone::Unreadable { .. }))), "{stage:?}");
+            assert!(matches!(unfit.next(0), Some(UpgradeStep::Undo(RollbackReason::Unreadable { .. }))), "{stage:?}");
         }
     }
 
@@ -406,26 +408,26 @@ mod tests {
         drained.says(&[0], crashes);
         assert_eq!(drained.next(0), None, "the other slot has trees to finish");
         drained.says(&[1], |told| told.upgraded = since);
-        assert_eq!(drained.next(1), Some(Stride::Hand));
+        assert_eq!(drained.next(1), Some(UpgradeStep::Hand));
         let mut handed = World::at(Stage::Hand);
         handed.says(&[0], crashes);
         handed.says(&[0], |told| told.misread = "it was started anew".to_owned());
         assert_eq!(handed.next(0), None, "what is left of the other slot goes over");
         let since = handed.beside().since();
         handed.says(&[2, 3], |told| told.upgraded = since);
-        assert_eq!(handed.next(1), Some(Stride::Switch));
+        assert_eq!(handed.next(1), Some(UpgradeStep::Switch));
     }
 
     #[test]
     fn the_old_version_waits_as_long_as_it_is_to_and_as_it_can_go_on() {
         let mut world = World::at(Stage::Wait);
-        assert_eq!((world.next(0), world.next(59), world.next(60)), (None, None, Some(Stride::Finish)));
+        assert_eq!((world.next(0), world.next(59), world.next(60)), (None, None, Some(UpgradeStep::Finish)));
         let mut restarts = World::at(Stage::Wait);
         restarts.says(&[2], |told| told.running = false);
         assert_eq!((restarts.next(60), restarts.next(69), restarts.next(70)), (None, None, late(2)));
         let mut no_way_back = World::at(Stage::Wait);
         no_way_back.gone.push(1);
-        assert_eq!(no_way_back.next(1), Some(Stride::Finish));
+        assert_eq!(no_way_back.next(1), Some(UpgradeStep::Finish));
     }
 
     #[test]
@@ -436,7 +438,7 @@ mod tests {
             world.says(&[2], |told| told.running = false);
             assert_eq!(world.next(1), None, "the new version has to run");
             world.says(&[2], |told| told.running = true);
-            assert_eq!(world.next(2), Some(Stride::Finish));
+            assert_eq!(world.next(2), Some(UpgradeStep::Finish));
         }
     }
 
@@ -447,6 +449,6 @@ mod tests {
         world.told.remove(&2);
         assert_eq!(world.next(500), None);
         world.gone.push(3);
-        assert_eq!(world.next(500), Some(Stride::Finish));
+        assert_eq!(world.next(500), Some(UpgradeStep::Finish));
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::Lifecycle;
-use squall_control::plan::Standing;
+use squall_control::plan::WorkerStatus;
 use squall_raft::{Role, Status};
 use squall_types::codes;
 use tokio::sync::watch;
@@ -50,12 +50,12 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
         kind(&metrics.masters, "silent", counts.members.saturating_sub(others_alive + 1));
     }
     for (name, standing) in [
-        ("alive", &[Standing::Open, Standing::Quarantined, Standing::Draining][..]),
-        ("unheard", &[Standing::Unheard]),
-        ("suspect", &[Standing::Suspect]),
-        ("cut_off", &[Standing::CutOff]),
-        ("dead", &[Standing::Dead]),
-        ("left", &[Standing::Left]),
+        ("alive", &[WorkerStatus::Open, WorkerStatus::Quarantined, WorkerStatus::Draining][..]),
+        ("unheard", &[WorkerStatus::Unheard]),
+        ("suspect", &[WorkerStatus::Suspect]),
+        ("cut_off", &[WorkerStatus::CutOff]),
+        ("dead", &[WorkerStatus::Dead]),
+        ("left", &[WorkerStatus::Left]),
     ] {
         let among =
             view.map_or(0, |view| view.workers.values().filter(|seen| standing.contains(&seen.standing)).count());

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use squall_control::State;
-use squall_control::plan::Standing;
+use squall_control::plan::WorkerStatus;
 use squall_raft::Status;
 use squall_types::cluster::WorkerName;
 
@@ -21,7 +21,7 @@ impl Node {
     }
 
     /// How workers stand as this master sees them; none if it doesn't lead.
-    pub fn workers(&self) -> Option<BTreeMap<WorkerName, Standing>> {
+    pub fn workers(&self) -> Option<BTreeMap<WorkerName, WorkerStatus>> {
         let leading = self.formed.get()?.leading.borrow().clone()?;
         Some(leading.seen().iter().map(|(name, seen)| (name.clone(), seen.standing)).collect())
     }

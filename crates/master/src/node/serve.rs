@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_daemon::greeted;
+use squall_daemon::accept_connections;
 use squall_proto::internal::formation_server::FormationServer;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server as Grpc;
@@ -50,7 +50,10 @@ impl Served {
             .add_service(reflection.0)
             .add_service(reflection.1)
             .add_service(formation)
-            .serve_with_incoming_shutdown(greeted(server, incoming, refused), stop.clone().cancelled_owned());
+            .serve_with_incoming_shutdown(
+                accept_connections(server, incoming, refused),
+                stop.clone().cancelled_owned(),
+            );
         let late = async {
             stop.cancelled().await;
             tokio::time::sleep(GRACE).await;

@@ -9,7 +9,7 @@ mod others;
 
 use std::path::PathBuf;
 
-use squall_control::{Birth, Counts, Line, Rebirth, Seat, State, Supported};
+use squall_control::{Counts, Line, NewEpoch, RaftMember, RecoveryKind, State, Supported};
 use squall_raft::store::rebirth;
 use squall_raft::{Member, Members};
 use squall_types::cluster::{BlobId, ClusterId, Epoch, MasterName, RaftId, Revision, Term, UnixMillis, UserName};
@@ -104,7 +104,7 @@ impl Offline<'_> {
             address: it.seat.address.to_string(),
         });
         let (members, heard) = (Members::of_voters(voters), others::latest(&answers));
-        self.begin(Found { disk, members, term: Term::new(1), state, heard }, Rebirth::Restored).await
+        self.begin(Found { disk, members, term: Term::new(1), state, heard }, RecoveryKind::Restored).await
     }
 
     /// Looks at what a cluster could go on from, and at what it would lose; changes nothing.
@@ -122,7 +122,7 @@ impl Offline<'_> {
     pub async fn recover(&self) -> Result<Begun, OfflineError> {
         let (found, _) = self.look().await?;
         let kept = found.disk.keep_aside(self)?;
-        let mut begun = self.begin(found, Rebirth::Recovered).await?;
+        let mut begun = self.begin(found, RecoveryKind::Recovered).await?;
         begun.kept = Some(kept);
         Ok(begun)
     }
@@ -151,19 +151,19 @@ impl Offline<'_> {
     }
 
     /// Writes the new life's first state in place of whatever is there.
-    async fn begin(&self, found: Found, by: Rebirth) -> Result<Begun, OfflineError> {
+    async fn begin(&self, found: Found, by: RecoveryKind) -> Result<Begun, OfflineError> {
         let Found { disk, members: before, term, state, heard } = found;
         let (name, address) = (self.name(), self.address());
         let id = RaftId::new(self.env.random.number() | 1).expect("an odd number is not 0");
         let packages = packages(self, &state).await?;
         let known_until = state.now();
-        let birth = Birth {
+        let birth = NewEpoch {
             by,
             at: self.env.clock.now(),
             random: u128::from_le_bytes(self.env.random.bytes()),
             actor: self.actor.clone(),
             origin: self.origin.clone(),
-            master: (id, Seat { name: name.clone(), address: Line::lossy(&address), voter: true }),
+            master: (id, RaftMember { name: name.clone(), address: Line::lossy(&address), voter: true }),
             packages: packages.here,
             heard,
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall_control::{Audit, Command, NewToken, TokenId, What};
+use squall_control::{Audit, Command, EventKind, NewToken, TokenId};
 use squall_proto::v1::{self, cluster_server::Cluster};
 use squall_types::cluster::{MasterName, RaftId, TopologyName, UnixMillis, WorkerName};
 use squall_types::codes;
@@ -61,7 +61,7 @@ impl ClusterService {
         let Some(revision) = state.answered(meta.request, self.0.env.clock.now())? else { return Ok(None) };
         let mut events = state.events_since(revision)?;
         let to = events.find_map(|event| match event.what {
-            What::Audited(Audit::LeadershipTransferred { to }) if event.request == Some(meta.request) => Some(to),
+            EventKind::Audited(Audit::LeadershipTransferred { to }) if event.request == Some(meta.request) => Some(to),
             _ => None,
         });
         Ok(Some(to.unwrap_or(self.0.me.id)))

@@ -269,7 +269,7 @@ fn shown(change: &Move) -> v1::Move {
 
 #[cfg(test)]
 mod tests {
-    use squall_control::{Stride, Undone};
+    use squall_control::{RollbackReason, UpgradeStep};
 
     use super::*;
     use crate::testing::{History, blob, slot};
@@ -291,11 +291,13 @@ mod tests {
             assert_eq!((ended.from.map(|slot| slot.number), ended.to), (Some(1), None));
             assert_eq!(ended.reason, "version 2 stops, and version 1 continues");
         }
-        [Stride::Drain, Stride::Hand, Stride::Switch].into_iter().for_each(|stride| history.steps("words", stride));
+        [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch]
+            .into_iter()
+            .for_each(|stride| history.steps("words", stride));
         let planned = undone(&history).unwrap().unwrap();
         assert_eq!(planned.moves[0].reason, "version 2 stops, and version 1 continues");
         assert_eq!(planned.states[0].text, "version 1 resumes from its state at the switchover");
-        history.steps("words", Stride::Undo(Undone::ByHand));
+        history.steps("words", UpgradeStep::Undo(RollbackReason::ByHand));
         assert!(undone(&history).is_err(), "it is being undone");
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use squall_control::{Beside, Deployed};
+use squall_control::{Deployed, StandbyVersion};
 use squall_proto::internal::slot_logs_client::SlotLogsClient;
 use squall_proto::internal::{FindLogs, ReadLogs};
 use squall_proto::{Failure, slot, v1};
@@ -150,7 +150,7 @@ impl Reading {
             ticket: tickets.get(&slot.worker).cloned(),
         };
         // A new version has most to say while it doesn't run yet.
-        let beside = state.beside(&self.name).map(Beside::other);
+        let beside = state.beside(&self.name).map(StandbyVersion::other);
         let wanted = [topology].into_iter().chain(beside).flat_map(|it| wanted(it, &self.request.components));
         Ok(wanted.map(|slot| (slot.clone(), way(slot))).collect())
     }

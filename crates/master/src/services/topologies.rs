@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall_control::{Command, Deployed, Outcome, Stride, Submit, Target, Undone};
+use squall_control::{Command, Deployed, Outcome, RollbackReason, Submit, Target, UpgradeStep};
 use squall_proto::v1::{self, topologies_server::Topologies};
 use squall_types::cluster::TopologyName;
 use squall_types::codes;
@@ -212,7 +212,8 @@ impl Topologies for TopologiesService {
             upgrade::to_undo(&state, &name, to, again)?
         };
         if let Some((since, version)) = undone {
-            let command = Command::StepUpgrade { name: name.clone(), since, to: Stride::Undo(Undone::ByHand) };
+            let command =
+                Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::ByHand) };
             let outcome = self.0.decide(meta, command).await?;
             let applied = Some(convert::applied(&outcome));
             let (version, unplaced) = (version.get(), Vec::new());

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::plan::{self, Plan};
-use squall_control::{Assignment, Beside, Command, Deployed, Outcome, Stage, State, Supported, Target, Upgrade};
+use squall_control::{
+    Assignment, Command, Deployed, Outcome, Stage, StandbyVersion, State, Supported, Target, Upgrade,
+};
 use squall_proto::v1;
 use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
 use squall_types::codes;
@@ -83,7 +85,7 @@ pub(crate) fn to_undo(
     if to.is_some_and(|to| to != old) || beside.stage() == Stage::Return && !again {
         return Err(squall_control::Refusal::Upgrading { name: name.clone(), from: old, to: new }.into());
     }
-    Ok(Some((Beside::since(beside), old)))
+    Ok(Some((StandbyVersion::since(beside), old)))
 }
 
 /// Where a new version would go beside the one that runs.
@@ -139,7 +141,7 @@ pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upg
 
 #[cfg(test)]
 mod tests {
-    use squall_control::{Stride, Undone};
+    use squall_control::{RollbackReason, UpgradeStep};
 
     use super::*;
     use crate::testing::{History, blob, slot, topology};
@@ -159,7 +161,9 @@ mod tests {
         assert_eq!(to_undo(&history, None, false).unwrap(), Some(1));
         assert_eq!(to_undo(&history, Some(1), false).unwrap(), Some(1));
         assert!(to_undo(&history, Some(2), false).is_err(), "that is the one which comes");
-        for stride in [Stride::Drain, Stride::Hand, Stride::Switch, Stride::Undo(Undone::ByHand)] {
+        for stride in
+            [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch, UpgradeStep::Undo(RollbackReason::ByHand)]
+        {
             history.steps("words", stride);
         }
         assert!(to_undo(&history, None, false).is_err(), "it is being undone");

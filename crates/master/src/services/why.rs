@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use squall_control::plan::{self, Candidate, Explanation, Refused, Standing};
+use squall_control::plan::{self, Candidate, Explanation, Refused, WorkerStatus};
 use squall_control::{Deployed, Lifecycle};
 use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, TopologyName, UnixMillis};
@@ -112,7 +112,7 @@ fn troubled(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]
     let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
     let workers: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).map(|slot| &slot.worker).collect();
     let standing = |worker| Some((worker, view.workers.get(worker)?.standing));
-    let troubled = workers.into_iter().filter_map(standing).filter(|(_, standing)| *standing != Standing::Open);
+    let troubled = workers.into_iter().filter_map(standing).filter(|(_, standing)| *standing != WorkerStatus::Open);
     troubled.map(|(worker, standing)| format!("{worker} {}", standing.words())).collect()
 }
 

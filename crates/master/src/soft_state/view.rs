@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use squall_control::plan::{Standing, Stuck};
+use squall_control::plan::{Stuck, WorkerStatus};
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, WorkerName};
 
@@ -13,7 +13,7 @@ use super::reported::SlotReports;
 /// A worker as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WorkerView {
-    pub standing: Standing,
+    pub standing: WorkerStatus,
     /// Time since the worker's last message.
     pub silent: Duration,
     /// Slots whose process died with no daemon left to restart it.
@@ -57,7 +57,7 @@ impl View {
 
     /// Counts live workers. One that has not reconnected since an election counts until its lease expires.
     pub(crate) fn alive(&self) -> usize {
-        use Standing::{Draining, Open, Quarantined, Unheard};
+        use WorkerStatus::{Draining, Open, Quarantined, Unheard};
         let up = |seen: &&WorkerView| matches!(seen.standing, Open | Quarantined | Draining | Unheard);
         self.workers.values().filter(up).count()
     }

@@ -124,7 +124,7 @@ async fn the_first_token_comes_from_the_data_directory_and_who_is_turned_away_is
     within(made).await;
     let mut history = events(&master, secret.reveal()).await;
     let denied = first(&mut history, "access-denied").await;
-    assert_eq!(denied.text, "Cluster/Tokens (SQ6201) was turned away for lack of rights");
+    assert_eq!(denied.text, "permission denied for Cluster/Tokens (SQ6201)");
     assert!(denied.origin.starts_with("127.0.0.1:") && denied.actor.is_empty(), "{denied:?}");
     let made = first(&mut history, "token-created").await;
     assert!(made.origin.starts_with("data directory of ") && made.actor.is_empty(), "{made:?}");

@@ -111,7 +111,7 @@ async fn a_package_that_is_not_there_is_not_found_and_says_so_with_its_code() {
     let status = get(&master, &id, 0).await.unwrap_err();
     let failure = Failure::from_status(&status).unwrap();
     assert_eq!((failure.grpc, failure.code), (Code::NotFound, codes::UNKNOWN_BLOB));
-    assert_eq!(failure.cause, format!("the cluster has no package {}", &id[..12]));
+    assert_eq!(failure.cause, format!("package {} not found", &id[..12]));
     assert!(failure.next_step.contains("squall blobs") && failure.retry == Retry::No, "{failure:?}");
     // Half of one is none.
     put(&master, &id, bytes.len(), 0, &bytes[..500]).await.unwrap_err();

@@ -208,7 +208,7 @@ async fn a_certificate_without_a_name_may_do_nothing_though_nobody_is_asked() {
     let status = within(ClusterClient::new(channel.clone()).status(v1::StatusRequest {})).await.unwrap_err();
     let failure = Failure::from_status(&status).unwrap();
     assert_eq!((status.code(), failure.code.to_string().as_str()), (tonic::Code::Unauthenticated, "SQ6204"));
-    assert!(failure.cause.contains("no squall: name"), "{failure:?}");
+    assert!(failure.cause.contains("no squall: URI"), "{failure:?}");
     assert!(within(HealthClient::new(channel).check(HealthCheckRequest::default())).await.is_ok());
 }
 

@@ -83,7 +83,7 @@ pub enum ContextError {
         reason: String,
     },
     /// The component declares no such state.
-    #[error("{component} doesn't declare keyed state {state:?}: call `keeps::<K, V>({state:?})` in `declare`")]
+    #[error("{component} doesn't declare keyed state {state:?}: call `keyed_state::<K, V>({state:?})` in `declare`")]
     Undeclared {
         /// The component.
         component: ComponentId,
@@ -272,7 +272,7 @@ impl BoltContext<'_> {
     /// Returns a handle to a keyed state table. The runtime owns the table, so it survives a panic of the task.
     ///
     /// # Errors
-    /// Fails if the table is not [declared](super::Declarer::keeps) with these types,
+    /// Fails if the table is not [declared](super::Declarer::keyed_state) with these types,
     /// the inputs are not keyed consistently, or the bolt is asynchronous.
     pub fn keyed_state<K: StateKey, V: StateValue>(&mut self, name: &str) -> Result<StateHandle<K, V>, ContextError> {
         let component = self.info.component.clone();

@@ -46,9 +46,15 @@ impl Declarer {
     ///
     /// The table's types are stored with the topology, so an upgrade that cannot read the existing state is rejected
     /// before it changes anything.
-    pub fn keeps<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
+    pub fn keyed_state<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
         self.keeps.insert(table.into(), state::entry::<K, V>());
         self
+    }
+
+    /// Deprecated name of `keyed_state`.
+    #[deprecated(note = "renamed to `keyed_state`")]
+    pub fn keeps<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
+        self.keyed_state::<K, V>(table)
     }
 
     /// Returns the declared streams and tables.

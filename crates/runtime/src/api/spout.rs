@@ -22,7 +22,7 @@ pub enum Next {
 
 /// A source of tuples.
 ///
-/// The runtime polls `next`, which emits up to [`SpoutCollector::room`] rows and returns.
+/// The runtime polls `next`, which emits up to [`SpoutCollector::capacity`] rows and returns.
 ///
 /// A row emitted with an ID is tracked: the runtime passes that ID to `ack` or `fail` exactly once. With at-most-once
 /// delivery, no row is tracked and neither method is called.
@@ -87,6 +87,13 @@ pub trait Spout: Send + 'static {
     ///
     /// With the default, `None`, every failed root counts as abandoned. A local run with abandoned roots exits with
     /// code 1.
+    #[expect(deprecated, reason = "existing spouts override the old name")]
+    fn abandoned(&self) -> Option<u64> {
+        self.given_up()
+    }
+
+    /// Deprecated name of `abandoned`.
+    #[deprecated(note = "renamed to `abandoned`")]
     fn given_up(&self) -> Option<u64> {
         None
     }

@@ -39,12 +39,19 @@ impl<Id> SpoutCollector<'_, Id> {
     ///
     /// This is a soft limit. If the spout emits more, the next call to `next` waits until all rows have been sent.
     #[inline]
-    pub fn room(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         let full = match &self.sink {
             Sink::Lane(lane) => lane.outputs.streams.iter().any(|stream| stream.heap_bytes >= BATCH_BYTES),
             Sink::Thread(_, emits) => emits.heap_bytes() >= BATCH_BYTES,
         };
         if full { 0 } else { self.room }
+    }
+
+    /// Deprecated name of `capacity`.
+    #[deprecated(note = "renamed to `capacity`")]
+    #[inline]
+    pub fn room(&self) -> usize {
+        self.capacity()
     }
 
     /// Emits an untracked row on the default stream.

@@ -14,7 +14,7 @@ use squall_types::cluster::{AssignmentVersion, Placement, Revision, SlotId};
 
 use super::Ended;
 use crate::transport::Acceptor;
-use crate::{Applied, Books, Misread, Monitor, Slot, StartError};
+use crate::{Applied, DeliveryStats, Misread, Monitor, Slot, StartError};
 
 type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -64,7 +64,7 @@ enum Life {
     /// The topology runs. Its spouts here are watched, if there are any, until they are done.
     Running { slot: Box<Slot>, spouts: Spouts, placement: Placement, done: AssignmentVersion },
     /// What is in flight finishes.
-    Stopping(Work<Books>),
+    Stopping(Work<DeliveryStats>),
 }
 
 /// What is known of the spouts in this slot.
@@ -157,7 +157,7 @@ enum Event {
     Finished,
     Stepped,
     Upgraded(Result<(), Misread>),
-    Stopped(Books),
+    Stopped(DeliveryStats),
 }
 
 /// What it has come to.

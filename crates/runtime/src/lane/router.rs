@@ -5,16 +5,16 @@ use squall_engine::hash::key_hash;
 use squall_engine::shuffle::Dealer;
 use squall_types::{KeyGroup, TaskId, Value};
 
-/// An author's own grouping.
+/// A user-defined grouping that chooses the receiving tasks of each row.
 pub trait CustomGrouping: Send {
     /// Called once, with the tasks that rows can go to.
     fn prepare(&mut self, tasks: &[TaskId]) {
         let _ = tasks;
     }
 
-    /// Chooses the receivers of a row, as indices into `prepare`'s tasks, by pushing them to `chosen` (empty at the call).
-    /// None means that nobody gets the row; an index past the last task fails the row's tree, and is
-    /// counted as an error of the task that emitted it.
+    /// Chooses a row's receivers by pushing indices into `prepare`'s task list to `chosen`, which starts empty.
+    ///
+    /// Pushing nothing drops the row. An out-of-range index fails the row's tree and counts as an error of the sender.
     fn choose(&mut self, values: &[Value], chosen: &mut Vec<usize>);
 }
 

@@ -202,11 +202,11 @@ impl<S: Spout> SpoutTask<S> {
     }
 
     /// Roots that failed in whatever way while this instance lives, and that it doesn't emit again.
-    fn given_up(&self) -> u64 {
+    fn abandoned(&self) -> u64 {
         if !self.opened {
             return 0;
         }
-        let told = catch_unwind(AssertUnwindSafe(|| self.spout.given_up())).unwrap_or_default();
+        let told = catch_unwind(AssertUnwindSafe(|| self.spout.abandoned())).unwrap_or_default();
         told.unwrap_or(self.failed)
     }
 
@@ -548,7 +548,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
 
     fn book(&mut self) {
         self.book_counts();
-        let given_up = self.given_up();
+        let given_up = self.abandoned();
         let more_given_up = given_up.saturating_sub(std::mem::replace(&mut self.given_up, given_up));
         self.run.record_same();
         let run = std::mem::take(&mut self.run);

@@ -227,7 +227,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
 
     fn drain(&mut self) -> bool {
         // Others have nothing to emit again, so nobody waits for what they do.
-        self.drains = self.given_up().is_some();
+        self.drains = self.abandoned().is_some();
         if self.drains {
             self.link.order(Order::Drain);
         }
@@ -238,7 +238,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
         self.link.order(Order::Close);
     }
 
-    fn given_up(&self) -> Option<u64> {
+    fn abandoned(&self) -> Option<u64> {
         self.link.lock().given_up
     }
 }
@@ -301,7 +301,7 @@ impl<S: Spout> Thread<S> {
             self.user(&mut spout, S::close);
             // The lane has asked for the last time.
             let before = self.link.lock().given_up.unwrap_or_default();
-            let more = spout.given_up().map_or(0, |now| now.saturating_sub(before));
+            let more = spout.abandoned().map_or(0, |now| now.saturating_sub(before));
             self.owner.metrics.tasks()[usize::from(self.owner.index)].given_up += more;
         }
         // A broken instance may panic once more when it is dropped.
@@ -393,7 +393,7 @@ impl<S: Spout> Thread<S> {
     }
 
     fn tell_given_up(&self, spout: &S) {
-        let given_up = spout.given_up();
+        let given_up = spout.abandoned();
         self.link.lock().given_up = given_up;
     }
 

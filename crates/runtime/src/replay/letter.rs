@@ -3,24 +3,24 @@
 use squall_engine::ledger::FailureKind;
 use squall_types::OwnedTuple;
 
-/// A row that [`Replay`](super::Replay) keeps no longer though it wasn't acked.
+/// A row that [`Replay`](super::Replay) abandoned without an ack.
 #[derive(Clone, Debug)]
 pub struct DeadLetter {
     /// The row, with its stream and fields.
     pub row: OwnedTuple,
-    /// How often it has failed.
+    /// The number of failed attempts.
     pub failures: u32,
-    /// Why it is kept no longer.
+    /// The reason the row was abandoned.
     pub why: Undelivered,
-    /// What the error said that failed it last. `None` where no error was returned, after a timeout, and if the bolt runs in
-    /// another slot: errors stay in theirs.
+    /// The last error message. `None` if the bolt returned no error, the row timed out, or the bolt runs in another
+    /// slot.
     pub error: Option<String>,
 }
 
-/// Why a row wasn't delivered.
+/// The reason a row was abandoned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Undelivered {
-    /// It failed as often as the policy allows, the last time like this.
+    /// The row reached the policy's failure limit. Contains the kind of the last failure.
     GivenUp(FailureKind),
     /// The topology ended before it was acked.
     Ended,

@@ -22,23 +22,22 @@ use crate::lane::{Due, Emits, Emitted};
 use held::HeldMarks;
 use inner::{Inner, caught};
 
-/// A spout around another that keeps its rows until they are acked, and emits those that fail again, with backoff. After as many
-/// failures as the policy allows, a row goes to the dead letters.
+/// A spout wrapper that buffers rows until they are acked and replays failed rows with backoff. A row that reaches the
+/// policy's failure limit becomes a [`DeadLetter`].
 ///
-/// - The inner spout hears of a row it gave an id once: `ack` when it is acked, however many tries that took; `fail` when it is
-///   given up. Rows without an id are kept all the same.
-/// - If the inner spout panics, what that call emitted is withdrawn and a new instance takes over. Rows kept from before stay
-///   kept; the new instance isn't told of them, since their ids were another's.
-/// - Watermarks of the inner spout are held back until the rows before them are settled, so no row comes late for being emitted
-///   again.
-/// - At the topology's end, and where the task is to go on elsewhere, rows that wait are emitted at once. Those that are still kept when the
-///   time for that is over go to the dead letters too.
-/// - Where nothing is tracked (at most once) rows are passed on and not kept.
+/// - The inner spout gets one callback per row ID: `ack` when any attempt succeeds, or `fail` when the row is
+///   abandoned. Rows without an ID are replayed too.
+/// - If the inner spout panics, that call's output is discarded and a new instance starts. Earlier rows stay buffered,
+///   but the new instance gets no callbacks for them.
+/// - Watermarks are delayed until all earlier rows are acked or abandoned, so a replayed row is never late.
+/// - When the topology drains or the task migrates, queued rows are replayed immediately. Rows still buffered at the
+///   deadline become dead letters.
+/// - With at-most-once delivery, rows pass through unbuffered.
 pub struct Replay<S: Spout> {
     inner: Inner<S>,
     queue: ReplayQueue<Kept<S::Id>>,
     held: HeldMarks,
-    most_waiting: usize,
+    max_queued: usize,
     letters: Option<Box<dyn FnMut(DeadLetter) + Send>>,
     place: Option<Place>,
     /// Of a callback that panicked; the next call of `next` returns it.
@@ -85,16 +84,20 @@ struct Made<Id> {
 }
 
 impl<S: Spout> Replay<S> {
-    /// Rows that may wait to be emitted again, unless [`most_waiting`](Self::most_waiting) says otherwise.
-    pub const MOST_WAITING: usize = 65_536;
+    /// The default for [`max_queued`](Self::max_queued).
+    pub const MAX_QUEUED: usize = 65_536;
 
-    /// Replays the spout that `make` makes: once here, and once more after each panic.
+    /// Deprecated name of `MAX_QUEUED`.
+    #[deprecated(note = "renamed to `MAX_QUEUED`")]
+    pub const MOST_WAITING: usize = Self::MAX_QUEUED;
+
+    /// Wraps the spout created by `make`, which is called now and again after each panic.
     pub fn new(make: impl Fn() -> S + Send + 'static, policy: ReplayPolicy) -> Self {
         Self {
             inner: Inner::new(make),
             queue: ReplayQueue::new(policy),
             held: HeldMarks::default(),
-            most_waiting: Self::MOST_WAITING,
+            max_queued: Self::MAX_QUEUED,
             letters: None,
             place: None,
             failure: None,
@@ -107,18 +110,25 @@ impl<S: Spout> Replay<S> {
         }
     }
 
-    /// Calls `take` with each row that is given up. Without it they are logged.
+    /// Sets a callback for abandoned rows. By default, they are logged.
     #[must_use]
     pub fn dead_letters(mut self, take: impl FnMut(DeadLetter) + Send + 'static) -> Self {
         self.letters = Some(Box::new(take));
         self
     }
 
-    /// The inner spout isn't asked for more while this many rows wait to be emitted again.
+    /// Pauses the inner spout while at least this many rows are queued for replay.
     #[must_use]
-    pub fn most_waiting(mut self, rows: usize) -> Self {
-        self.most_waiting = rows.max(1);
+    pub fn max_queued(mut self, rows: usize) -> Self {
+        self.max_queued = rows.max(1);
         self
+    }
+
+    /// Deprecated name of `max_queued`.
+    #[deprecated(note = "renamed to `max_queued`")]
+    #[must_use]
+    pub fn most_waiting(self, rows: usize) -> Self {
+        self.max_queued(rows)
     }
 
     fn is_tracked(&self) -> bool {
@@ -128,7 +138,7 @@ impl<S: Spout> Replay<S> {
     /// Emits what is due again, as far as there is room. Says whether there was anything.
     fn emit_due(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, ReplayId>) -> bool {
         let mut any = false;
-        while out.room() > 0
+        while out.capacity() > 0
             && let Some((id, row)) = self.queue.due(now_ns)
         {
             out.emit_row_to(row.stream, row.to, &*row.values, Some(id));
@@ -141,7 +151,7 @@ impl<S: Spout> Replay<S> {
     fn call_inner(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, ReplayId>) -> Result {
         let mut watermark = None;
         let (ids, emits) = (&mut self.ids, &mut self.emits);
-        let (clock, room) = (out.clock, out.room());
+        let (clock, room) = (out.clock, out.capacity());
         let outcome = self.inner.call(|spout| {
             let sink = Sink::Thread(ids, emits);
             spout.next(&mut SpoutCollector { sink, clock, room, watermark: &mut watermark })
@@ -210,7 +220,7 @@ impl<S: Spout> Replay<S> {
     /// When to be called again.
     fn rest(&mut self, now_ns: u64) -> Next {
         let inner = match self.inner.due {
-            _ if self.queue.waiting() >= self.most_waiting => None,
+            _ if self.queue.waiting() >= self.max_queued => None,
             Due::Never if self.queue.outstanding() == 0 => return Next::Done,
             Due::Now => Some(0),
             Due::At(_) | Due::OnCall if self.inner.is_called() => Some(0),
@@ -296,8 +306,13 @@ fn log(letter: &DeadLetter) {
 impl<S: Spout> Spout for Replay<S> {
     type Id = ReplayId;
 
-    fn given_up(&self) -> Option<u64> {
+    fn abandoned(&self) -> Option<u64> {
         Some(self.given_up)
+    }
+
+    // Existing spouts that wrap a `Replay` call the old name.
+    fn given_up(&self) -> Option<u64> {
+        self.abandoned()
     }
 
     fn declare(&self, streams: &mut Declarer) {
@@ -329,7 +344,7 @@ impl<S: Spout> Spout for Replay<S> {
         let now_ns = out.clock.now_ns();
         // Either or: a call that fails is withdrawn whole, and what is emitted again must not be.
         let again = self.emit_due(now_ns, out);
-        if !again && self.queue.waiting() < self.most_waiting && self.inner.is_due(now_ns) {
+        if !again && self.queue.waiting() < self.max_queued && self.inner.is_due(now_ns) {
             self.call_inner(now_ns, out)?;
         }
         if let Some(to) = self.held.take() {

@@ -84,9 +84,9 @@ impl Look {
     }
 }
 
-/// How a topology ended: what became of the tracked roots, and what held it up.
+/// Delivery statistics of a topology: root counts by outcome, and any work left unfinished at shutdown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Books {
+pub struct DeliveryStats {
     /// Rows that spouts emitted.
     pub emitted: u64,
     /// Roots acked.
@@ -97,18 +97,18 @@ pub struct Books {
     pub timed_out: u64,
     /// Roots lost with a task.
     pub lost: u64,
-    /// Roots of those that failed, timed out or were lost which no spout emits again.
+    /// Abandoned roots, which failed, timed out or were lost and will not be replayed.
     pub given_up: u64,
     /// Roots still pending.
     pub left: u64,
-    /// Time was up, or nobody waited, before everything in flight was done. Without tracking this alone tells.
+    /// Whether the drain timed out or was skipped. With at-most-once delivery, this is the only sign of dropped rows.
     pub cut_short: bool,
-    /// Components that were still at work when time was up: their threads couldn't be ended.
+    /// Components whose threads were still running at the shutdown deadline.
     pub hung: Vec<ComponentId>,
 }
 
-impl Books {
-    /// What became of the roots up to a snapshot.
+impl DeliveryStats {
+    /// Computes the statistics from a metrics snapshot.
     pub fn of(snapshot: &Snapshot) -> Self {
         let spouts = snapshot.spouts();
         Self {
@@ -124,35 +124,41 @@ impl Books {
         }
     }
 
-    /// Whether everything that was in flight was done: nothing is left behind, not even a thread.
-    pub fn is_whole(&self) -> bool {
+    /// Returns `true` if all in-flight work finished and no component is hung.
+    pub fn is_drained(&self) -> bool {
         !self.cut_short && self.left == 0 && self.hung.is_empty()
+    }
+
+    /// Deprecated name of `is_drained`.
+    #[deprecated(note = "renamed to `is_drained`")]
+    pub fn is_whole(&self) -> bool {
+        self.is_drained()
     }
 }
 
-/// Reads a running slot's figures.
+/// A handle for reading a running slot's metrics.
 #[derive(Clone)]
 pub struct Monitor {
     registry: Arc<Registry>,
 }
 
 impl Monitor {
-    /// All figures as they are now.
+    /// Returns the current metrics.
     pub fn snapshot(&self) -> Snapshot {
         self.registry.snapshot()
     }
 
-    /// The figures of components alone: those of their tasks are left at nothing.
+    /// Returns component totals only. Per-task metrics are zero.
     pub fn totals(&self) -> Snapshot {
         self.registry.totals()
     }
 }
 
 impl Slot {
-    /// Prepares all components, opens the spouts and lets them run: the whole topology, in this process.
+    /// Prepares all components and starts the whole topology in this process.
     ///
     /// # Errors
-    /// A component can't be prepared, or the system refuses a thread.
+    /// Fails if a component cannot be prepared or a thread cannot be spawned.
     pub async fn start(program: &Program, options: &Options) -> Result<Self, StartError> {
         let topology = &program.topology;
         let plan = Plan::new(topology, options.lane_cores());
@@ -172,11 +178,11 @@ impl Slot {
         Ok(Self { crew, peers: None })
     }
 
-    /// As [`start`](Self::start), but runs only the executors that this slot has, and reaches the others in their slots. Others reach this
-    /// one by its [`acceptor`](Self::acceptor).
+    /// Like [`start`](Self::start), but runs only this slot's executors and connects to its peers. Peers connect
+    /// through the [`acceptor`](Self::acceptor).
     ///
     /// # Errors
-    /// A component can't be prepared, or the system refuses a thread.
+    /// Fails if a component cannot be prepared or a thread cannot be spawned.
     pub async fn join(program: &Program, options: &Options, membership: Membership) -> Result<Self, StartError> {
         let seed = options.seed()?;
         let (topology, placement) = (&program.topology, &membership.placement);
@@ -208,16 +214,16 @@ impl Slot {
         Ok(slot)
     }
 
-    /// What lets other slots of the topology in: for the transport. None in a slot that is alone.
+    /// Returns the handler for incoming peer connections, or `None` for a standalone slot.
     pub fn acceptor(&self) -> Option<Arc<dyn Acceptor>> {
         self.peers.as_ref().map(Peers::door)
     }
 
-    /// Takes a newer placement, or one of the same version that knows more of addresses and lives: starts the executors that this slot has
-    /// got, in lanes of their own, and sends what is for others to where they are now. Lanes that run are not touched.
+    /// Applies a newer placement, or updated addresses and incarnations for the current one. Starts new executors in
+    /// new lanes and updates routes, without interrupting running lanes.
     ///
     /// # Errors
-    /// A component can't be prepared, or the system refuses a thread: the slot has ended.
+    /// Fails if a component cannot be prepared or a thread cannot be spawned. The slot is then stopped.
     pub async fn apply(&mut self, placement: Placement) -> Result<Applied, StartError> {
         let Some(peers) = &mut self.peers else { return Ok(Applied::Alone) };
         let (version, prepares) = (placement.version, placement.step() == Some(Step::Prepare));
@@ -252,19 +258,18 @@ impl Slot {
         Ok(Applied::Now)
     }
 
-    /// The newest version whose step has been taken here: a change that it prepares is prepared, one that it switches to has been carried out;
-    /// where there is no change, all that is sent to is reached.
-    /// In a slot that is alone, none ever is.
+    /// Returns the latest assignment version whose step is complete here: a migration is prepared or switched, or,
+    /// without a migration, all receivers are connected. Always zero for a standalone slot.
     pub fn done(&self) -> AssignmentVersion {
         self.peers.as_ref().map_or(AssignmentVersion::ZERO, |peers| *peers.common.done.borrow())
     }
 
-    /// Grows with all that is handed over to this slot, or by it, while executors move: whoever waits for that sees by it that it goes on.
+    /// Returns a progress counter that increases as state is transferred to or from this slot.
     pub fn handed(&self) -> u64 {
         self.peers.as_ref().map_or(0, |peers| peers.common.counts.handed())
     }
 
-    /// Returns once another step has been taken here than this.
+    /// Waits until the completed assignment version differs from `version`.
     pub async fn done_after(&self, version: AssignmentVersion) {
         match &self.peers {
             // The sender is this one's.
@@ -273,7 +278,7 @@ impl Slot {
         }
     }
 
-    /// Whether spouts run here.
+    /// Returns whether this slot runs any spouts.
     pub fn runs_spouts(&self) -> bool {
         match &self.peers {
             Some(peers) => peers.runs_spouts(),
@@ -282,30 +287,32 @@ impl Slot {
         }
     }
 
-    /// The bolt whose call under way began longest ago, and how long ago. One that waits for room to emit is in no call; one that awaits something is.
+    /// Returns the component, tasks and duration of the oldest running call. Awaiting counts; backpressure does not.
     pub fn longest_call(&self) -> Option<(ComponentId, Vec<TaskId>, Duration)> {
         self.crew.registry.longest_call()
     }
 
-    /// Where each bolt's batches are handed over within a lane, on so many cores: the chained components.
+    /// Returns the components that are chained when the program runs on `cores` cores.
     pub fn chained(program: &Program, cores: usize) -> Vec<ComponentId> {
         let plan = Plan::new(&program.topology, cores);
         let components = program.topology.components().iter().enumerate();
         components.filter(|(index, _)| plan.is_chained(*index)).map(|(_, component)| component.id.clone()).collect()
     }
 
-    /// Lets spouts emit again.
+    /// Resumes the spouts.
     pub fn activate(&self) {
         self.crew.control.set_phase(Phase::Active);
     }
 
-    /// Has spouts pause; what is in flight goes on.
+    /// Pauses the spouts. In-flight tuples continue.
     pub fn deactivate(&self) {
         self.crew.control.set_phase(Phase::Inactive);
     }
 
-    /// Has spouts stop, and closes them once their trees have finished, or after 10 s. Returns once they are closed and nothing is under way here,
-    /// or goes on being so for two seconds more, as where ticks never rest. The future is the slot's no more than its lanes are.
+    /// Stops the spouts and closes them when their trees complete, or after 10 s.
+    ///
+    /// The future then waits up to 2 s for the slot to become idle, since ticks may keep it busy. It does not borrow
+    /// the slot.
     pub fn close_spouts(&self) -> impl Future<Output = ()> + use<> {
         const RESTS: Duration = Duration::from_secs(2);
         self.crew.control.close_spouts(true);
@@ -324,14 +331,14 @@ impl Slot {
         }
     }
 
-    /// Returns once nothing is under way here, however long that takes. The future is the slot's no more than its lanes are.
+    /// Waits without a timeout until the slot is idle. The future does not borrow the slot.
     pub fn rests(&self) -> impl Future<Output = ()> + use<> {
         let registry = self.crew.registry.clone();
         let common = self.peers.as_ref().map(|peers| peers.common.clone());
         async move { at_rest(&registry, common.as_deref()).await }
     }
 
-    /// Has ticks rest, and lets slots of another version copy what tasks here keep by key, in this step of an upgrade.
+    /// Suspends ticks and lets slots of another version copy this slot's keyed state during upgrade step `step`.
     pub fn keep(&self, step: Revision) {
         self.crew.control.close_spouts(true);
         self.crew.control.freeze(true);
@@ -340,7 +347,7 @@ impl Slot {
         }
     }
 
-    /// Opens spouts anew that were closed, and lets ticks come again: everything goes on from what it is.
+    /// Reopens closed spouts and resumes ticks, continuing from the current state.
     pub fn reopen(&self) {
         if let Some(peers) = &self.peers {
             peers.common.keep(None);
@@ -350,10 +357,10 @@ impl Slot {
         self.crew.control.close_spouts(false);
     }
 
-    /// Takes over what slots of the version before keep by key, each at its address, for tasks here that aren't open yet.
+    /// Copies keyed state from the previous version's slots into tasks that have not opened yet.
     ///
     /// # Errors
-    /// Something can't be read.
+    /// Fails if the state cannot be restored.
     pub fn inherit(
         &self,
         step: Revision,
@@ -368,13 +375,13 @@ impl Slot {
         }
     }
 
-    /// Ends all spouts here; what is in flight goes on. In a topology of several slots this comes first in all of them, then all rest, and
-    /// then they are [drained](Self::drain).
+    /// Stops this slot's spouts. To stop a distributed topology, call this on every slot, wait until all are idle, and
+    /// then [drain](Self::drain) them.
     pub fn end_spouts(&self) {
         self.crew.control.set_phase(Phase::Draining);
     }
 
-    /// Looks whether the slot rests.
+    /// Samples the slot's activity, to detect whether it is idle.
     pub fn look(&self) -> Look {
         let traffic = self.traffic();
         let moved = self.moved();
@@ -386,12 +393,12 @@ impl Slot {
         }
     }
 
-    /// Other slots that this one has to send to and hasn't reached for seconds, each with where and why.
+    /// Describes the peers that have been unreachable for several seconds, with address and cause.
     pub fn unreached(&self) -> Vec<String> {
         self.peers.as_ref().map(|peers| peers.common.unreached().said(Instant::now())).unwrap_or_default()
     }
 
-    /// What has crossed to other slots, and come from them.
+    /// Returns counts of the traffic to and from other slots.
     pub fn traffic(&self) -> Traffic {
         self.peers.as_ref().map(|peers| peers.common.counts.read()).unwrap_or_default()
     }
@@ -401,23 +408,23 @@ impl Slot {
         moved(&self.crew.registry, self.peers.as_ref().map(|peers| &*peers.common))
     }
 
-    /// All figures as they are now.
+    /// Returns the current metrics.
     pub fn metrics(&self) -> Snapshot {
         self.crew.registry.snapshot()
     }
 
-    /// Something to read the figures with, elsewhere.
+    /// Returns a handle for reading metrics from another thread.
     pub fn monitor(&self) -> Monitor {
         Monitor { registry: self.crew.registry.clone() }
     }
 
-    /// The tasks of a component; none if there is no such component.
+    /// Returns a component's task IDs, or an empty list if the component does not exist.
     pub fn tasks_of(&self, component: &str) -> Vec<TaskId> {
         self.crew.registry.tasks_of(component)
     }
 
-    /// Kills a task as if it had panicked between two rows: its instance is dropped with the tokens that it holds, which fails
-    /// their tuples; a spout's pending roots are lost; a new instance starts. Keyed state stays.
+    /// Restarts a task as if it had panicked between two rows. Its kept tuples fail, a spout's pending roots are lost,
+    /// and keyed state survives.
     pub fn kill_task(&self, task: TaskId) {
         self.crew.control.kill(task);
     }
@@ -455,8 +462,8 @@ impl Slot {
         }
     }
 
-    /// Ends the topology: spouts stop, what is in flight finishes unless the deadline passes first, components are cleaned up.
-    pub async fn drain(self, deadline: Duration) -> Books {
+    /// Stops the spouts, waits up to `deadline` for in-flight tuples, and cleans up the components.
+    pub async fn drain(self, deadline: Duration) -> DeliveryStats {
         self.crew.control.set_phase(Phase::Draining);
         let finished = tokio::time::timeout(deadline, self.is_done_for_all()).await.is_ok();
         if let Some(peers) = &self.peers {
@@ -465,12 +472,12 @@ impl Slot {
         self.stop(finished).await
     }
 
-    /// Ends the topology at once.
-    pub async fn kill(self) -> Books {
+    /// Stops the topology without draining it.
+    pub async fn kill(self) -> DeliveryStats {
         self.stop(false).await
     }
 
-    async fn stop(mut self, finished: bool) -> Books {
+    async fn stop(mut self, finished: bool) -> DeliveryStats {
         const GRACE: Duration = Duration::from_millis(500);
         self.crew.stop();
         self.peers.iter_mut().for_each(Peers::end);
@@ -480,7 +487,7 @@ impl Slot {
             ended = self.crew.end(GRACE * 9).await;
         }
         // Lanes have written their last figures by now.
-        let mut books = Books { cut_short: !finished, ..self.books() };
+        let mut books = DeliveryStats { cut_short: !finished, ..self.delivery_stats() };
         if !ended {
             let registry = &self.crew.registry;
             books.hung = if finished { registry.running_bolts() } else { registry.running() };
@@ -488,9 +495,15 @@ impl Slot {
         books
     }
 
-    /// What became of the roots so far.
-    pub fn books(&self) -> Books {
-        Books::of(&self.crew.registry.snapshot())
+    /// Returns the current delivery statistics.
+    pub fn delivery_stats(&self) -> DeliveryStats {
+        DeliveryStats::of(&self.crew.registry.snapshot())
+    }
+
+    /// Deprecated name of `delivery_stats`.
+    #[deprecated(note = "renamed to `delivery_stats`")]
+    pub fn books(&self) -> DeliveryStats {
+        self.delivery_stats()
     }
 }
 
@@ -515,7 +528,7 @@ async fn at_rest(registry: &Registry, common: Option<&Common>) {
 }
 
 impl Drop for Slot {
-    /// A slot that is dropped is ended at once; nobody waits for its threads.
+    /// Stops the slot without waiting for its threads.
     fn drop(&mut self) {
         self.crew.stop();
         self.peers.iter_mut().for_each(Peers::end);

@@ -10,27 +10,27 @@ use crate::inbox::Bound;
 use crate::lane::Phase;
 use crate::tap::Tap;
 
-/// How a slot is run. The defaults use all cores of the machine.
+/// Runtime options for a slot. The defaults use all cores.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Cores to deal executors to.
+    /// The number of cores to run executors on.
     pub cores: usize,
-    /// Everything runs on the thread that starts the slot, blocking components inline: for simulated time. A spout that always
-    /// has more is then called once a millisecond, so that time can move.
+    /// Runs everything, including blocking components, on the calling thread, for simulated time. A spout that always
+    /// has more rows is called once per millisecond so that time can advance.
     pub one_thread: bool,
     /// Whether spouts emit from the start; if not, they do once the slot is [activated](crate::Slot::activate).
     pub active: bool,
-    /// What edge ids and hash maps are seeded with; `None` draws it from the machine.
+    /// The seed for edge IDs and hash maps. `None` uses a random seed.
     pub seed: Option<u64>,
-    /// What the wall clock shows at the start; `None` reads it from the machine.
+    /// The wall-clock time at startup. `None` uses the system time.
     pub epoch: Option<Timestamp>,
-    /// How much each inbox takes.
+    /// The capacity of each inbox.
     pub bound: Bound,
-    /// Rows on edges that close cycles, over all, above which spouts wait.
+    /// Spouts pause while more than this many rows in total are on feedback edges.
     pub feedback_limit: usize,
-    /// A component that holds its core for longer than this is named in the log.
+    /// Logs a warning when a component occupies its core for longer than this.
     pub stuck_after: Duration,
-    /// Sees every row and every root; `None` costs nothing.
+    /// An observer of every row and root. `None` has no overhead.
     pub tap: Option<Arc<dyn Tap>>,
 }
 

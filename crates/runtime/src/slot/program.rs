@@ -103,11 +103,10 @@ pub struct Program {
 }
 
 impl Program {
-    /// A program. `codes` are in the order of the topology's components; `groupings` are the custom ones, by name.
+    /// Creates a program from `codes`, in component order, and custom `groupings`, by name.
     ///
     /// # Panics
-    /// There are fewer or more codes than components, or a code is of another kind than its component: whoever builds both
-    /// keeps them alike.
+    /// Panics if `codes` does not match the topology's components in number and kind.
     pub fn new(topology: Checked, codes: Vec<Code>, groupings: BTreeMap<Arc<str>, GroupingFactory>) -> Self {
         assert_eq!(topology.components().len(), codes.len(), "every component has its code");
         for (component, code) in topology.components().iter().zip(&codes) {

@@ -234,7 +234,7 @@ impl Registry {
         index.map(|index| self.topology.tasks_of(index).iter().collect()).unwrap_or_default()
     }
 
-    /// All figures as they are now.
+    /// Returns the current metrics.
     pub fn snapshot(&self) -> Snapshot {
         self.read(TaskMetrics::clone)
     }

@@ -9,7 +9,7 @@ use crate::lane::{AsyncLane, AsyncParts, AsyncTask, BoltLane, SpoutLane, prepare
 /// Where lanes report that they are ready: one message a lane.
 pub type Prepared = mpsc::Sender<Result<(), StartError>>;
 
-/// Why a topology doesn't start.
+/// An error that prevents a topology from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A component's `prepare` or `open` failed.
@@ -19,27 +19,27 @@ pub enum StartError {
         component: ComponentId,
         /// The task.
         task: TaskId,
-        /// What it said.
+        /// The error message.
         what: String,
         /// The code of its error, if it is one of Squall's own.
         code: Option<Code>,
     },
     /// A custom grouping has no code.
-    #[error("{component} is grouped by {name:?}, which no code was given for")]
+    #[error("{component} is grouped by {name:?}, which the program does not implement")]
     NoGrouping {
         /// The component that takes the stream.
         component: ComponentId,
         /// The grouping's name.
         name: String,
     },
-    /// The system has no thread to give.
+    /// A thread could not be spawned.
     #[error("no thread can be started")]
     NoThread(#[source] std::io::Error),
-    /// The system has no randomness to give.
-    #[error("no randomness can be read from the system")]
+    /// The system's random number source is unavailable.
+    #[error("failed to read the system's random number source")]
     NoRandomness(#[source] getrandom::Error),
     /// A lane ended before it was ready.
-    #[error("a lane ended before it was ready: this is a defect of Squall")]
+    #[error("a lane ended before it was ready: this is a bug in Squall")]
     LaneEnded,
 }
 
@@ -54,11 +54,11 @@ impl StartError {
         }
     }
 
-    /// What to do about it.
+    /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         match self {
-            Self::Prepare { .. } => "mend what the component said, or its settings",
-            Self::NoGrouping { .. } => "give the code of the grouping where the topology is built",
+            Self::Prepare { .. } => "fix the reported error or the component's settings",
+            Self::NoGrouping { .. } => "register the grouping with `custom` in the topology builder",
             Self::NoThread(_) => {
                 "raise the limit of threads for this user, or lower the parallelism of blocking components"
             }

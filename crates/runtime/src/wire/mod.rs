@@ -1,7 +1,7 @@
 //! Frames: what slots send each other, as bytes.
 //!
 //! A frame is a header and columns, little-endian, written by hand: a batch of rows with its mark, a batch of ack records, or word of a slot
-//! that was lost. `docs/architecture.md` has the layout, and the tests have its bytes.
+//! that was lost. `docs/internals/wire-format.md` has the layout, and the tests have its bytes.
 //!
 //! Invariants:
 //! - no bytes, whoever sent them, panic or allocate more than a small multiple of their length and of [`limits`];

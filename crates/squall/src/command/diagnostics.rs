@@ -8,7 +8,7 @@ use squall_types::Code;
 use squall_types::topology::{Invalid, NoSuchComponent};
 
 use crate::run::{Grouped, RunError};
-use crate::{Books, Runner};
+use crate::{DeliveryStats, Runner};
 
 /// The exit code for an invalid command line.
 pub const USAGE: u8 = 2;
@@ -92,7 +92,7 @@ pub enum RunProblem {
 
 impl RunProblem {
     /// Returns the problems of a finished run.
-    pub fn of(books: &Books, last: &Snapshot) -> Vec<Self> {
+    pub fn of(books: &DeliveryStats, last: &Snapshot) -> Vec<Self> {
         let calls = outside(last);
         let in_flight = (books.cut_short || books.left > 0).then_some(Self::InFlight { left: books.left });
         let components = books.hung.iter().map(|id| format!("{:?}", id.as_str())).collect::<Vec<_>>().join(", ");
@@ -234,13 +234,13 @@ mod tests {
 
     #[test]
     fn what_is_left_is_said_and_hung_components_are_named() {
-        assert!(RunProblem::of(&Books::default(), &Snapshot::default()).is_empty());
+        assert!(RunProblem::of(&DeliveryStats::default(), &Snapshot::default()).is_empty());
         let hung = vec![ComponentId::from("count"), ComponentId::from("sink")];
-        let books = Books { left: 3, given_up: 2, cut_short: true, hung, ..Books::default() };
+        let books = DeliveryStats { left: 3, given_up: 2, cut_short: true, hung, ..DeliveryStats::default() };
         let said: String = RunProblem::of(&books, &Snapshot::default()).iter().map(RunProblem::report).collect();
         assert!(said.contains("error[SQ3005]: 3 root(s) were still pending when"), "{said}");
         assert!(said.contains("error[SQ3007]: 2 root(s) failed"), "{said}");
-        let untracked = Books { cut_short: true, ..Books::default() };
+        let untracked = DeliveryStats { cut_short: true, ..DeliveryStats::default() };
         let said: String = RunProblem::of(&untracked, &Snapshot::default()).iter().map(RunProblem::report).collect();
         assert!(said.starts_with("error[SQ3005]: rows in flight were dropped when the drain ended\n"), "{said}");
         let said: String = RunProblem::of(&books, &Snapshot::default()).iter().map(RunProblem::report).collect();

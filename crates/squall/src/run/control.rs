@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
-use squall_runtime::{Books, Monitor, Slot};
+use squall_runtime::{DeliveryStats, Monitor, Slot};
 use squall_types::topology::Delivery;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
@@ -47,7 +47,7 @@ async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause
 }
 
 /// Drains the slot. Returns `None` if a stop request interrupts the drain.
-async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<Books> {
+async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<DeliveryStats> {
     tokio::select! {
         biased;
         books = slot.drain(timeout) => Some(books),
@@ -101,9 +101,9 @@ impl<'a> Watch<'a> {
         }
     }
 
-    fn outcome(self, cause: Cause, drained: Option<Books>) -> Outcome {
+    fn outcome(self, cause: Cause, drained: Option<DeliveryStats>) -> Outcome {
         let last = self.monitor.snapshot();
-        let books = drained.unwrap_or_else(|| Books { cut_short: true, ..Books::of(&last) });
+        let books = drained.unwrap_or_else(|| DeliveryStats { cut_short: true, ..DeliveryStats::of(&last) });
         let ran_for = self.began.elapsed();
         let drained_in = self.draining.map_or(Duration::ZERO, |from| from.elapsed());
         Outcome { books, last, cause, ran_for, drained_in, delivery: self.delivery }

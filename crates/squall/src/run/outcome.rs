@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use squall_runtime::Books;
+use squall_runtime::DeliveryStats;
 
 use squall_runtime::metrics::Snapshot;
 use squall_types::topology::Delivery;
@@ -25,7 +25,7 @@ pub enum Cause {
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The delivery statistics of all spouts.
-    pub books: Books,
+    pub books: DeliveryStats,
     /// The final metrics, taken after the drain.
     pub last: Snapshot,
     /// The reason the run ended.
@@ -40,8 +40,14 @@ pub struct Outcome {
 
 impl Outcome {
     /// Returns `true` if no root is pending, no row is in flight and no component is hung.
+    pub fn is_drained(&self) -> bool {
+        self.books.is_drained()
+    }
+
+    /// Deprecated name of `is_drained`.
+    #[deprecated(note = "renamed to `is_drained`")]
     pub fn is_whole(&self) -> bool {
-        self.books.is_whole()
+        self.is_drained()
     }
 
     /// Formats each component's errors and any abandoned or unfinished work, with suggested fixes. Returns an empty
@@ -53,7 +59,7 @@ impl Outcome {
 
     /// Returns `true` if the topology drained completely, no root was abandoned and no tick or watermark call failed.
     pub fn is_success(&self) -> bool {
-        self.is_whole() && self.books.given_up == 0 && outside(&self.last) == 0
+        self.is_drained() && self.books.given_up == 0 && outside(&self.last) == 0
     }
 }
 
@@ -113,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    fn outcome(cause: Cause, books: Books) -> Outcome {
+    fn outcome(cause: Cause, books: DeliveryStats) -> Outcome {
         let (ran_for, drained_in) = (Duration::from_millis(3_210), Duration::from_millis(160));
         Outcome { books, last: Snapshot::default(), cause, ran_for, drained_in, delivery: Delivery::AtLeastOnce }
     }
@@ -126,20 +132,27 @@ mod tests {
 
     #[test]
     fn the_line_says_how_it_ended_and_what_became_of_everything() {
-        let books = Books { emitted: 12_345, acked: 12_340, failed: 1, timed_out: 2, lost: 2, ..Books::default() };
+        let books = DeliveryStats {
+            emitted: 12_345,
+            acked: 12_340,
+            failed: 1,
+            timed_out: 2,
+            lost: 2,
+            ..DeliveryStats::default()
+        };
         assert_eq!(
             outcome(Cause::Stopped, books.clone()).to_string(),
             "drained in 0.2 s: 12,345 emitted, 12,340 acked, 1 failed, 2 timed out, 2 lost, 0 left"
         );
         assert!(outcome(Cause::Finished, books.clone()).to_string().starts_with("ended after 3.2 s: 12,345 emitted"));
-        let cut = Books { cut_short: true, left: 7, ..books };
+        let cut = DeliveryStats { cut_short: true, left: 7, ..books };
         let line = outcome(Cause::TimeUp, cut).to_string();
         assert!(line.starts_with("not drained after 0.2 s") && line.ends_with(", 7 left"), "{line}");
     }
 
     #[test]
     fn at_most_once_the_line_speaks_of_no_acks_and_of_what_bolts_failed() {
-        let books = Books { emitted: 12_345, ..Books::default() };
+        let books = DeliveryStats { emitted: 12_345, ..DeliveryStats::default() };
         let mut last = Snapshot::default();
         for (id, is_spout, failed) in [("s", true, 0), ("a", false, 1_000), ("b", false, 2)] {
             let total = TaskMetrics { failed, ..TaskMetrics::default() };
@@ -162,15 +175,15 @@ mod tests {
 
     #[test]
     fn roots_that_are_given_up_are_no_success_and_those_emitted_again_are() {
-        let failed = Books { failed: 3, ..Books::default() };
+        let failed = DeliveryStats { failed: 3, ..DeliveryStats::default() };
         assert!(outcome(Cause::Finished, failed.clone()).is_success());
-        let given_up = outcome(Cause::Finished, Books { given_up: 1, ..failed });
-        assert!(given_up.is_whole() && !given_up.is_success());
+        let given_up = outcome(Cause::Finished, DeliveryStats { given_up: 1, ..failed });
+        assert!(given_up.is_drained() && !given_up.is_success());
     }
 
     #[test]
     fn what_is_left_in_flight_untracked_is_no_whole_end() {
-        assert!(outcome(Cause::Finished, Books::default()).is_whole());
-        assert!(!outcome(Cause::Stopped, Books { cut_short: true, ..Books::default() }).is_whole());
+        assert!(outcome(Cause::Finished, DeliveryStats::default()).is_drained());
+        assert!(!outcome(Cause::Stopped, DeliveryStats { cut_short: true, ..DeliveryStats::default() }).is_drained());
     }
 }

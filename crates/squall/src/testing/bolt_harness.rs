@@ -25,7 +25,7 @@ const TASK: TaskId = TaskId::new(2);
 
 /// The outcome of a row passed to a bolt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RowFate {
+pub enum RowOutcome {
     /// The row and all its tokens were acked.
     Acked,
     /// The row failed. Contains the error message, if any.
@@ -46,7 +46,7 @@ pub struct Executed {
     /// The rows that the bolt emitted.
     pub rows: Rows,
     /// The row's outcome when the call returned.
-    pub fate: RowFate,
+    pub fate: RowOutcome,
 }
 
 impl Executed {
@@ -80,7 +80,7 @@ struct InputStream {
 /// directly to test preparation errors.
 ///
 /// ```
-/// use squall::testing::{BoltHarness, RowFate};
+/// use squall::testing::{BoltHarness, RowOutcome};
 /// use squall::{Bolt, Collector, Declarer, Result, Tuple};
 ///
 /// struct Double;
@@ -100,8 +100,8 @@ struct InputStream {
 /// let mut bolt = BoltHarness::new(|| Double).input(["n"]);
 /// let done = bolt.execute((21,));
 /// assert_eq!(done.rows[0].values(), [42.into()]);
-/// assert_eq!(done.fate, RowFate::Acked);
-/// assert_eq!(bolt.execute((i64::MAX,)).fate, RowFate::Failed(Some("too large".to_owned())));
+/// assert_eq!(done.fate, RowOutcome::Acked);
+/// assert_eq!(bolt.execute((i64::MAX,)).fate, RowOutcome::Failed(Some("too large".to_owned())));
 /// ```
 pub struct BoltHarness {
     make: Arc<dyn Fn() -> Box<dyn Bolt> + Send + Sync>,
@@ -110,7 +110,7 @@ pub struct BoltHarness {
     capture: Arc<Capture>,
     time: StoppedTime,
     running: Option<BoltDriver>,
-    outcomes: BTreeMap<u64, RowFate>,
+    outcomes: BTreeMap<u64, RowOutcome>,
 }
 
 impl BoltHarness {
@@ -268,7 +268,7 @@ impl BoltHarness {
         let before = self.errors();
         let number = RowNumber(self.drive(|bolt| bolt.execute(input, group, values)));
         self.take_outcomes(before);
-        Executed { number, rows: self.capture.take().rows, fate: self.fate(number) }
+        Executed { number, rows: self.capture.take().rows, fate: self.outcome(number) }
     }
 
     /// Returns the number of failed calls.
@@ -286,19 +286,25 @@ impl BoltHarness {
         let error = self.error_since(errors_before);
         for (row, outcome) in self.running.iter_mut().flat_map(BoltDriver::take_settled) {
             let fate = match outcome {
-                Outcome::Acked => RowFate::Acked,
-                Outcome::Failed(_) => RowFate::Failed(error.clone()),
+                Outcome::Acked => RowOutcome::Acked,
+                Outcome::Failed(_) => RowOutcome::Failed(error.clone()),
             };
             self.outcomes.insert(row, fate);
         }
     }
 
     /// Returns a row's current outcome, taking into account tokens acked or failed since it was executed.
-    pub fn fate(&mut self, row: RowNumber) -> RowFate {
+    pub fn outcome(&mut self, row: RowNumber) -> RowOutcome {
         let errors = self.errors();
         self.drive(BoltDriver::settle);
         self.take_outcomes(errors);
-        self.outcomes.get(&row.0).cloned().unwrap_or(RowFate::Kept)
+        self.outcomes.get(&row.0).cloned().unwrap_or(RowOutcome::Kept)
+    }
+
+    /// Deprecated name of `outcome`.
+    #[deprecated(note = "renamed to `outcome`")]
+    pub fn fate(&mut self, row: RowNumber) -> RowOutcome {
+        self.outcome(row)
     }
 
     #[track_caller]

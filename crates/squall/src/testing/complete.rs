@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use squall_engine::ledger::{FailureKind, Outcome};
 use squall_runtime::metrics::Snapshot;
-use squall_runtime::{Books, Code, Options, Program, Slot};
+use squall_runtime::{Code, DeliveryStats, Options, Program, Slot};
 use squall_types::topology::{Component, Delivery, Kind};
 use squall_types::{ComponentId, FromTuple, StreamId, Timestamp};
 
@@ -92,7 +92,7 @@ impl CompleteOptions {
 
 /// The final outcome of a root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum RootOutcome {
     /// Every tuple in the root's tree was acked.
     Acked,
     /// The root failed and was not replayed.
@@ -107,7 +107,7 @@ pub struct Root {
     /// The zero-based index of the mock row, or `None` if the spout was not mocked.
     pub row: Option<usize>,
     /// The final outcome.
-    pub fate: Fate,
+    pub fate: RootOutcome,
     /// The number of times the row was emitted. Exceeds 1 only with [`Mock::replay`].
     pub attempts: u32,
 }
@@ -118,7 +118,7 @@ pub struct Completed {
     rows: BTreeMap<(ComponentId, StreamId), Rows>,
     roots: BTreeMap<ComponentId, Vec<Root>>,
     metrics: Snapshot,
-    books: Books,
+    books: DeliveryStats,
     elapsed: Duration,
 }
 
@@ -169,8 +169,14 @@ impl Completed {
     }
 
     /// Returns the delivery statistics of all spouts. Each attempt of a replayed row counts separately.
-    pub fn books(&self) -> &Books {
+    pub fn delivery_stats(&self) -> &DeliveryStats {
         &self.books
+    }
+
+    /// Deprecated name of `delivery_stats`.
+    #[deprecated(note = "renamed to `delivery_stats`")]
+    pub fn books(&self) -> &DeliveryStats {
+        self.delivery_stats()
     }
 
     /// Returns the run's simulated duration.
@@ -185,7 +191,7 @@ impl Completed {
     #[track_caller]
     pub fn assert_all_acked(&self) {
         for (spout, roots) in &self.roots {
-            if let Some(root) = roots.iter().find(|root| root.fate != Fate::Acked) {
+            if let Some(root) = roots.iter().find(|root| root.fate != RootOutcome::Acked) {
                 panic!("a root of {spout} wasn't acked: {root:?}");
             }
         }
@@ -237,8 +243,8 @@ fn as_roots(settled: &[(u64, Outcome)]) -> Vec<Root> {
     let mut settled = settled.to_vec();
     settled.sort_by_key(|(emitted_ns, _)| *emitted_ns);
     let fate = |outcome| match outcome {
-        Outcome::Acked => Fate::Acked,
-        Outcome::Failed(kind) => Fate::Failed(kind),
+        Outcome::Acked => RootOutcome::Acked,
+        Outcome::Failed(kind) => RootOutcome::Failed(kind),
     };
     settled.into_iter().map(|(_, outcome)| Root { row: None, fate: fate(outcome), attempts: 1 }).collect()
 }
@@ -288,7 +294,7 @@ async fn run(
     program: &Program,
     slot_options: &Options,
     options: &CompleteOptions,
-) -> Result<(Snapshot, Books, Duration), CompleteError> {
+) -> Result<(Snapshot, DeliveryStats, Duration), CompleteError> {
     let slot = Slot::start(program, slot_options).await?;
     let killing = async {
         options.faults.kill_tasks(&slot).await;

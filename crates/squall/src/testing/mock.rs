@@ -8,7 +8,7 @@ use squall_engine::ledger::FailureKind;
 use squall_runtime::{Declarer, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker, StreamHandle};
 use squall_types::{IntoRow, StreamId, TaskId, Timestamp, Value};
 
-use super::complete::{Fate, Root};
+use super::complete::{Root, RootOutcome};
 use super::rows::values;
 
 #[derive(Clone, Debug)]
@@ -133,7 +133,7 @@ impl<R: IntoRow, I: IntoIterator<Item = R>> From<I> for Mock {
 #[derive(Clone, Debug, Default)]
 struct RowState {
     attempts: u32,
-    fate: Option<Fate>,
+    fate: Option<RootOutcome>,
 }
 
 /// One task's part of the steps.
@@ -175,7 +175,7 @@ impl State {
         if self.mock.replay {
             self.tasks[task].again.push_back(row);
         } else {
-            self.rows[row].fate = Some(Fate::Failed(kind));
+            self.rows[row].fate = Some(RootOutcome::Failed(kind));
         }
     }
 }
@@ -245,7 +245,7 @@ impl Spout for MockSpout {
         let mut state = self.shared.lock();
         let State { mock, rows, tasks } = &mut *state;
         let task = &mut tasks[self.task];
-        while out.room() > 0 {
+        while out.capacity() > 0 {
             let pause = task.resume_at.map(|at| at.since(now)).filter(|pause| !pause.is_zero());
             let row = match task.again.pop_front() {
                 Some(row) => row,
@@ -271,7 +271,7 @@ impl Spout for MockSpout {
             if self.shared.tracked {
                 task.in_flight.insert(row);
             } else {
-                rows[row].fate = Some(Fate::Untracked);
+                rows[row].fate = Some(RootOutcome::Untracked);
             }
             // The ID is ignored with at-most-once delivery.
             match to {
@@ -285,7 +285,7 @@ impl Spout for MockSpout {
     fn ack(&mut self, row: usize) {
         let mut state = self.shared.lock();
         state.tasks[self.task].in_flight.remove(&row);
-        state.rows[row].fate = Some(Fate::Acked);
+        state.rows[row].fate = Some(RootOutcome::Acked);
         self.wake();
     }
 

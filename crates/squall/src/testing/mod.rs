@@ -64,7 +64,7 @@
 //! Rows from different tasks have no guaranteed order, so [`assert_same_rows`] compares them as multisets. A spout that
 //! is not mocked runs unchanged and must eventually return [`Next::Done`](crate::Next::Done). Use
 //! [`Completed::metrics`] for component metrics.
-//! [`Completed::books`] returns the totals over all roots.
+//! [`Completed::delivery_stats`] returns the totals over all roots.
 //!
 //! # Simulated time
 //!
@@ -137,7 +137,7 @@
 //! row's outcome and the keyed state. A [`SpoutHarness`] calls a spout and returns its rows, IDs and watermark.
 //!
 //! ```
-//! use squall::testing::{BoltHarness, RowFate};
+//! use squall::testing::{BoltHarness, RowOutcome};
 //! use squall::{Bolt, BoltContext, Collector, Declarer, Result, StateHandle, Tuple};
 //!
 //! #[derive(Default)]
@@ -147,7 +147,7 @@
 //!
 //! impl Bolt for Count {
 //!     fn declare(&self, streams: &mut Declarer) {
-//!         streams.keeps::<String, i64>("counts");
+//!         streams.keyed_state::<String, i64>("counts");
 //!     }
 //!
 //!     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -163,9 +163,9 @@
 //! }
 //!
 //! let mut bolt = BoltHarness::new(Count::default).input(["word"]).keyed(["word"]);
-//! assert_eq!(bolt.execute(("cow",)).fate, RowFate::Acked);
+//! assert_eq!(bolt.execute(("cow",)).fate, RowOutcome::Acked);
 //! let message = "field \"word\" is of type int, not string".to_owned();
-//! assert_eq!(bolt.execute((7,)).fate, RowFate::Failed(Some(message)));
+//! assert_eq!(bolt.execute((7,)).fate, RowOutcome::Failed(Some(message)));
 //! // Keyed state survives a task restart.
 //! bolt.kill();
 //! bolt.execute(("cow",));
@@ -212,7 +212,7 @@
 //!     let numbers = Mock::rows((0..100).map(|n| (n,))).every(Duration::from_millis(1)).replay(true);
 //!     let done = complete_topology(topology(), CompleteOptions::new().mock("numbers", numbers).faults(faults))?;
 //!     done.assert_all_acked();
-//!     let stats = done.books();
+//!     let stats = done.delivery_stats();
 //!     assert_eq!(stats.emitted, stats.acked + stats.failed, "seed {seed}");
 //! }
 //! # Ok::<(), squall::testing::CompleteError>(())
@@ -229,11 +229,15 @@ mod rows;
 mod spout_harness;
 mod time;
 
-pub use bolt_harness::{BoltHarness, Executed, Reacted, RowFate, RowNumber};
-pub use complete::{CompleteOptions, Completed, Fate, Root, complete_topology};
+pub use bolt_harness::{BoltHarness, Executed, Reacted, RowNumber, RowOutcome};
+pub use complete::{CompleteOptions, Completed, Root, RootOutcome, complete_topology};
 pub use error::CompleteError;
 pub use faults::Faults;
 pub use mock::Mock;
 pub use rows::{CapturedRow, Rows, assert_same_rows};
 pub use spout_harness::{SpoutCall, SpoutHarness};
 pub use time::{EPOCH, simulate};
+
+// Deprecated names. These are re-exports because a type alias would break `use RowFate::Acked`.
+#[doc(hidden)]
+pub use {bolt_harness::RowOutcome as RowFate, complete::RootOutcome as Fate};

@@ -118,18 +118,27 @@ impl<S: Spout> SpoutHarness<S> {
     /// # Errors
     /// Fails if `next` fails or a row does not match its stream. The call's output is discarded.
     pub fn call(&mut self) -> Result<SpoutCall<S::Id>, Failure> {
-        self.call_with_room(256)
+        self.call_with_capacity(256)
     }
 
     /// Calls `next` once with the given capacity in rows.
     ///
     /// # Errors
     /// Fails if `next` fails or a row does not match its stream. The call's output is discarded.
-    pub fn call_with_room(&mut self, room: usize) -> Result<SpoutCall<S::Id>, Failure> {
+    pub fn call_with_capacity(&mut self, room: usize) -> Result<SpoutCall<S::Id>, Failure> {
         let Self { driver, capture, time } = self;
         let called = time.inside(|| driver.next(room));
         let rows = capture.take().rows;
         called.map(|called| SpoutCall { rows, ids: called.ids, watermark: called.watermark, next: called.next })
+    }
+
+    /// Deprecated name of `call_with_capacity`.
+    ///
+    /// # Errors
+    /// See [`call_with_capacity`](Self::call_with_capacity).
+    #[deprecated(note = "renamed to `call_with_capacity`")]
+    pub fn call_with_room(&mut self, room: usize) -> Result<SpoutCall<S::Id>, Failure> {
+        self.call_with_capacity(room)
     }
 
     /// Acks the row with this ID.

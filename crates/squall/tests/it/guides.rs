@@ -60,11 +60,11 @@ fn every_grouping_has_its_row() {
 fn the_defaults_and_limits_are_the_codes() {
     let said = |what: &str| assert!(CONCEPTS.contains(what), "concepts.md doesn't say: {what}");
     let topology = TopologyBuilder::new("defaults").topology().clone();
-    said(&format!("`message_timeout` ({} s unless set)", topology.message_timeout.as_secs()));
-    said(&format!("({} a task unless set)", grouped(topology.max_spout_pending.into())));
+    said(&format!("`message_timeout` (default {} s)", topology.message_timeout.as_secs()));
+    said(&format!("(default {} per task)", grouped(topology.max_spout_pending.into())));
     said(&format!("(`{:?}`, the default)", topology.delivery));
     said(&format!(
-        "| {} unless set, {} at most",
+        "| {} by default, {} at most",
         grouped(topology.key_groups.into()),
         grouped(Topology::MAX_KEY_GROUPS.into())
     ));
@@ -74,7 +74,7 @@ fn the_defaults_and_limits_are_the_codes() {
     let (rows, mib, ms) = (options.bound.rows, options.bound.bytes >> 20, options.bound.work_ns / 1_000_000);
     said(&format!("takes {} rows, {mib} MiB, or about {ms} ms of its own measured work", grouped(rows as u64)));
     said(&format!("more than {} rows together", grouped(options.feedback_limit as u64)));
-    said(&format!("for over {} ms without having said that it blocks", options.stuck_after.as_millis()));
+    said(&format!("holds its core for over {} ms", options.stuck_after.as_millis()));
 }
 
 /// The number with commas between thousands.
@@ -89,7 +89,9 @@ fn every_link_between_the_guides_leads_somewhere() {
         let entries = std::fs::read_dir(root.join(folder)).expect("the folder is there");
         entries.map(|entry| entry.expect("it can be read").path()).collect::<Vec<_>>()
     };
-    let pages = [vec![root.join("README.md")], in_folder("docs"), in_folder("docs/errors")].concat();
+    let pages =
+        [vec![root.join("README.md")], in_folder("docs"), in_folder("docs/errors"), in_folder("docs/internals")]
+            .concat();
     let mut links = 0;
     for page in pages.iter().filter(|page| page.extension().is_some_and(|extension| extension == "md")) {
         let text = std::fs::read_to_string(page).expect("it can be read");

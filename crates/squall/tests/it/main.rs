@@ -7,6 +7,7 @@ mod common;
 mod guides;
 mod kit_pages;
 mod program;
+mod released_names;
 mod replay;
 mod runtime;
 mod slots;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use squall::metrics::LatencySnapshot;
 use squall::testing::{
-    CompleteError, CompleteOptions, Completed, Fate, Faults, Mock, assert_same_rows, complete_topology,
+    CompleteError, CompleteOptions, Completed, Faults, Mock, RootOutcome, assert_same_rows, complete_topology,
 };
 use squall::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Collector, Declarer, FailureKind, Next, Options, OwnedTuple, Result,
@@ -61,7 +61,7 @@ struct Keep {
 
 impl Bolt for Keep {
     fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", ["n", "times"]).keeps::<i64, i64>("counts");
+        streams.stream("default", ["n", "times"]).keyed_state::<i64, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -122,7 +122,7 @@ fn run(seed: u64, replay: bool, faults: Faults) -> Completed {
 
 /// Every emission is in the books once.
 fn assert_balanced(done: &Completed, seed: u64) {
-    let books = done.books();
+    let books = done.delivery_stats();
     let settled = books.acked + books.failed + books.timed_out + books.lost;
     assert_eq!((books.left, books.emitted), (0, settled), "seed {seed}: {books:?}");
     let attempts: u64 = done.roots("numbers").iter().map(|root| u64::from(root.attempts)).sum();
@@ -138,10 +138,10 @@ fn under_any_faults_every_row_has_one_fate_and_the_books_agree_with_it() {
         let with = |fate| roots.iter().filter(|root| root.fate == fate).count() as u64;
         let rows: Vec<_> = roots.iter().filter_map(|root| root.row).collect();
         assert_eq!(rows, (0..ROWS as usize).collect::<Vec<_>>(), "seed {seed}");
-        let books = done.books();
-        assert_eq!(with(Fate::Acked), books.acked, "seed {seed}");
-        assert_eq!(with(Fate::Failed(FailureKind::Failed)), books.failed, "seed {seed}");
-        assert_eq!(with(Fate::Failed(FailureKind::Lost)), books.lost, "seed {seed}");
+        let books = done.delivery_stats();
+        assert_eq!(with(RootOutcome::Acked), books.acked, "seed {seed}");
+        assert_eq!(with(RootOutcome::Failed(FailureKind::Failed)), books.failed, "seed {seed}");
+        assert_eq!(with(RootOutcome::Failed(FailureKind::Lost)), books.lost, "seed {seed}");
         assert!(books.failed > 0, "seed {seed} injects something");
     }
 }
@@ -152,7 +152,7 @@ fn with_replay_every_row_is_acked_in_the_end_and_none_is_missing() {
         let done = run(seed, true, all_faults(seed));
         done.assert_all_acked();
         assert_balanced(&done, seed);
-        assert!(done.books().emitted > ROWS as u64, "seed {seed} replays something");
+        assert!(done.delivery_stats().emitted > ROWS as u64, "seed {seed} replays something");
         let mut seen = vec![false; ROWS as usize];
         for row in done.rows("keep", "default") {
             seen[row.tuple().get::<i64>(0).expect("a number") as usize] = true;
@@ -197,7 +197,7 @@ fn a_killed_bolt_loses_its_instance_and_its_tokens_and_keeps_its_keyed_state() {
     let done =
         complete_topology(topology, CompleteOptions::new().mock("numbers", numbers).faults(faults)).expect("ends");
     let fates: Vec<_> = done.roots("numbers").iter().map(|root| root.fate).collect();
-    assert_eq!(fates, [Fate::Failed(FailureKind::Failed), Fate::Acked]);
+    assert_eq!(fates, [RootOutcome::Failed(FailureKind::Failed), RootOutcome::Acked]);
     assert_same_rows(done.rows("keep", "default"), [(7, 1), (7, 2)]);
     assert_eq!(done.metrics().component("keep").expect("there").total.restarts, 1);
 }
@@ -212,7 +212,7 @@ fn a_killed_spout_loses_its_pending_roots() {
     let done =
         complete_topology(topology, CompleteOptions::new().mock("numbers", numbers).faults(faults)).expect("ends");
     let fates: Vec<_> = done.roots("numbers").iter().map(|root| root.fate).collect();
-    assert_eq!(fates, [Fate::Acked, Fate::Failed(FailureKind::Lost), Fate::Acked]);
+    assert_eq!(fates, [RootOutcome::Acked, RootOutcome::Failed(FailureKind::Lost), RootOutcome::Acked]);
 }
 
 #[test]
@@ -307,6 +307,6 @@ fn what_a_spout_emitted_in_a_call_that_panicked_is_withdrawn_and_not_in_the_book
     topology.bolt("pass", || Pass).shuffle("numbers");
     let done = complete_topology(topology, CompleteOptions::new()).expect("ends");
     assert_same_rows(done.rows("numbers", "default"), [(0,), (1,), (2,)]);
-    assert_eq!((done.books().emitted, done.books().acked, done.books().lost), (3, 3, 0));
+    assert_eq!((done.delivery_stats().emitted, done.delivery_stats().acked, done.delivery_stats().lost), (3, 3, 0));
     assert_eq!(done.roots("numbers").len(), 3);
 }

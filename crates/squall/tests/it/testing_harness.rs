@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use squall::testing::{BoltHarness, EPOCH, RowFate, SpoutHarness, assert_same_rows};
+use squall::testing::{BoltHarness, EPOCH, RowOutcome, SpoutHarness, assert_same_rows};
 use squall::{
     Bolt, BoltContext, Collector, Declarer, FailureKind, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker,
     StateHandle, StreamHandle, Timestamp, Token, Tuple,
@@ -21,7 +21,7 @@ struct Sums {
 impl Bolt for Sums {
     fn declare(&self, streams: &mut Declarer) {
         streams.stream("default", ["key", "sum"]).stream("full", ["key"]).stream("time", ["now"]);
-        streams.keeps::<String, i64>("sums");
+        streams.keyed_state::<String, i64>("sums");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -75,20 +75,20 @@ fn sums() -> BoltHarness {
 fn a_row_is_kept_until_its_token_is_acked() {
     let mut bolt = sums();
     let first = bolt.execute(("a", 4));
-    assert_eq!(first.fate, RowFate::Kept);
+    assert_eq!(first.fate, RowOutcome::Kept);
     assert_same_rows(&first.rows.on("default"), [("a", 4)]);
     let other = bolt.execute(("b", 1));
     let second = bolt.execute(("a", 6));
-    assert_eq!(second.fate, RowFate::Acked);
+    assert_eq!(second.fate, RowOutcome::Acked);
     assert_same_rows(&second.rows.on("full"), [("a",)]);
-    assert_eq!((bolt.fate(first.number), bolt.fate(other.number)), (RowFate::Acked, RowFate::Kept));
+    assert_eq!((bolt.outcome(first.number), bolt.outcome(other.number)), (RowOutcome::Acked, RowOutcome::Kept));
 }
 
 #[test]
 fn a_failed_row_says_why_and_what_it_emitted_is_withdrawn() {
     let mut bolt = sums();
     let failed = bolt.execute(("a", -1));
-    assert_eq!(failed.fate, RowFate::Failed(Some("negative".to_owned())));
+    assert_eq!(failed.fate, RowOutcome::Failed(Some("negative".to_owned())));
     assert!(failed.rows.is_empty());
 }
 
@@ -96,9 +96,9 @@ fn a_failed_row_says_why_and_what_it_emitted_is_withdrawn() {
 fn after_a_panic_a_new_instance_finds_the_keyed_state() {
     let mut bolt = sums();
     let kept = bolt.execute(("a", 1));
-    let RowFate::Failed(Some(said)) = bolt.execute(("a", 13)).fate else { panic!("it panicked") };
+    let RowOutcome::Failed(Some(said)) = bolt.execute(("a", 13)).fate else { panic!("it panicked") };
     assert!(said.contains("thirteen"), "{said}");
-    assert!(matches!(bolt.fate(kept.number), RowFate::Failed(_)), "the instance held its token");
+    assert!(matches!(bolt.outcome(kept.number), RowOutcome::Failed(_)), "the instance held its token");
     assert_eq!(bolt.metrics().counters["prepared"], 2);
     assert_eq!(bolt.state::<String, i64>("sums"), BTreeMap::from([("a".to_owned(), 14)]));
 }
@@ -108,9 +108,9 @@ fn a_kill_fails_what_was_kept_and_nothing_else() {
     let mut bolt = sums();
     let (kept, done) = (bolt.execute(("a", 1)), bolt.execute(("b", 10)));
     assert!(bolt.kill().rows.is_empty());
-    assert!(matches!(bolt.fate(kept.number), RowFate::Failed(None)));
-    assert_eq!(bolt.fate(done.number), RowFate::Acked);
-    assert_eq!(bolt.execute(("a", 9)).fate, RowFate::Acked, "keyed state stays: 1 + 9");
+    assert!(matches!(bolt.outcome(kept.number), RowOutcome::Failed(None)));
+    assert_eq!(bolt.outcome(done.number), RowOutcome::Acked);
+    assert_eq!(bolt.execute(("a", 9)).fate, RowOutcome::Acked, "keyed state stays: 1 + 9");
 }
 
 #[test]
@@ -129,14 +129,14 @@ fn a_watermark_reaches_the_bolt() {
     let mut bolt = sums();
     let kept = bolt.execute(("a", 1));
     bolt.watermark(Timestamp::from_millis(1));
-    assert_eq!(bolt.fate(kept.number), RowFate::Kept);
+    assert_eq!(bolt.outcome(kept.number), RowOutcome::Kept);
     bolt.watermark(Timestamp::MAX);
-    assert_eq!(bolt.fate(kept.number), RowFate::Failed(None), "dropped tokens fail");
+    assert_eq!(bolt.outcome(kept.number), RowOutcome::Failed(None), "dropped tokens fail");
 }
 
 #[test]
 fn settings_and_what_prepare_says_are_the_tests_to_see() {
-    assert_eq!(sums().config("most", 3).execute(("a", 3)).fate, RowFate::Acked);
+    assert_eq!(sums().config("most", 3).execute(("a", 3)).fate, RowOutcome::Acked);
     let unkeyed = BoltHarness::new(Sums::default).input(["key", "n"]).prepare().expect_err("no key");
     assert!(unkeyed.chain().contains("by shuffle grouping, which has no key"), "{unkeyed:?}");
 }
@@ -167,7 +167,7 @@ impl Spout for Pairs {
         for n in self.again.drain(..) {
             out.emit_with(n, (n,));
         }
-        while out.room() >= 2 {
+        while out.capacity() >= 2 {
             out.emit_on(self.odd.expect("open"), (self.next + 1,));
             out.emit_with(self.next, (self.next,));
             self.next += 2;
@@ -188,7 +188,7 @@ impl Spout for Pairs {
 #[test]
 fn a_spouts_call_is_seen_with_ids_watermark_and_what_it_returned() {
     let mut spout = SpoutHarness::open(Pairs::default()).expect("opens");
-    let call = spout.call_with_room(4).expect("emits");
+    let call = spout.call_with_capacity(4).expect("emits");
     let rows: Vec<_> =
         call.iter().map(|(id, row)| (id.copied(), row.stream().as_str(), row.values()[0].clone())).collect();
     assert_eq!(
@@ -205,14 +205,14 @@ fn a_spouts_call_is_seen_with_ids_watermark_and_what_it_returned() {
     spout.fail(2, FailureKind::TimedOut);
     assert!(spout.was_woken());
     spout.advance(Duration::from_secs(1));
-    let again = spout.call_with_room(1).expect("emits");
+    let again = spout.call_with_capacity(1).expect("emits");
     assert_eq!((again.ids, again.watermark), (vec![Some(2)], Some(EPOCH + Duration::from_secs(1))));
 }
 
 #[test]
 fn a_spouts_row_that_does_not_fit_fails_the_call() {
     let mut spout = SpoutHarness::open(Pairs { next: 100, ..Pairs::default() }).expect("opens");
-    assert!(spout.call_with_room(2).expect_err("it doesn't fit").chain().contains("3 values"));
+    assert!(spout.call_with_capacity(2).expect_err("it doesn't fit").chain().contains("3 values"));
     spout.spout().next = 0;
-    assert_eq!(spout.call_with_room(2).expect("emits").rows.len(), 2, "the failed call's rows are gone");
+    assert_eq!(spout.call_with_capacity(2).expect("emits").rows.len(), 2, "the failed call's rows are gone");
 }

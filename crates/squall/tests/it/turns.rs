@@ -13,7 +13,7 @@ async fn run(program: &Program) {
     let options = Options { one_thread: true, seed: Some(1), ..Options::default() };
     let slot = Slot::start(program, &options).await.expect("it starts");
     slot.ended().await;
-    assert!(slot.drain(Duration::from_secs(5)).await.is_whole());
+    assert!(slot.drain(Duration::from_secs(5)).await.is_drained());
 }
 
 /// Emits 40 rows, one a millisecond.

@@ -28,7 +28,7 @@ use squall_types::cluster::{BlobId, ClusterId, Epoch, SlotIncarnation};
 pub use desired::{Desired, DesiredSlot, PartKind, Program, StateVersion, UpgradePart};
 pub use link::{Masters, Next};
 pub use liveness::{Liveness, Neighbours, neighbours};
-pub use persisted::Memory;
+pub use persisted::PersistedState;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use process::{Activity, Beat, Exit, Identity};
@@ -40,7 +40,7 @@ use process::{Process, ProcessState};
 
 /// The timeouts for supervising slot processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct Timeouts {
     /// How long a process may take to say hello.
     pub hello: Duration,
     /// How long it may be silent then.
@@ -55,7 +55,7 @@ pub struct Patience {
     pub tick: Duration,
 }
 
-impl Patience {
+impl Timeouts {
     /// What workers have.
     pub const DEFAULT: Self = Self {
         hello: Duration::from_secs(10),
@@ -213,8 +213,8 @@ impl Slot {
 /// The worker's state machine.
 #[derive(Clone, Debug)]
 pub struct Core {
-    patience: Patience,
-    memory: Memory,
+    timeouts: Timeouts,
+    memory: PersistedState,
     slots: BTreeMap<u16, Slot>,
     packages: Packages,
     /// Until this time a worker that was started anew waits for a master's word; none: it has had one. What it remembers may be older than
@@ -233,14 +233,20 @@ pub struct Core {
 
 impl Core {
     /// A worker that remembers this, and has these slots' folders to look into. It begins a new life.
-    pub fn new(patience: Patience, now: Duration, now_ms: u64, mut memory: Memory, folders: BTreeSet<u16>) -> Self {
+    pub fn new(
+        timeouts: Timeouts,
+        now: Duration,
+        now_ms: u64,
+        mut memory: PersistedState,
+        folders: BTreeSet<u16>,
+    ) -> Self {
         memory.begin_incarnation(now_ms);
         Self {
-            patience,
+            timeouts,
             memory,
             slots: folders.into_iter().map(|number| (number, Slot::new(ProcessState::Unknown))).collect(),
             packages: Packages::default(),
-            word_by: Some(now + patience.word),
+            word_by: Some(now + timeouts.word),
             began: now,
             last_tick: now,
             heard_at: None,
@@ -273,7 +279,7 @@ impl Core {
     }
 
     /// What is to survive this daemon.
-    pub const fn memory(&self) -> &Memory {
+    pub const fn memory(&self) -> &PersistedState {
         &self.memory
     }
 
@@ -360,7 +366,7 @@ impl Core {
 }
 
 /// Why a state isn't obeyed, if it isn't.
-fn refusal(memory: &Memory, desired: &Desired) -> Option<String> {
+fn refusal(memory: &PersistedState, desired: &Desired) -> Option<String> {
     let name = |cluster: ClusterId| cluster.to_string();
     match memory.cluster {
         Some(own) if own != desired.cluster => Some(format!(

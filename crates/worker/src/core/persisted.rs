@@ -9,7 +9,7 @@ use super::desired::{DesiredSlot, StateVersion};
 
 /// A worker's persisted state. Its field names are stored on disk as JSON and must not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Memory {
+pub struct PersistedState {
     /// The cluster that it obeys; none: it has met none yet.
     pub cluster: Option<ClusterId>,
     /// Its own life.
@@ -26,7 +26,7 @@ pub struct Memory {
     pub masters: Vec<String>,
 }
 
-impl Memory {
+impl PersistedState {
     /// A new life of the worker. Its number is the wall time in milliseconds, or the next where that isn't later: so a worker whose disk was lost is
     /// still newer than it was before, and of two daemons that use one name the one that was started last has it.
     pub fn begin_incarnation(&mut self, now_ms: u64) {
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn each_life_is_newer_than_the_one_before_also_when_the_disk_was_lost() {
-        let mut memory = Memory::default();
+        let mut memory = PersistedState::default();
         memory.begin_incarnation(1_000);
         let first = memory.next_slot_incarnation(3, None);
         assert_eq!(
@@ -60,7 +60,7 @@ mod tests {
         // The clock was set back.
         memory.begin_incarnation(500);
         assert_eq!((memory.incarnation.get(), memory.next_slot_incarnation(3, None).get()), (1_001, 1_002));
-        let mut lost = Memory::default();
+        let mut lost = PersistedState::default();
         lost.begin_incarnation(9_000);
         assert!(lost.incarnation > memory.incarnation && lost.next_slot_incarnation(3, None) > first);
         // That one had the name for a while; now this one is started again.

@@ -119,7 +119,7 @@ impl Core {
     pub(super) fn forgive_own_stall(&mut self, now: Duration) {
         let slept = now.saturating_sub(self.last_tick);
         self.last_tick = now;
-        let Some(stall) = slept.checked_sub(self.patience.tick * 2) else { return };
+        let Some(stall) = slept.checked_sub(self.timeouts.tick * 2) else { return };
         for slot in self.slots.values_mut() {
             if let ProcessState::Alive(process) = &mut slot.life {
                 process.heard += stall;
@@ -144,7 +144,7 @@ impl Core {
 
     fn settle(&mut self, now: Duration, number: u16) -> Vec<Effect> {
         self.slot(number, now);
-        let Self { slots, memory, patience, heard_at, began, word_by, .. } = self;
+        let Self { slots, memory, timeouts, heard_at, began, word_by, .. } = self;
         let wanted = memory.wanted.get(&number);
         let isolated =
             |heard_at| wanted.and_then(|it| it.isolated).is_some_and(|after| is_isolated(heard_at, now, after));
@@ -170,7 +170,7 @@ impl Core {
             }
             (ProcessState::Alive(process), _) => {
                 let port = memory.ports.get(&number).copied().unwrap_or(0);
-                supervise(process, &word, now, patience, (number, port))
+                supervise(process, &word, now, timeouts, (number, port))
             }
         }
     }
@@ -217,12 +217,12 @@ fn supervise(
     process: &mut Process,
     word: &Target<'_>,
     now: Duration,
-    patience: &super::Patience,
+    timeouts: &super::Timeouts,
     (number, port): (u16, u16),
 ) -> Vec<Effect> {
     if let (Phase::Stopping { kill_at }, Some(_)) = (&mut process.phase, word.wanted) {
         // Another is to take its place by now, and can't before it is gone: it has as long as one that is replaced.
-        *kill_at = (*kill_at).min(now + patience.replaced + AGAIN);
+        *kill_at = (*kill_at).min(now + timeouts.replaced + AGAIN);
     }
     match process.phase {
         Phase::Stopping { kill_at } if now >= kill_at => {
@@ -234,10 +234,10 @@ fn supervise(
             return vec![Effect::Kill { number }];
         }
         Phase::Stopping { .. } | Phase::Killing { .. } => return Vec::new(),
-        Phase::Started if now.saturating_sub(process.since) > patience.hello => {
+        Phase::Started if now.saturating_sub(process.since) > timeouts.hello => {
             return kill(process, now, number, "the process did not complete its handshake in time");
         }
-        Phase::Heard if now.saturating_sub(process.heard) > patience.silence => {
+        Phase::Heard if now.saturating_sub(process.heard) > timeouts.silence => {
             return kill(process, now, number, "the process stopped responding");
         }
         Phase::Started | Phase::Heard => {}
@@ -252,7 +252,7 @@ fn supervise(
         Some(_) => Vec::new(),
         None if word.is_fresh && process.belongs(word.cluster, word.epoch) => {
             // One that another is to replace makes way: what is in flight is emitted again.
-            let drain = if word.wanted.is_some() { patience.replaced } else { patience.drain };
+            let drain = if word.wanted.is_some() { timeouts.replaced } else { timeouts.drain };
             process.phase = Phase::Stopping { kill_at: now + drain + AGAIN };
             vec![Effect::Stop { number, drain }]
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use squall_control::plan::{Move, Reason};
-use squall_control::{Audit, Deployed, Stride, What};
+use squall_control::{Audit, Deployed, EventKind, UpgradeStep};
 use squall_master::Question;
 use squall_types::cluster::WorkerName;
 use squall_worker::core::Event;
@@ -61,17 +61,17 @@ impl World {
         for event in events {
             self.note(now, format_args!("{}", event.what));
             match event.what {
-                What::TopologyUpgrading { to: Some(Stride::Switch), .. } => self.oracle.switches(),
-                What::TopologyUpgrading { to: Some(Stride::Undo(_)), ran_ms: Some(_), version, .. } => {
+                EventKind::TopologyUpgrading { to: Some(UpgradeStep::Switch), .. } => self.oracle.switches(),
+                EventKind::TopologyUpgrading { to: Some(UpgradeStep::Undo(_)), ran_ms: Some(_), version, .. } => {
                     self.oracle.goes_back(version);
                     self.oracle.owns_up();
                 }
-                What::Audited(Audit::StateLost { .. }) => {
+                EventKind::Audited(Audit::StateLost { .. }) => {
                     self.oracle.given_up();
                     self.oracle.owns_up();
                 }
                 // What was lost comes up elsewhere.
-                What::TopologyAssigned { .. } => self.oracle.given_up(),
+                EventKind::TopologyAssigned { .. } => self.oracle.given_up(),
                 _ => {}
             }
         }

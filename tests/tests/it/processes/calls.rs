@@ -227,6 +227,6 @@ async fn a_master_that_lacks_a_package_gives_it_from_another_one_s_disk() {
     for master in 0..3 {
         let unknown = At::new(&cluster, master).fetches(&hex(&[7; 32])).await.unwrap_err();
         assert_eq!(unknown.code(), tonic::Code::NotFound);
-        assert!(unknown.message().starts_with("SQ5014: the cluster has no package 0707"), "{unknown:?}");
+        assert!(unknown.message().starts_with("SQ5014: package 070707070707 not found"), "{unknown:?}");
     }
 }

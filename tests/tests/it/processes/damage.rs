@@ -73,7 +73,7 @@ async fn a_master_with_a_disk_of_another_cluster_stops_with_a_code_and_the_other
     let status = cluster.ended(victim, SOON).await;
     let said = cluster.said(victim);
     assert!(status.code() == Some(1) && said.contains("error[SQ4022]: the data directory belongs to"), "{said}");
-    assert!(said.contains("next: point `data_dir` to this master's own directory"), "{said}");
+    assert!(said.contains("next: set `data_dir` to this master's own directory"), "{said}");
     submit(&mut client, "after").await;
     // On an empty disk it is what it should be: a master that has lost its own.
     cluster.wipe(victim);

@@ -114,7 +114,7 @@ async fn a_leader_that_is_told_to_end_hands_over_and_exits() {
     cluster.terminate(leader);
     let status = cluster.ended(leader, SOON).await;
     assert!(status.success(), "{status}");
-    said(&cluster, leader, "has handed leadership over to").await;
+    said(&cluster, leader, "transferred leadership to").await;
     submit(&mut client, "after").await;
     // The next start goes on where it was.
     cluster.run(leader).await;

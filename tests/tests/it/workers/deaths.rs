@@ -131,7 +131,7 @@ async fn silent_for(cluster: &Whole, worker: &str) -> Duration {
         let events = cluster.squall(&["events", "--about", &about]);
         let lines = String::from_utf8_lossy(&events.stdout).into_owned();
         let dead = lines.lines().find(|line| line.contains("worker-dead")).ok_or_else(|| lines.clone())?;
-        let millis = dead.split(" answered for ").nth(1).and_then(|rest| rest.split(" ms").next());
+        let millis = dead.split(" or slots for ").nth(1).and_then(|rest| rest.split(" ms").next());
         millis.and_then(|millis| millis.parse().ok()).map(Duration::from_millis).ok_or_else(|| dead.to_owned())
     };
     until("a worker's death on record", SOON, recorded).await

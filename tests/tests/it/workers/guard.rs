@@ -224,6 +224,7 @@ fn a_worker_without_root_refuses_to_run_slots_as_another_user() {
     let binary = folder.path().join("squall");
     std::fs::copy(squall_tests::squall(), &binary).unwrap();
     let mut command = std::process::Command::new(binary);
+    command.env_clear();
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::chown(folder.path(), Some(65_534), None).unwrap();
         std::os::unix::process::CommandExt::uid(&mut command, 65_534);

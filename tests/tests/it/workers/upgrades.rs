@@ -53,7 +53,7 @@ async fn doesnt_make_it(flaw: &str, why: &str) {
     let said = oracle.version(&cluster, &["--update", "--wait", "--set", flaw]);
     assert!(!said.status.success());
     let said = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(said.contains("is undone") && said.contains(why), "{said}");
+    assert!(said.contains("was rolled back: ") && said.contains(why), "{said}");
     assert!(cluster.json(&["describe", "oracle"]).expect("it is there").to_string().contains("SQ5032"));
     oracle.makes_progress().await;
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
@@ -63,7 +63,7 @@ async fn doesnt_make_it(flaw: &str, why: &str) {
 
 #[tokio::test]
 async fn a_version_that_cant_be_prepared_is_undone() {
-    doesnt_make_it("refuses=true", "doesn't stay up").await;
+    doesnt_make_it("refuses=true", "keeps failing").await;
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn a_version_with_other_tables_is_refused_by_plan_and_by_submit() {
     for verb in [&["plan", "submit"][..], &["submit"]] {
         let refused = cluster.squall(&[verb, &[&program], &described].concat());
         let why = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(why.contains("SQ5031") && why.contains("keeps i64 → enum"), "{why}");
+        assert!(why.contains("SQ5031") && why.contains("stores i64 → enum"), "{why}");
     }
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
     oracle.makes_progress().await;
@@ -102,7 +102,7 @@ async fn a_version_that_dies_once_it_runs_is_undone_to_the_state_at_the_switch()
     oracle.makes_progress().await;
     taken(&oracle.version(&cluster, &["--update", "--wait", "--set", "dies=true"]));
     happens(&cluster, "upgrade-finished", 1).await;
-    assert!(events(&cluster).contains("from the keyed state that it had at the switch"), "{}", events(&cluster));
+    assert!(events(&cluster).contains("resumes from its keyed state at the switch"), "{}", events(&cluster));
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
     oracle.makes_progress().await;
     // The new version has emitted nothing, so there is nothing that was undone.
@@ -360,7 +360,7 @@ async fn a_new_version_counts_on_where_the_old_one_has_stopped() {
     // And back, in the same way.
     let plan = cluster.json(&["plan", "rollback", "oracle"]).expect("it can be");
     let reason = plan["moves"][0]["reason"].as_str().unwrap_or_default();
-    assert!(reason.starts_with("version 3, which is version 1 again, is started beside version 2"), "{plan}");
+    assert!(reason.starts_with("version 3, a copy of version 1, starts alongside version 2"), "{plan}");
     taken(&cluster.squall(&["rollback", "oracle", "--wait"]));
     assert_eq!(version(&cluster), 3);
     oracle.makes_progress().await;

@@ -86,7 +86,7 @@ fn ended(slot: &v1::SlotStats) -> v1::SlotStats {
 
 #[cfg(test)]
 mod tests {
-    use squall::Books;
+    use squall::DeliveryStats;
 
     use super::*;
 
@@ -115,13 +115,13 @@ mod tests {
         let mut incarnations = Incarnations::default();
         let before = [slot(0, 1, 8, [100, 90, 10]), slot(1, 1, 5, [7, 7, 0])];
         let sum = incarnations.sum(&before);
-        assert_eq!((Books::of(&sum).acked, Books::of(&sum).left, sum.at_ns), (97, 10, 8));
+        assert_eq!((DeliveryStats::of(&sum).acked, DeliveryStats::of(&sum).left, sum.at_ns), (97, 10, 8));
         assert!(incarnations.news().is_empty());
 
         let after = [slot(0, 2, 1, [30, 20, 10]), slot(1, 1, 6, [8, 8, 0])];
         for _ in 0..2 {
             let sum = incarnations.sum(&after);
-            let Books { emitted, acked, lost, given_up, left, .. } = Books::of(&sum);
+            let DeliveryStats { emitted, acked, lost, given_up, left, .. } = DeliveryStats::of(&sum);
             assert_eq!((emitted, acked, lost, given_up, left), (138, 118, 10, 10, 10));
             assert_eq!(sum.at_ns, 14, "it never goes back");
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use squall::metrics::Snapshot;
-use squall::{Books, Cause, Delivery, Outcome, Progress};
+use squall::{Cause, Delivery, DeliveryStats, Outcome, Progress};
 use squall_demo::{End, NAME, Results};
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
@@ -178,7 +178,7 @@ impl<'a> Watch<'a> {
     fn outcome(&self, cause: Cause, cut_short: bool) -> Outcome {
         let since = |at: Option<Instant>| at.map_or(Duration::ZERO, |at| at.elapsed());
         Outcome {
-            books: Books { cut_short, ..Books::of(&self.last) },
+            books: DeliveryStats { cut_short, ..DeliveryStats::of(&self.last) },
             last: self.last.clone(),
             cause,
             ran_for: since(self.began),

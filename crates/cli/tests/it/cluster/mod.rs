@@ -39,7 +39,7 @@ fn a_refusal_has_its_code_a_next_step_and_an_exit_code_in_both_forms() {
     let up = Up::start(&[]);
     let (code, stdout, stderr) = up.run("describe nope");
     assert_eq!((code, stdout.as_str()), (1, ""));
-    assert!(stderr.starts_with("error[SQ5001]: there is no topology nope\nnext: "), "{stderr}");
+    assert!(stderr.starts_with("error[SQ5001]: topology nope not found\nnext: "), "{stderr}");
     let (code, _, stderr) = up.run("-o json kill nope");
     let said: Value = serde_json::from_str(&stderr).unwrap();
     assert_eq!((code, &said["error"]["code"]), (1, &"SQ5001".into()));
@@ -212,7 +212,7 @@ fn a_master_on_a_full_disk_or_on_one_that_it_may_not_write_to_says_so_and_ends()
     let dir = tempfile::tempdir().unwrap();
     let (code, stderr) = on_a_full_disk(64, dir.path());
     assert!(code == 1 && stderr.contains("error[SQ4025]: "), "{code} {stderr}");
-    assert!(stderr.contains("the disk is full") && stderr.contains("next: make room on the disk"), "{stderr}");
+    assert!(stderr.contains("the disk is full") && stderr.contains("next: free disk space"), "{stderr}");
 
     let closed = dir.path().join("closed");
     std::fs::create_dir(&closed).unwrap();

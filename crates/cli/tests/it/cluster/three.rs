@@ -62,7 +62,7 @@ async fn events_are_followed_over_a_change_of_leaders_without_a_gap_and_without_
         let (code, _, stderr) = three.run(&format!("tokens create {user}"));
         assert_eq!(code, 0, "{stderr}");
     }
-    while !seen.last().unwrap().contains("last has token") {
+    while !seen.last().unwrap().contains("was created for last ") {
         seen.push(lines.next().unwrap().unwrap());
     }
     let seen: Vec<Value> = seen.iter().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -115,10 +115,10 @@ async fn a_master_that_hangs_is_left_for_another_and_events_go_on() {
     command.args(["--connect", &three.addresses.join(","), "-o", "json", "events", "-f", "--tail", "1"]);
     let mut following = Following(command.stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(following.0.stdout.take().unwrap()).lines();
-    assert!(lines.next().unwrap().unwrap().contains("first has token"));
+    assert!(lines.next().unwrap().unwrap().contains("was created for first "));
     three.cluster.pause(0);
     let (code, _, stderr) = three.run("tokens create second");
     assert_eq!(code, 0, "{stderr}");
-    assert!(lines.next().unwrap().unwrap().contains("second has token"));
+    assert!(lines.next().unwrap().unwrap().contains("was created for second "));
     three.cluster.resume(0);
 }

@@ -17,7 +17,10 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
 
     let plan = up.json(&format!("plan submit {program}"));
     let moves = plan["moves"].as_array().unwrap();
-    assert!(moves.len() >= 3 && moves.iter().all(|it| it["from"].is_null() && it["reason"] == "it is new"), "{plan}");
+    assert!(
+        moves.len() >= 3 && moves.iter().all(|it| it["from"].is_null() && it["reason"] == "new executor"),
+        "{plan}"
+    );
     assert_eq!(
         (up.json("topologies")["topologies"].clone(), up.json("blobs")["blobs"].clone()),
         (Value::Array(vec![]), Value::Array(vec![]))
@@ -31,7 +34,7 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     assert_eq!(placed, moves.iter().map(|it| it["to"].clone()).collect::<Vec<_>>(), "as it was planned");
 
     let (code, _, stderr) = up.run(&format!("submit {program}"));
-    assert!(code == 1 && stderr.contains("there is a topology word-count already"), "{stderr}");
+    assert!(code == 1 && stderr.contains("topology word-count already exists"), "{stderr}");
     let (code, stdout, stderr) = up.run(&format!("submit {program} --update --wait"));
     assert_eq!((code, stdout.as_str()), (0, "word-count is submitted as version 2\n"), "{stderr}");
     assert!(stderr.ends_with(": already uploaded\n"), "{stderr}");
@@ -44,7 +47,7 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     let current: Vec<_> = versions["versions"].as_array().unwrap().iter().map(|it| it["current"] == true).collect();
     assert_eq!(current.iter().rev().position(|is| *is), Some(0), "{versions}");
     let (code, _, stderr) = up.run("rollback word-count@9");
-    assert!(code == 1 && stderr.contains("the oldest that it keeps is 1, and 4 is"), "{stderr}");
+    assert!(code == 1 && stderr.contains("the oldest retained version is 1 and the current version is 4"), "{stderr}");
 
     assert_eq!(up.run("deactivate word-count --wait").1, "word-count is inactive\n");
     // A new version of a topology that is stopped is stopped.
@@ -62,27 +65,27 @@ fn what_waits_ends_with_its_own_code_and_says_what_is_in_the_way() {
     assert!(code == 4 && stderr.contains("with 0 of "), "{stderr}");
     let (code, stdout, _) = up.run("why word-count");
     assert!(
-        code == 0 && stdout.contains(": no worker may take work\n  next: start a worker, or undrain one\n"),
+        code == 0 && stdout.contains(": no worker is available\n  next: start a worker, or undrain one\n"),
         "{stdout}"
     );
     let (code, stdout, _) = up.run("status --check");
-    assert!(code == 7 && stdout.contains("have no place: no worker may take work"), "{stdout}");
+    assert!(code == 7 && stdout.contains("are unplaced: no worker is available"), "{stdout}");
 
     let first = Worker::obeying(&up.address, "node-1");
     assert_eq!(up.run("activate word-count --wait").0, 0);
     let (code, _, stderr) = up.run("drain node-1 --wait --wait-timeout 500ms");
     assert!(code == 4 && stderr.starts_with("error[SQ7006]: node-1 still has "), "{stderr}");
     let (code, stdout, _) = up.run("status --check");
-    assert!(code == 6 && stdout.contains("worker node-1: it is being drained, and"), "{stdout}");
+    assert!(code == 6 && stdout.contains("worker node-1: the worker is draining, but"), "{stdout}");
     let (_, stdout, _) = up.run("plan drain node-1");
-    assert!(stdout.contains("would stay there: no worker may take work"), "{stdout}");
+    assert!(stdout.contains("would stay on the worker: no worker is available"), "{stdout}");
     let (code, _, stderr) = up.run("forget node-1");
     assert!(code == 1 && stderr.contains("executors of topology word-count are placed on it"), "{stderr}");
 
     let _second = Worker::obeying(&up.address, "node-2");
     assert_eq!(up.run("drain node-1 --wait").1, "node-1 is empty\n");
     let (code, _, stderr) = up.run("forget node-1");
-    assert!(code == 1 && stderr.contains("worker node-1 can't be forgotten: its daemon runs"), "{stderr}");
+    assert!(code == 1 && stderr.contains("cannot forget worker node-1: its daemon is running"), "{stderr}");
     assert_eq!(up.run("status --check").0, 0);
 
     // These workers never say that its trees have finished.
@@ -115,7 +118,7 @@ fn why_says_which_places_there_are_and_what_keeps_an_executor_off_the_rest() {
         (considered.len(), &considered[0]["here"], considered[0]["worker"].as_str()),
         (2, &true.into(), Some(here.as_str()))
     );
-    assert_eq!(considered[1]["reason"], "has no slot of its topology, which may use 1 and does");
+    assert_eq!(considered[1]["reason"], "would need a new slot, but the topology is at its limit of 1");
     assert!(texts(&why["executors"], "component").len() == 1, "{why}");
     let (_, table, _) = up.output(&["why", &name]);
     assert!(table.contains("1     ") && table.contains("best candidate"), "{table}");

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use squall_control::Unplaced;
-use squall_control::plan::{Against, Drawback, KeptOff, Standing};
+use squall_control::plan::{Comparison, Drawback, Exclusion, WorkerStatus};
 use squall_proto::v1;
 use squall_types::{Code, codes};
 
@@ -290,12 +290,12 @@ pub fn plan(mood: Mood) -> v1::PlanResponse {
     let moves = match mood {
         Mood::Empty => Vec::new(),
         _ => vec![
-            moved("words", (1, 1), None, Some(slot("node-1", 0)), "it is new"),
+            moved("words", (1, 1), None, Some(slot("node-1", 0)), "new executor"),
             moved("split", (2, 2), Some(slot("node-1", 0)), Some(slot("node-2", 1)), "node-1 is being drained"),
             moved("", (9, 9), Some(slot("node-2", 0)), None, "executor removed"),
         ],
     };
-    let stuck = format!("executor [4 4] of other would stay there: {}", Unplaced::NoWorkers);
+    let stuck = format!("executor [4 4] of other would stay on the worker: {}", Unplaced::NoWorkers);
     let concerns = match mood {
         Mood::Amber => vec![concern(v1::Health::Amber, "worker node-1", codes::UNPLACED, &stuck)],
         _ => Vec::new(),
@@ -347,18 +347,18 @@ fn considered() -> Vec<v1::Considered> {
         here: worker == "node-2",
         reason: behind.map_or_else(String::new, |behind| behind.to_string()),
     };
-    let refused = |worker: &str, why: KeptOff| v1::Considered {
+    let refused = |worker: &str, why: Exclusion| v1::Considered {
         worker: worker.to_owned(),
         reason: why.to_string(),
         ..v1::Considered::default()
     };
     vec![
         candidate("node-4", 0, true, None),
-        candidate("node-2", 0, false, Some(Drawback::Load(Against { here: 625, best: 310 }))),
-        candidate("node-1", 0, false, Some(Drawback::Component(Against { here: 2, best: 0 }))),
-        refused("node-3", KeptOff::Tags(vec!["gpu".to_owned()])),
-        refused("node-5", KeptOff::Standing(Standing::Draining)),
-        refused("node-6", KeptOff::Memory { needed_mib: 4_096, left_mib: 1_024 }),
+        candidate("node-2", 0, false, Some(Drawback::Load(Comparison { here: 625, best: 310 }))),
+        candidate("node-1", 0, false, Some(Drawback::Component(Comparison { here: 2, best: 0 }))),
+        refused("node-3", Exclusion::Tags(vec!["gpu".to_owned()])),
+        refused("node-5", Exclusion::WorkerStatus(WorkerStatus::Draining)),
+        refused("node-6", Exclusion::Memory { needed_mib: 4_096, left_mib: 1_024 }),
     ]
 }
 

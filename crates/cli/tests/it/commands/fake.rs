@@ -105,8 +105,8 @@ impl Service {
             Mood::Refusing => Err(refusal(
                 tonic::Code::NotFound,
                 codes::UNKNOWN_TOPOLOGY,
-                "there is no topology wrod-count; did you mean word-count?",
-                "name a topology of the cluster; `squall topologies` lists them",
+                "topology wrod-count not found; did you mean word-count?",
+                "check the name; `squall topologies` lists the topologies",
                 Retry::No,
             )),
             Mood::Denying => Err(refusal(

@@ -61,7 +61,7 @@ fn executors_of_the_same_number_share_a_slot_and_units_are_spread() {
 fn a_unit_moves_as_one() {
     let mut world = placed();
     let at = workers(&world)[0][0].clone().unwrap();
-    world.stand(&at, Standing::Dead);
+    world.stand(&at, WorkerStatus::Dead);
     assert_eq!(carry_out(&mut world).moves.len(), 3);
     assert!(are_together(&world));
 }
@@ -129,7 +129,7 @@ fn a_drained_worker_is_emptied_even_if_that_tears_a_unit() {
     world.edit("a", |it| it.components[1].tags = ["gpu".to_owned()].into());
     tag(&mut world, "w0", &["gpu"]);
     carry_out(&mut world);
-    world.stand("w0", Standing::Draining);
+    world.stand("w0", WorkerStatus::Draining);
     let made = carry_out(&mut world);
     assert_eq!((made.moves.len(), made.stuck.len()), (1, 1));
     assert_eq!(workers(&world), [["w1"], ["w0"]].map(|it| it.map(|it| Some(it.to_owned())).to_vec()));

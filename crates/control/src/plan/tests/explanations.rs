@@ -62,11 +62,11 @@ fn a_place_that_is_as_good_as_any_is_kept_and_the_others_say_what_they_lack() {
 #[test]
 fn quarantine_and_load_decide_against_a_worker() {
     let mut world = spread();
-    world.stand("w0", Standing::Quarantined);
+    world.stand("w0", WorkerStatus::Quarantined);
     let last = |world: &World, which| of_a(world, which).candidates.last().cloned().unwrap();
     let quarantined = last(&world, 0);
     assert_eq!((quarantined.slot.worker.as_str(), quarantined.behind), ("w0", Some(Drawback::Quarantined)));
-    world.stand("w0", Standing::Open);
+    world.stand("w0", WorkerStatus::Open);
     world.input.workers.get_mut(&"w1".parse().unwrap()).unwrap().cpu_percent = 25;
     let overloaded = last(&world, 0);
     assert_eq!((overloaded.slot.worker.as_str(), overloaded.behind), ("w1", Some(Drawback::Overloaded)));
@@ -79,35 +79,35 @@ fn each_obstacle_is_named_in_the_order_in_which_it_is_looked_for() {
     world.edit("b", |it| it.options.anti_affinity = ["a".parse().unwrap()].into());
     world = world.workers(1, 1);
     world.adopt(&plan(&world.input));
-    assert_eq!(kept_off(&world), [KeptOff::AntiAffinity("b".parse().unwrap())]);
+    assert_eq!(kept_off(&world), [Exclusion::AntiAffinity("b".parse().unwrap())]);
     world.edit("a", |it| it.components[0].tags = ["gpu".to_owned()].into());
-    assert_eq!(kept_off(&world), vec![KeptOff::Tags(vec!["gpu".to_owned()]); 4]);
-    world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::CutOff);
-    assert_eq!(kept_off(&world), vec![KeptOff::Standing(Standing::CutOff); 4]);
+    assert_eq!(kept_off(&world), vec![Exclusion::Tags(vec!["gpu".to_owned()]); 4]);
+    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::CutOff);
+    assert_eq!(kept_off(&world), vec![Exclusion::WorkerStatus(WorkerStatus::CutOff); 4]);
 }
 
 #[test]
 fn limits_and_ceilings_are_named_with_their_numbers() {
     let mut world = spread().workers(1, 1);
     world.edit("a", |it| it.options.max_slots = 3);
-    assert_eq!(of_a(&world, 0).refused[0].why, KeptOff::Ceiling { max_slots: 3 });
+    assert_eq!(of_a(&world, 0).refused[0].why, Exclusion::Ceiling { max_slots: 3 });
     world.edit("a", |it| (it.options.max_slots, it.options.hard_memory) = (0, true));
     world.edit("a", |it| it.components[0].needs.memory_mib = 9_000);
     let explained = of_a(&world, 0);
     assert!(explained.candidates.is_empty());
     assert_eq!(explained.nowhere, Some(crate::Unplaced::NoMemory { needed_mib: 9_000, most_mib: 8_192 }));
     let left: Vec<_> = explained.refused.iter().map(|it| it.why.clone()).collect();
-    assert!(left.contains(&KeptOff::Memory { needed_mib: 9_000, left_mib: 8_192 }), "{left:?}");
+    assert!(left.contains(&Exclusion::Memory { needed_mib: 9_000, left_mib: 8_192 }), "{left:?}");
     world.edit("a", |it| {
         (it.options.hard_memory, it.options.hard_cpu) = (false, true);
         it.components[0].needs.cpu_percent = 900;
     });
-    assert!(of_a(&world, 0).refused.iter().all(|it| matches!(it.why, KeptOff::Cpu { needed_percent: 900, .. })));
+    assert!(of_a(&world, 0).refused.iter().all(|it| matches!(it.why, Exclusion::Cpu { needed_percent: 900, .. })));
 }
 
 #[test]
 fn what_is_said_of_places_can_be_read() {
-    let against = Against { here: 2, best: 1 };
+    let against = Comparison { here: 2, best: 1 };
     for (drawback, words) in [
         (Drawback::Apart, "the executors to co-locate with are in another slot"),
         (Drawback::Quarantined, "its worker is quarantined"),
@@ -118,7 +118,7 @@ fn what_is_said_of_places_can_be_read() {
         (Drawback::Topology(against), "it has 2 executor(s) of the topology; the best slot has 1"),
         (Drawback::Zone(against), "the topology has 2 slot(s) in this zone and 1 in the best slot's zone"),
         (
-            Drawback::Load(Against { here: 625, best: 40 }),
+            Drawback::Load(Comparison { here: 625, best: 40 }),
             "its worker's load would be 62.5 %, compared with 4.0 % for the best slot",
         ),
         (Drawback::Name, "tied with the best slot; a hash of the names breaks ties"),
@@ -126,11 +126,11 @@ fn what_is_said_of_places_can_be_read() {
         assert_eq!(drawback.to_string(), words);
     }
     for (why, words) in [
-        (KeptOff::Standing(Standing::Dead), "is dead"),
-        (KeptOff::Tags(vec!["gpu".to_owned(), "ssd".to_owned()]), "isn't tagged gpu, ssd"),
-        (KeptOff::NoFreeSlot { slots: 0 }, "has no slots"),
+        (Exclusion::WorkerStatus(WorkerStatus::Dead), "is dead"),
+        (Exclusion::Tags(vec!["gpu".to_owned(), "ssd".to_owned()]), "isn't tagged gpu, ssd"),
+        (Exclusion::NoFreeSlot { slots: 0 }, "has no slots"),
         (
-            KeptOff::Cpu { needed_percent: 50, left_percent: 9 },
+            Exclusion::Cpu { needed_percent: 50, left_percent: 9 },
             "has 9 % of a core free under a hard limit, but 50 % are needed",
         ),
     ] {
@@ -142,13 +142,13 @@ fn what_is_said_of_places_can_be_read() {
 fn what_leaves_and_what_waits_is_said_as_it_is() {
     let mut world = spread();
     let at = of_a(&world, 0).at.unwrap().worker;
-    world.stand(at.as_str(), Standing::Dead);
+    world.stand(at.as_str(), WorkerStatus::Dead);
     assert!(of_a(&world, 0).verdict().ends_with(&format!("with the next plan: {at} is dead")));
-    world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::Draining);
+    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Draining);
     assert!(of_a(&world, 0).verdict().contains(" for now, though "), "{}", of_a(&world, 0));
     world.edit("a", |it| it.current = None);
     assert!(of_a(&world, 0).verdict().starts_with("it cannot be placed: no worker is available"));
-    world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::Open);
+    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Open);
     assert_eq!(of_a(&world, 0).verdict(), "it is unplaced; the next plan will place it");
 }
 

@@ -15,7 +15,7 @@ use crate::plan::*;
 /// What happens to one of the workers or topologies, whichever the number comes to.
 #[derive(Clone, Debug)]
 enum ClusterChange {
-    Stands(usize, Standing),
+    Stands(usize, WorkerStatus),
     Slots(usize, u16),
     Has(usize, u64, u64),
     Retained(usize, bool),
@@ -41,8 +41,8 @@ enum ClusterChange {
 const WORKERS: usize = 5;
 const TOPOLOGIES: usize = 4;
 
-fn standings() -> impl Strategy<Value = Standing> {
-    use Standing::{CutOff, Dead, Draining, Left, Open, Quarantined, Suspect, Unheard};
+fn standings() -> impl Strategy<Value = WorkerStatus> {
+    use WorkerStatus::{CutOff, Dead, Draining, Left, Open, Quarantined, Suspect, Unheard};
     prop::sample::select(vec![Open, Open, Open, Quarantined, Draining, Draining, Unheard, Suspect, CutOff, Left, Dead])
 }
 

@@ -36,7 +36,7 @@ impl World {
                 memory_mib: 8_192,
                 tags: BTreeSet::new(),
                 zone: format!("zone-{}", number % 2),
-                standing: Standing::Open,
+                standing: WorkerStatus::Open,
                 lost: BTreeSet::new(),
                 kept: BTreeSet::new(),
             };
@@ -65,7 +65,7 @@ impl World {
         self
     }
 
-    pub(crate) fn stand(&mut self, worker: &str, standing: Standing) {
+    pub(crate) fn stand(&mut self, worker: &str, standing: WorkerStatus) {
         self.input.workers.get_mut(&worker.parse::<WorkerName>().unwrap()).unwrap().standing = standing;
     }
 
@@ -144,7 +144,7 @@ fn neighbours_share_a_slot() {
 fn a_dead_workers_executors_move_and_no_others() {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 6)]).topology("b", &[("spout", 6)]);
     world.settle();
-    world.stand("w1", Standing::Dead);
+    world.stand("w1", WorkerStatus::Dead);
     let plan = world.settle();
     assert!(!plan.moves.is_empty());
     assert!(plan.moves.iter().all(|it| it.reason == Reason::Died("w1".parse().unwrap())), "{:?}", plan.moves);
@@ -155,9 +155,9 @@ fn a_dead_workers_executors_move_and_no_others() {
 fn a_worker_that_comes_back_gets_nothing_until_it_is_asked_for() {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 6)]);
     world.settle();
-    world.stand("w1", Standing::Dead);
+    world.stand("w1", WorkerStatus::Dead);
     world.settle();
-    world.stand("w1", Standing::Open);
+    world.stand("w1", WorkerStatus::Open);
     assert!(plan(&world.input).is_empty());
     world.edit("a", |it| it.evenly = true);
     let plan = world.settle();
@@ -167,7 +167,7 @@ fn a_worker_that_comes_back_gets_nothing_until_it_is_asked_for() {
 
 #[test]
 fn silent_and_cut_off_workers_keep_their_work_and_get_none() {
-    for standing in [Standing::Suspect, Standing::CutOff, Standing::Unheard] {
+    for standing in [WorkerStatus::Suspect, WorkerStatus::CutOff, WorkerStatus::Unheard] {
         let mut world = world().workers(2, 2).topology("a", &[("spout", 4)]);
         world.settle();
         world.stand("w0", standing);
@@ -182,10 +182,10 @@ fn silent_and_cut_off_workers_keep_their_work_and_get_none() {
 fn a_drained_worker_gives_its_work_away_and_keeps_what_has_no_other_place() {
     let mut world = world().workers(2, 1).topology("a", &[("spout", 4)]);
     world.settle();
-    world.stand("w0", Standing::Draining);
+    world.stand("w0", WorkerStatus::Draining);
     world.settle();
     assert_eq!(world.workers_of("a").into_keys().collect::<Vec<_>>(), ["w1"]);
-    world.stand("w1", Standing::Draining);
+    world.stand("w1", WorkerStatus::Draining);
     let plan = plan(&world.input);
     assert!(plan.is_empty());
     assert_eq!(plan.stuck.len(), 4);
@@ -195,10 +195,10 @@ fn a_drained_worker_gives_its_work_away_and_keeps_what_has_no_other_place() {
 #[test]
 fn quarantine_yields_before_an_executor_stays_unplaced() {
     let mut world = world().workers(2, 1).topology("a", &[("spout", 2)]);
-    world.stand("w0", Standing::Quarantined);
+    world.stand("w0", WorkerStatus::Quarantined);
     world.settle();
     assert_eq!(world.workers_of("a").into_keys().collect::<Vec<_>>(), ["w1"]);
-    world.stand("w1", Standing::Dead);
+    world.stand("w1", WorkerStatus::Dead);
     world.settle();
     assert_eq!(world.workers_of("a").into_keys().collect::<Vec<_>>(), ["w0"]);
 }
@@ -274,24 +274,24 @@ fn a_rebalanced_component_gets_its_new_executors_and_the_rest_stays() {
     assert_eq!(before.into_values().sum::<usize>() + 2, world.workers_of("a").into_values().sum::<usize>());
 }
 
-fn standing() -> impl Strategy<Value = Standing> {
+fn standing() -> impl Strategy<Value = WorkerStatus> {
     let all = [
-        Standing::Open,
-        Standing::Open,
-        Standing::Open,
-        Standing::Quarantined,
-        Standing::Draining,
-        Standing::Unheard,
-        Standing::Suspect,
-        Standing::CutOff,
-        Standing::Left,
-        Standing::Dead,
+        WorkerStatus::Open,
+        WorkerStatus::Open,
+        WorkerStatus::Open,
+        WorkerStatus::Quarantined,
+        WorkerStatus::Draining,
+        WorkerStatus::Unheard,
+        WorkerStatus::Suspect,
+        WorkerStatus::CutOff,
+        WorkerStatus::Left,
+        WorkerStatus::Dead,
     ];
     proptest::sample::select(all.to_vec())
 }
 
 /// A world, and what becomes of its workers in each of three steps.
-fn history() -> impl Strategy<Value = (World, Vec<Vec<Standing>>)> {
+fn history() -> impl Strategy<Value = (World, Vec<Vec<WorkerStatus>>)> {
     let topology = (1_u16..6, prop::option::of(0_u16..6), 0_u32..4, any::<bool>(), any::<bool>(), any::<bool>());
     (1_usize..7, 1_u16..4, proptest::collection::vec(topology, 1..5)).prop_flat_map(|(workers, slots, topologies)| {
         let mut made = world().workers(workers, slots);
@@ -340,7 +340,7 @@ proptest! {
         world.adopt(&plan(&world.input));
         world.adopt(&plan(&world.input));
         let name = world.input.workers.keys().nth(which % world.input.workers.len()).unwrap().clone();
-        world.stand(name.as_str(), Standing::Dead);
+        world.stand(name.as_str(), WorkerStatus::Dead);
         for moved in plan(&world.input).moves {
             // Whoever had no place may have found one in what became free.
             prop_assert!(moved.from.as_ref().is_none_or(|from| from.worker == name), "{}", moved);

@@ -41,7 +41,7 @@ fn moves(plan: &Plan) -> (BTreeSet<Reason>, BTreeSet<WorkerName>) {
 #[test]
 fn a_worker_that_left_gives_its_work_away() {
     let mut world = placed();
-    world.stand("w2", Standing::Left);
+    world.stand("w2", WorkerStatus::Left);
     assert_eq!(moves(&carry_out(&mut world)).0, [Reason::Left(worker("w2"))].into());
 }
 
@@ -55,7 +55,7 @@ fn a_worker_that_isnt_known_any_more_gives_its_work_away() {
 #[test]
 fn a_drained_worker_gives_its_work_away() {
     let mut world = placed();
-    world.stand("w2", Standing::Draining);
+    world.stand("w2", WorkerStatus::Draining);
     assert_eq!(moves(&carry_out(&mut world)).0, [Reason::Drained(worker("w2"))].into());
 }
 
@@ -67,7 +67,7 @@ fn a_slot_that_is_gone_or_lost_gives_its_work_away() {
     assert_eq!((reasons, from), ([Reason::SlotGone(slot("w1", 0))].into(), [worker("w1")].into()));
 
     let mut world = placed();
-    world.stand("w1", Standing::CutOff);
+    world.stand("w1", WorkerStatus::CutOff);
     world.input.workers.get_mut(&worker("w1")).unwrap().lost.insert(0);
     let (reasons, from) = moves(&carry_out(&mut world));
     assert_eq!((reasons, from), ([Reason::SlotLost(slot("w1", 0))].into(), [worker("w1")].into()));
@@ -151,7 +151,7 @@ fn what_is_stuck_on_a_drained_worker_takes_no_slot_from_the_rest() {
     });
     carry_out(&mut world);
     let mut world = world.workers(1, 1);
-    world.stand("w0", Standing::Draining);
+    world.stand("w0", WorkerStatus::Draining);
     let plan = carry_out(&mut world);
     assert_eq!(moves(&plan).0, BTreeSet::from([Reason::Drained(worker("w0"))]));
     assert_eq!((plan.moves.len(), plan.stuck.len()), (1, 1));
@@ -171,7 +171,7 @@ fn a_limit_of_one_topology_holds_for_all_on_its_worker() {
 fn a_plan_follows_the_assignment_that_it_was_made_from() {
     let mut world = placed();
     world.edit("a", |it| it.current.as_mut().unwrap().version = AssignmentVersion::new(41));
-    world.stand("w2", Standing::Dead);
+    world.stand("w2", WorkerStatus::Dead);
     let made = carry_out(&mut world);
     let next = made.assignments.values().next().unwrap();
     assert_eq!((next.parent, next.version), (AssignmentVersion::new(41), AssignmentVersion::new(42)));
@@ -180,16 +180,16 @@ fn a_plan_follows_the_assignment_that_it_was_made_from() {
 #[test]
 fn what_a_plan_says_can_be_read() {
     let mut world = placed();
-    world.stand("w2", Standing::Dead);
+    world.stand("w2", WorkerStatus::Dead);
     let made = plan(&world.input);
     let said: BTreeSet<String> = made.moves.iter().map(ToString::to_string).collect();
     assert!(said.iter().all(|line| line.starts_with("> a/") && line.ends_with(": w2 is dead")), "{said:?}");
 
-    world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::Draining);
+    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Draining);
     let stuck = plan(&world.input).stuck;
     assert!(stuck[0].to_string().ends_with("for now: no worker is available; start a worker, or undrain one"));
 
-    world.input.workers.values_mut().for_each(|worker| worker.standing = Standing::Dead);
+    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Dead);
     let ended = plan(&world.input).moves[0].to_string();
     assert!(ended.starts_with("- a/spout [1 1] w"), "{ended}");
 }
@@ -307,9 +307,9 @@ proptest! {
             it.lost = lost.then_some(0).into_iter().collect();
             it.tags = tagged.then(|| "gpu".to_owned()).into_iter().collect();
             it.standing = match (drained, dead) {
-                (true, _) => Standing::Draining,
-                (_, true) => Standing::Dead,
-                _ => Standing::Open,
+                (true, _) => WorkerStatus::Draining,
+                (_, true) => WorkerStatus::Dead,
+                _ => WorkerStatus::Open,
             };
             carry_out(&mut world);
             prop_assert!(plan(&world.input).is_empty(), "a second plan moves {:?}", plan(&world.input).moves);

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use squall_control::{
-    Assign, Assignment, Capacity, Command, Deployed, Envelope, Line, NewToken, Options, Outcome, Rebalance, Refusal,
-    Registration, Reply, Seat, SecretHash, Seed, State, Submit, TokenId,
+    Assign, Assignment, Capacity, Command, Deployed, Envelope, Line, NewToken, Options, Outcome, RaftMember, Rebalance,
+    Refusal, Registration, Reply, SecretHash, Seed, State, Submit, TokenId,
 };
 use squall_types::ComponentId;
 use squall_types::StreamId;
@@ -47,8 +47,8 @@ pub fn slot(on: &str, number: u16) -> SlotId {
     SlotId { worker: worker(on), number }
 }
 
-pub fn seat(name: &str, voter: bool) -> Seat {
-    Seat { name: name.parse().unwrap(), address: Line::lossy(&format!("{name}:7400")), voter }
+pub fn seat(name: &str, voter: bool) -> RaftMember {
+    RaftMember { name: name.parse().unwrap(), address: Line::lossy(&format!("{name}:7400")), voter }
 }
 
 /// Three masters, all of this level.

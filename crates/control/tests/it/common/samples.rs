@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use squall_control::{
-    Advance, Assign, Assignment, Audit, Command, Fate, Line, NewToken, Options, Rebalance, Rebirth, Stride, Submit,
-    Target, TokenId, Undone, Unplaced, Upgrade, WorkerRecord,
+    Advance, Assign, Assignment, Audit, Command, Line, LivenessChange, NewToken, Options, Rebalance, RecoveryKind,
+    RollbackReason, Submit, Target, TokenId, Unplaced, Upgrade, UpgradeStep, WorkerRecord,
 };
 use squall_types::ComponentId;
 use squall_types::cluster::{
@@ -83,7 +83,7 @@ pub fn all() -> Vec<Command> {
         Command::RecordWorkers(vec![WorkerRecord {
             worker: worker("w1"),
             incarnation: WorkerIncarnation::new(3),
-            fate: Fate::Dead { silent_ms: 3_100 },
+            fate: LivenessChange::Dead { silent_ms: 3_100 },
         }]),
         Command::Quarantine { worker: worker("w1"), until: Some(UnixMillis::new(1_790_000_060_000)), strikes: 2 },
         Command::ForgetWorker(worker("w1")),
@@ -97,7 +97,7 @@ pub fn all() -> Vec<Command> {
         Command::CreateToken(NewToken { expires_at: Some(UnixMillis::new(1_800_000_000_000)), ..token(7, 9) }),
         Command::CreateToken(token(8, 10)),
         Command::RevokeToken(TokenId::new(7)),
-        Command::BeginEpoch(Rebirth::Restored),
+        Command::BeginEpoch(RecoveryKind::Restored),
         Command::Audit(Audit::AccessDenied { call: Line::lossy("Cluster/Drain") }),
         Command::Audit(Audit::LeadershipTransferred { to: raft_id(3) }),
         Command::Kill { name: name("words"), wait: Some(Duration::from_millis(1_500)) },
@@ -128,11 +128,11 @@ fn upgrades() -> [Command; 5] {
             assignment: None,
             keeps: Duration::ZERO,
         })),
-        Command::StepUpgrade { name: name("words"), since: Revision::new(30), to: Stride::Switch },
+        Command::StepUpgrade { name: name("words"), since: Revision::new(30), to: UpgradeStep::Switch },
         Command::StepUpgrade {
             name: name("words"),
             since: Revision::new(31),
-            to: Stride::Undo(Undone::Unreadable { slot: slot("w1", 2), said: Line::lossy("SQ2307: no") }),
+            to: UpgradeStep::Undo(RollbackReason::Unreadable { slot: slot("w1", 2), said: Line::lossy("SQ2307: no") }),
         },
         Command::RecordLives {
             name: name("words"),

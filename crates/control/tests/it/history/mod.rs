@@ -14,8 +14,9 @@ use proptest::sample::Index;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 use squall_control::{
-    Advance, Assign, Beside, Command, Envelope, Event, Fate, Line, NewToken, Outcome, Rebalance, Rebirth, Seat, Stage,
-    State, Stride, Submit, Supported, Target, TokenId, Undone, Upgrade, WINDOW, WorkerRecord,
+    Advance, Assign, Command, Envelope, Event, Line, LivenessChange, NewToken, Outcome, RaftMember, Rebalance,
+    RecoveryKind, RollbackReason, Stage, StandbyVersion, State, Submit, Supported, Target, TokenId, Upgrade,
+    UpgradeStep, WINDOW, WorkerRecord,
 };
 use squall_types::cluster::{
     AssignmentVersion, BlobId, FeatureLevel, RequestId, Revision, SlotId, TopologyName, TopologyVersion, UnixMillis,
@@ -87,7 +88,7 @@ fn command(step: &Step, state: &State) -> Command {
         19 => Command::RecordWorkers(vec![WorkerRecord {
             worker: worker(on),
             incarnation: WorkerIncarnation::new(u64::from(detail % 3)),
-            fate: Fate::Dead { silent_ms: detail.into() },
+            fate: LivenessChange::Dead { silent_ms: detail.into() },
         }]),
         20 if detail < 32 => Command::LoseBlobs {
             master: raft_id(u64::from(detail % 4) + 1),
@@ -117,7 +118,7 @@ fn command(step: &Step, state: &State) -> Command {
                 Command::ReportMember { raft_id: *id, name, address, level: Supported::MOVES }
             })
         }
-        _ => Command::BeginEpoch(Rebirth::Recovered),
+        _ => Command::BeginEpoch(RecoveryKind::Recovered),
     }
 }
 
@@ -140,15 +141,15 @@ fn step_upgrade(of: &str, detail: u8, state: &State) -> Command {
     let any = state.upgrades().next().map(|(name, _)| name.clone());
     let name = Some(name(of)).filter(|name| state.beside(name).is_some() || any.is_none()).or(any).unwrap();
     let beside = state.beside(&name);
-    let to = match beside.map(Beside::stage) {
-        _ if detail.is_multiple_of(7) => Stride::Undo(Undone::ByHand),
-        _ if detail.is_multiple_of(11) => Stride::Switch,
-        Some(Stage::Prepare) | None => Stride::Drain,
-        Some(Stage::Drain) => Stride::Hand,
-        Some(Stage::Hand) => Stride::Switch,
-        Some(Stage::Wait | Stage::Return) => Stride::Finish,
+    let to = match beside.map(StandbyVersion::stage) {
+        _ if detail.is_multiple_of(7) => UpgradeStep::Undo(RollbackReason::ByHand),
+        _ if detail.is_multiple_of(11) => UpgradeStep::Switch,
+        Some(Stage::Prepare) | None => UpgradeStep::Drain,
+        Some(Stage::Drain) => UpgradeStep::Hand,
+        Some(Stage::Hand) => UpgradeStep::Switch,
+        Some(Stage::Wait | Stage::Return) => UpgradeStep::Finish,
     };
-    Command::StepUpgrade { name: name.clone(), since: beside.map_or(Revision::ZERO, Beside::since), to }
+    Command::StepUpgrade { name: name.clone(), since: beside.map_or(Revision::ZERO, StandbyVersion::since), to }
 }
 
 /// So many of the workers' slots.
@@ -287,7 +288,7 @@ fn check(state: &State) -> Result<(), TestCaseError> {
                 used.entry(package).or_default().insert((name.clone(), version.version));
             }
         }
-        let beside = state.beside(name).map(Beside::other);
+        let beside = state.beside(name).map(StandbyVersion::other);
         if let Some((other, package)) = beside.and_then(|it| Some((it, it.current().package?))) {
             used.entry(package).or_default().insert((name.clone(), other.current().version));
         }
@@ -434,11 +435,11 @@ fn histories_have_upgrades_that_come_to_every_end() {
                 _ if outcome.reply.is_err() => {}
                 Command::Upgrade(_) => drop(taken.insert("begun")),
                 Command::StepUpgrade { to, .. } => drop(taken.insert(match to {
-                    Stride::Drain => "drained",
-                    Stride::Hand => "handed over",
-                    Stride::Switch => "switched to",
-                    Stride::Finish => "finished",
-                    Stride::Undo(_) => "undone",
+                    UpgradeStep::Drain => "drained",
+                    UpgradeStep::Hand => "handed over",
+                    UpgradeStep::Switch => "switched to",
+                    UpgradeStep::Finish => "finished",
+                    UpgradeStep::Undo(_) => "undone",
                 })),
                 _ => {}
             }

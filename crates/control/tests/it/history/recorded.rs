@@ -41,7 +41,7 @@ fn record() -> String {
     for (number, step) in steps.iter().enumerate() {
         if number == STEPS / 2 {
             let seats: Vec<_> = log.state.members().iter().map(|(id, it)| (*id, it.seat.clone())).collect();
-            let report = |(raft_id, seat): (_, Seat)| Command::ReportMember {
+            let report = |(raft_id, seat): (_, RaftMember)| Command::ReportMember {
                 raft_id,
                 name: seat.name,
                 address: seat.address,

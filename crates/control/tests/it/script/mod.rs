@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use squall_control::check::check;
-use squall_control::plan::{Input, Options, Standing, Topology as Planned, Worker, explain, plan};
+use squall_control::plan::{Input, Options, Topology as Planned, Worker, WorkerStatus, explain, plan};
 use squall_types::cluster::{ExecutorId, TopologyName, TopologyVersion, WorkerName};
 use squall_types::topology::{Component, Fields, Grouping, Input as Edge, Kind, StreamDecl, Topology};
 use squall_types::{ComponentId, StreamId, TaskId};
@@ -45,12 +45,12 @@ impl World {
         let rest: Vec<&str> = words.collect();
         match verb {
             "add-worker" => self.add_worker(&rest)?,
-            "kill-worker" => self.stand(&rest, Standing::Dead)?,
-            "return" | "undrain" => self.stand(&rest, Standing::Open)?,
-            "drain" => self.stand(&rest, Standing::Draining)?,
-            "cut-off" => self.stand(&rest, Standing::CutOff)?,
-            "quarantine" => self.stand(&rest, Standing::Quarantined)?,
-            "leave" => self.stand(&rest, Standing::Left)?,
+            "kill-worker" => self.stand(&rest, WorkerStatus::Dead)?,
+            "return" | "undrain" => self.stand(&rest, WorkerStatus::Open)?,
+            "drain" => self.stand(&rest, WorkerStatus::Draining)?,
+            "cut-off" => self.stand(&rest, WorkerStatus::CutOff)?,
+            "quarantine" => self.stand(&rest, WorkerStatus::Quarantined)?,
+            "leave" => self.stand(&rest, WorkerStatus::Left)?,
             "lose-slot" => self.mark(&rest, |worker| &mut worker.lost)?,
             "keep-slot" => self.mark(&rest, |worker| &mut worker.kept)?,
             "submit" => self.submit(&rest)?,
@@ -73,7 +73,7 @@ impl World {
             memory_mib: number(&settings, "memory", 8_192)?,
             tags: tags.split(',').filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
             zone: settings.get("zone").copied().unwrap_or_default().to_owned(),
-            standing: Standing::Open,
+            standing: WorkerStatus::Open,
             lost: BTreeSet::new(),
             kept: BTreeSet::new(),
         };
@@ -86,7 +86,7 @@ impl World {
         self.input.workers.get_mut(&name).ok_or_else(|| format!("there is no worker {name}"))
     }
 
-    fn stand(&mut self, words: &[&str], standing: Standing) -> Result<(), Fault> {
+    fn stand(&mut self, words: &[&str], standing: WorkerStatus) -> Result<(), Fault> {
         self.worker(split(words)?.0)?.standing = standing;
         Ok(())
     }

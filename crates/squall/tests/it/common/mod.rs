@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use squall::metrics::Snapshot;
 use squall::{
-    Bolt, BoltContext, Books, Collector, Declarer, FailureKind, Next, Options, Result, Slot, Spout, SpoutCollector,
-    SpoutContext, SpoutWaker, TaskId, Timestamp, TopologyBuilder, Tuple,
+    Bolt, BoltContext, Collector, Declarer, DeliveryStats, FailureKind, Next, Options, Result, Slot, Spout,
+    SpoutCollector, SpoutContext, SpoutWaker, TaskId, Timestamp, TopologyBuilder, Tuple,
 };
 
 /// Streams by name, fields, and whether they are direct.
@@ -288,7 +288,7 @@ pub fn count(fates: &Arc<Fates>, to: i64) -> impl Fn() -> From<BoxedNext> + Send
     move || {
         let mut n = 0;
         let next = move |out: &mut SpoutCollector<'_, i64>| {
-            while n < to && out.room() > 0 {
+            while n < to && out.capacity() > 0 {
                 out.emit_with(n, (n,));
                 n += 1;
             }
@@ -315,21 +315,21 @@ pub async fn start(topology: TopologyBuilder, options: &Options) -> Slot {
 }
 
 /// Runs a topology to the end of its spouts. What it counted, and its books.
-pub async fn run_on(topology: TopologyBuilder, options: &Options) -> (Books, Snapshot) {
+pub async fn run_on(topology: TopologyBuilder, options: &Options) -> (DeliveryStats, Snapshot) {
     finish(start(topology, options).await).await
 }
 
 /// Runs a topology on two cores to the end of its spouts.
-pub async fn run(topology: TopologyBuilder) -> (Books, Snapshot) {
+pub async fn run(topology: TopologyBuilder) -> (DeliveryStats, Snapshot) {
     run_on(topology, &two_cores()).await
 }
 
 /// Waits for the end of a topology's spouts, and ends it.
-pub async fn finish(slot: Slot) -> (Books, Snapshot) {
+pub async fn finish(slot: Slot) -> (DeliveryStats, Snapshot) {
     if tokio::time::timeout(LONG, slot.ended()).await.is_err() {
         let figures =
             slot.metrics().components.into_iter().map(|it| (it.id, it.total.executed, it.total.acked, it.lanes));
-        panic!("the topology doesn't end: {:?}, {:?}", slot.books(), figures.collect::<Vec<_>>());
+        panic!("the topology doesn't end: {:?}, {:?}", slot.delivery_stats(), figures.collect::<Vec<_>>());
     }
     let monitor = slot.monitor();
     let books = slot.drain(LONG).await;
@@ -337,7 +337,7 @@ pub async fn finish(slot: Slot) -> (Books, Snapshot) {
 }
 
 /// Ends a topology that never ends by itself.
-pub async fn drain(slot: Slot) -> (Books, Snapshot) {
+pub async fn drain(slot: Slot) -> (DeliveryStats, Snapshot) {
     let monitor = slot.monitor();
     let books = slot.drain(LONG).await;
     (books, monitor.snapshot())
@@ -355,7 +355,7 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// Holds the books to these figures: acked, failed, and nothing else.
 #[track_caller]
-pub fn assert_books(books: &Books, acked: u64, failed: u64) {
+pub fn assert_books(books: &DeliveryStats, acked: u64, failed: u64) {
     let told = (books.acked, books.failed, books.timed_out, books.lost, books.left, &*books.hung);
     assert_eq!(told, (acked, failed, 0, 0, 0, &[][..]), "{books:?}");
 }

@@ -135,9 +135,9 @@ fn the_inner_spout_is_asked_for_no_more_while_as_many_rows_wait_as_may() {
     let make = move || Numbers { next: next.clone(), limit: 100, log: log.clone(), before: |_| {} };
     let second = Duration::from_secs(1);
     let policy = ReplayPolicy { base: second, max: second, jitter: 0.0, max_failures: 5 };
-    let mut spout = SpoutHarness::open(Replay::new(make, policy).most_waiting(3)).unwrap();
+    let mut spout = SpoutHarness::open(Replay::new(make, policy).max_queued(3)).unwrap();
     let mut call = || {
-        let call = spout.call_with_room(1).unwrap();
+        let call = spout.call_with_capacity(1).unwrap();
         let number = call.rows.iter().map(|row| row.values()[0].clone()).next();
         if let Some(id) = call.ids.into_iter().flatten().next() {
             spout.fail(id, FailureKind::Failed);

@@ -52,7 +52,7 @@ impl Spout for Numbers {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             let number = {
                 let mut next = self.next.lock().unwrap();
                 if *next >= self.limit {

@@ -37,7 +37,7 @@ impl Spout for Names {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
         let from = self.n;
-        while self.n < ROWS && out.room() > 0 {
+        while self.n < ROWS && out.capacity() > 0 {
             let n = self.n;
             if self.wrong == Some(n) {
                 self.wrong = None;
@@ -111,7 +111,7 @@ async fn a_call_that_names_nobody_is_withdrawn_with_its_roots_and_the_error_says
         assert_each_came_to_its_task(&log);
         assert_books(&books, fates.acked.len() as u64, 0);
         let errors = &metrics.component("s").expect("declared").total.errors;
-        assert_eq!(errors.last.as_deref(), Some("SQ2105: task 77 doesn't take stream \"default\""));
+        assert_eq!(errors.last.as_deref(), Some("SQ2105: task 77 does not subscribe to stream \"default\""));
         assert_eq!(errors.failures, 1);
     }
 }

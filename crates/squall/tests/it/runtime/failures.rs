@@ -17,7 +17,7 @@ async fn each_tracked_root_is_told_once_and_untracked_rows_never() {
     let mut topology = TopologyBuilder::new("t");
     let mut n = 0;
     let next = move |out: &mut SpoutCollector<'_, i64>| {
-        while n < 3_000 && out.room() > 0 {
+        while n < 3_000 && out.capacity() > 0 {
             if n % 3 == 0 {
                 out.emit((n,));
             } else {
@@ -183,7 +183,7 @@ struct Shared {
 
 impl Bolt for Panics {
     fn declare(&self, streams: &mut squall::Declarer) {
-        streams.keeps::<i64, i64>("counts");
+        streams.keyed_state::<i64, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -507,7 +507,7 @@ async fn a_panic_in_ack_costs_no_other_root_its_word() {
             streams.stream("default", ["n"]);
         }
         fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-            while self.n < 1_000 && out.room() > 0 {
+            while self.n < 1_000 && out.capacity() > 0 {
                 out.emit_with(self.n, (self.n,));
                 self.n += 1;
             }

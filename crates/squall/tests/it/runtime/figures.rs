@@ -129,7 +129,7 @@ async fn a_busy_bolt_has_capacity_near_one_and_its_sender_is_blocked() {
     let mut topology = TopologyBuilder::new("t");
     let mut n = 0;
     let next = move |out: &mut SpoutCollector<'_, i64>| {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             out.emit_with(n, (n,));
             n += 1;
         }

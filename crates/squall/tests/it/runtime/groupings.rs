@@ -64,7 +64,7 @@ async fn partial_key_uses_two_tasks_a_key_evenly() {
     let next = {
         let mut n = 0;
         move |out: &mut squall::SpoutCollector<'_, i64>| {
-            while n < ROWS && out.room() > 0 {
+            while n < ROWS && out.capacity() > 0 {
                 out.emit_with(n, (n % 5,));
                 n += 1;
             }

@@ -28,7 +28,7 @@ async fn ended_returns_when_everything_is_done_and_no_earlier() {
         topology.bolt("b", add).parallelism(3).shuffle("q").unchained();
         let slot = start(topology, &two_cores()).await;
         tokio::time::timeout(LONG, slot.ended()).await.expect("it ends");
-        let (rows, books) = (log.load(SeqCst), slot.books());
+        let (rows, books) = (log.load(SeqCst), slot.delivery_stats());
         assert_eq!((rows, books.emitted), (2 * (50 + round as u64), rows), "round {round}");
         if delivery == Delivery::AtLeastOnce {
             assert_books(&books, rows, 0);
@@ -125,7 +125,7 @@ impl AsyncBolt for Cleaned {
 fn endless() -> impl FnMut(&mut SpoutCollector<'_, i64>) -> Result<Next> + Clone + Send + Sync + 'static {
     let mut n = 0;
     move |out| {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             out.emit_with(n, (n,));
             n += 1;
         }
@@ -150,7 +150,7 @@ async fn a_drain_finishes_what_is_in_flight_and_tells_everybody_once() {
     topology.bolt("blocking", make(2)).parallelism(2).blocking().shuffle("s");
     topology.async_bolt("async", make(3)).parallelism(2).shuffle("t");
     let slot = start(topology, &two_cores()).await;
-    until("rows flow", || slot.books().acked > 1_000).await;
+    until("rows flow", || slot.delivery_stats().acked > 1_000).await;
     let (books, _) = drain(slot).await;
     assert_eq!((books.acked, books.left, &*books.hung), (books.emitted, 0, &[][..]));
     let acked = u64::try_from(fates.acked.len()).expect("small");
@@ -174,7 +174,7 @@ async fn a_deadline_passes_by_a_bolt_that_hangs_and_names_it() {
     });
     topology.bolt("hangs", hang).blocking().shuffle("s");
     let slot = start(topology, &two_cores()).await;
-    until("rows wait", || slot.books().left > 0).await;
+    until("rows wait", || slot.delivery_stats().left > 0).await;
     let began = Instant::now();
     let books = slot.drain(Duration::from_millis(100)).await;
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());

@@ -17,7 +17,7 @@ fn heavy(
     let emitted = emitted.clone();
     let mut n = 0;
     move |out| {
-        while n < to && out.room() > 0 {
+        while n < to && out.capacity() > 0 {
             out.emit_with(n, (n, "x".repeat(bytes)));
             n += 1;
             emitted.fetch_add(1, SeqCst);
@@ -153,7 +153,7 @@ async fn cycle(
     let mut n = 0;
     let mut spout = spout;
     let next = move |out: &mut SpoutCollector<'_, i64>| {
-        while n < 30_000 && out.room() > 0 {
+        while n < 30_000 && out.capacity() > 0 {
             out.emit_with(n, (n, rounds));
             n += 1;
         }
@@ -208,7 +208,7 @@ async fn a_spout_with_a_pace_lives_with_a_full_cycle() {
 fn endless() -> impl FnMut(&mut SpoutCollector<'_, i64>) -> Result<Next> + Clone + Send + Sync + 'static {
     let mut n = 0;
     move |out| {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             out.emit((n,));
             n += 1;
         }
@@ -330,7 +330,7 @@ async fn a_rare_row_does_not_wait_for_a_full_batch_while_its_bolt_is_busy() {
     let mut topology = TopologyBuilder::new("t");
     let mut n = 0;
     let busy = move |out: &mut SpoutCollector<'_, i64>| {
-        for _ in 0..out.room() {
+        for _ in 0..out.capacity() {
             n += 1;
             out.emit((n, 0));
         }

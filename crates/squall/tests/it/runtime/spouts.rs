@@ -16,7 +16,7 @@ fn fed(
     let ready = ready.clone();
     let mut n = 0;
     move |out| {
-        while n < ready.load(SeqCst) && out.room() > 0 {
+        while n < ready.load(SeqCst) && out.capacity() > 0 {
             out.emit_with(n, (n,));
             n += 1;
         }
@@ -172,7 +172,7 @@ async fn acks_are_taken_and_timeouts_fire_while_a_spout_blocks() {
     topology.bolt("b", half).global("s");
     let slot = start(topology, &two_cores()).await;
     until("half are acked and half time out", || {
-        let books = slot.books();
+        let books = slot.delivery_stats();
         (books.acked, books.timed_out, books.left) == (5, 5, 0)
     })
     .await;
@@ -200,11 +200,11 @@ async fn a_spout_that_is_deactivated_emits_nothing_until_it_is_activated() {
         let slot = start(topology, &two_cores()).await;
         until("rows flow", || log.len() > 10).await;
         slot.deactivate();
-        let emitted = || slot.books().emitted;
+        let emitted = || slot.delivery_stats().emitted;
         let mut before = u64::MAX;
         until("nothing is emitted in a while", || {
             std::thread::sleep(Duration::from_millis(20));
-            std::mem::replace(&mut before, emitted()) == emitted() && slot.books().left == 0
+            std::mem::replace(&mut before, emitted()) == emitted() && slot.delivery_stats().left == 0
         })
         .await;
         let rows = log.len();

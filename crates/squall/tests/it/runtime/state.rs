@@ -14,7 +14,7 @@ struct Keeps {
 
 impl Bolt for Keeps {
     fn declare(&self, streams: &mut Declarer) {
-        streams.keeps::<i64, i64>("counts");
+        streams.keyed_state::<i64, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

@@ -14,7 +14,7 @@ async fn kept(
     rows: i64,
     tick: Option<Duration>,
     call: fn(&Here<'_, Kept>, Event<'_>, &mut Collector<'_>) -> squall::Result,
-) -> Vec<(squall::Books, Arc<Fates>, squall::metrics::Snapshot)> {
+) -> Vec<(squall::DeliveryStats, Arc<Fates>, squall::metrics::Snapshot)> {
     let mut all = Vec::new();
     for chained in [true, false] {
         let (fates, log) = (Fates::new(), Arc::new(Kept::default()));
@@ -153,7 +153,7 @@ enum To {
 
 type LastCall = fn(i64) -> squall::Result;
 
-async fn joined(to: To, join_chained: bool, last_call: LastCall) -> (squall::Books, Arc<Fates>, [usize; 2]) {
+async fn joined(to: To, join_chained: bool, last_call: LastCall) -> (squall::DeliveryStats, Arc<Fates>, [usize; 2]) {
     let (fates, log) = (Fates::new(), Arc::new(Kept::default()));
     let logs = [Log::<i64>::new(), Log::new()];
     let mut topology = TopologyBuilder::new("t");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::metrics::Snapshot;
-use squall::{Books, Options, Program, Slot, TaskId, TopologyBuilder};
+use squall::{DeliveryStats, Options, Program, Slot, TaskId, TopologyBuilder};
 use squall_runtime::transport::memory::Network;
 use squall_runtime::{Applied, Look, Membership, Traffic};
 use squall_types::cluster::{
@@ -225,8 +225,8 @@ impl Cluster {
         self.slots.values().map(Slot::look).collect()
     }
 
-    pub fn books(&self) -> Vec<Books> {
-        self.slots.values().map(Slot::books).collect()
+    pub fn delivery_stats(&self) -> Vec<DeliveryStats> {
+        self.slots.values().map(Slot::delivery_stats).collect()
     }
 
     pub fn traffic(&self) -> Vec<Traffic> {
@@ -247,25 +247,25 @@ impl Cluster {
             }
         };
         if tokio::time::timeout(LONG, waited).await.is_err() {
-            panic!("the topology doesn't come to rest: {:#?}\n{:?}", self.looks(), self.books());
+            panic!("the topology doesn't come to rest: {:#?}\n{:?}", self.looks(), self.delivery_stats());
         }
     }
 
     /// Waits for the end of all spouts, and ends all slots. The books of all, added up, and what each slot counted.
-    pub async fn finish(self) -> (Books, Vec<Snapshot>) {
+    pub async fn finish(self) -> (DeliveryStats, Vec<Snapshot>) {
         self.at_rest().await;
         self.drain().await
     }
 
     /// Ends a topology that never ends by itself.
-    pub async fn end(self) -> (Books, Vec<Snapshot>) {
+    pub async fn end(self) -> (DeliveryStats, Vec<Snapshot>) {
         self.slots.values().for_each(Slot::end_spouts);
         self.at_rest().await;
         self.drain().await
     }
 
     /// As [`end`](Self::end), where parcels were lost on the way: nobody knows whether any is still under way.
-    pub async fn finish_in_doubt(self) -> (Books, Vec<Snapshot>) {
+    pub async fn finish_in_doubt(self) -> (DeliveryStats, Vec<Snapshot>) {
         self.slots.values().for_each(Slot::end_spouts);
         let still = || self.looks().iter().map(|look| (look.rests, look.pending, look.moved)).collect::<Vec<_>>();
         let mut before = (still(), std::time::Instant::now());
@@ -281,8 +281,8 @@ impl Cluster {
         self.drain().await
     }
 
-    async fn drain(self) -> (Books, Vec<Snapshot>) {
-        let mut all = Books::default();
+    async fn drain(self) -> (DeliveryStats, Vec<Snapshot>) {
+        let mut all = DeliveryStats::default();
         let monitors: Vec<_> = self.slots.values().map(Slot::monitor).collect();
         for slot in self.slots.into_values() {
             let books = slot.drain(LONG).await;

@@ -53,7 +53,7 @@ impl Spout for Numbers {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        for _ in 0..out.room().min(32) {
+        for _ in 0..out.capacity().min(32) {
             let again = self.0.again.lock().expect("whole").pop_front();
             let n = match again {
                 Some(n) => n,
@@ -88,7 +88,7 @@ struct Counts {
 
 impl Bolt for Counts {
     fn declare(&self, streams: &mut Declarer) {
-        streams.keeps::<i64, i64>("counts");
+        streams.keyed_state::<i64, i64>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -162,7 +162,7 @@ async fn is_all_acked(cluster: &Cluster, source: &Arc<Source>) {
     .await
     .is_err()
     {
-        panic!("not all is acked: {:#?}\n{:#?}", cluster.books(), cluster.looks());
+        panic!("not all is acked: {:#?}\n{:#?}", cluster.delivery_stats(), cluster.looks());
     }
 }
 

@@ -20,7 +20,7 @@ fn heavy(
     let emitted = emitted.clone();
     let mut n = 0;
     move |out| {
-        while n < to && out.room() > 0 {
+        while n < to && out.capacity() > 0 {
             out.emit_with(n, (n, "x".repeat(bytes)));
             n += 1;
             emitted.fetch_add(1, SeqCst);
@@ -123,7 +123,7 @@ fn rounds(
     let mut n = 0;
     move |out| {
         for _ in 0..500 {
-            if n < rows && out.room() > 0 {
+            if n < rows && out.capacity() > 0 {
                 out.emit_with(first + n, (first + n, times));
                 n += 1;
             }

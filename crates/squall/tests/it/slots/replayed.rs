@@ -38,7 +38,7 @@ impl Spout for Numbers {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        while out.room() > 0 && self.0.next.load(SeqCst) < self.0.limit.load(SeqCst) {
+        while out.capacity() > 0 && self.0.next.load(SeqCst) < self.0.limit.load(SeqCst) {
             let n = self.0.next.fetch_add(1, SeqCst);
             out.emit_with(n, (n,));
         }

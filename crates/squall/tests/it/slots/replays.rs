@@ -50,7 +50,7 @@ impl Spout for Replays {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        while out.room() > 0 {
+        while out.capacity() > 0 {
             let again = self.told.again.lock().expect("whole").pop_front();
             let n = match again {
                 Some(n) => n,

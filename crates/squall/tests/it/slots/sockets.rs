@@ -129,7 +129,7 @@ async fn what_was_lost_with_a_killed_slot_fails_at_once_and_its_next_life_makes_
     }
     until("all is made good", || told.acked.len() >= ROWS && told.done() == ROWS).await;
     assert!(began.elapsed() < Duration::from_secs(60));
-    assert_eq!(sockets.slot(0).books().timed_out, 0);
+    assert_eq!(sockets.slot(0).delivery_stats().timed_out, 0);
     let arrived = numbers(&log);
     assert!(told.acked.all().iter().all(|n| arrived.binary_search(n).is_ok()), "what was acked has arrived");
 }

@@ -135,7 +135,7 @@ struct Other;
 
 impl Bolt for Other {
     fn declare(&self, streams: &mut squall::Declarer) {
-        streams.keeps::<String, String>("counts");
+        streams.keyed_state::<String, String>("counts");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {

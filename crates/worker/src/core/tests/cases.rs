@@ -253,7 +253,7 @@ fn a_daemon_that_was_started_anew_takes_its_processes_over() {
     let memory = before.memory().clone();
     let identity =
         Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
-    let mut core = Core::new(Patience::DEFAULT, ms(0), 0, memory, [0].into());
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 0, memory, [0].into());
     assert_eq!(core.memory().incarnation.get(), 1_001);
     assert_eq!(core.handle(ms(5_000), 0, Event::Tick), [], "it hasn't looked yet");
     let found = Event::Found { number: 0, found: Some((77, identity)) };
@@ -265,7 +265,7 @@ fn a_daemon_that_was_started_anew_takes_its_processes_over() {
 fn a_daemon_that_has_lost_its_memory_calls_no_process_kept_before_masters_have_spoken() {
     let identity =
         Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
-    let mut core = Core::new(Patience::DEFAULT, ms(0), 2_000, Memory::default(), [0].into());
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, PersistedState::default(), [0].into());
     core.handle(ms(1), 0, Event::Found { number: 0, found: Some((77, identity)) });
     assert_eq!((report(&core, 1).state, core.concerns()), (State::Starting, vec![]));
     core.handle(ms(2), 0, Event::Desired(desired(2, 1, &[])));
@@ -281,7 +281,7 @@ fn what_a_new_daemon_finds_is_not_ended_by_what_it_remembers_but_by_a_masters_wo
         let mut before = fresh();
         before.handle(ms(0), 0, Event::Desired(remembered));
         let restarted = || {
-            let mut core = Core::new(Patience::DEFAULT, ms(0), 0, before.memory().clone(), [0].into());
+            let mut core = Core::new(Timeouts::DEFAULT, ms(0), 0, before.memory().clone(), [0].into());
             let found = Event::Found { number: 0, found: Some((77, identity.clone())) };
             assert_eq!(core.handle(ms(1), 0, found), []);
             assert_eq!(core.handle(ms(60_000), 0, Event::Tick), []);
@@ -299,7 +299,7 @@ fn what_a_new_daemon_finds_is_not_ended_by_what_it_remembers_but_by_a_masters_wo
 #[test]
 fn without_masters_a_daemon_goes_by_what_it_remembers_after_a_while() {
     let before = running();
-    let mut core = Core::new(Patience::DEFAULT, ms(0), 0, before.memory().clone(), [0].into());
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 0, before.memory().clone(), [0].into());
     assert_eq!(core.handle(ms(1), 0, Event::Found { number: 0, found: None }), []);
     let started = (1..).map(|round| round * 100).find(|now| !core.handle(ms(*now), 0, Event::Tick).is_empty());
     assert_eq!(started, Some(2_000));
@@ -402,11 +402,11 @@ fn a_worker_that_was_started_anew_starts_nothing_that_stops_without_masters_and_
     let mut before = running();
     before.handle(ms(100), 0, hermit(6));
     let memory = before.memory().clone();
-    let mut core = Core::new(Patience::DEFAULT, ms(0), 2_000, memory.clone(), [0].into());
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, memory.clone(), [0].into());
     core.handle(ms(1), 0, Event::Found { number: 0, found: None });
     assert_eq!(core.handle(ms(60_000), 0, Event::Tick), []);
     assert!(matches!(core.handle(ms(60_100), 0, Event::Heard).as_slice(), [Effect::Fetch(_)]));
-    let mut core = Core::new(Patience::DEFAULT, ms(0), 2_000, memory, [0].into());
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, memory, [0].into());
     let identity =
         Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
     let effects = core.handle(ms(1), 0, Event::Found { number: 0, found: Some((77, identity)) });

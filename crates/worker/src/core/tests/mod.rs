@@ -78,7 +78,7 @@ pub fn exit(how: &str) -> Exit {
 
 /// A worker that knows nothing and has waited for nothing.
 pub fn fresh() -> Core {
-    Core::new(Patience::DEFAULT, ms(0), 1_000, Memory::default(), BTreeSet::new())
+    Core::new(Timeouts::DEFAULT, ms(0), 1_000, PersistedState::default(), BTreeSet::new())
 }
 
 pub fn life(number: u64) -> SlotIncarnation {

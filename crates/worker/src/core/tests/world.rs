@@ -174,7 +174,7 @@ impl World {
         self.coming.clear();
         let memory = self.core.memory().clone();
         let folders = [0, 1, 2];
-        self.core = Core::new(Patience::DEFAULT, ms(self.now), 0, memory, folders.into());
+        self.core = Core::new(Timeouts::DEFAULT, ms(self.now), 0, memory, folders.into());
         self.living.retain(|_, living| living.identity.is_some());
         for number in folders {
             let found = self.living.get(&number).and_then(|living| Some((1, living.identity.clone()?)));
