@@ -100,7 +100,7 @@ mod tests {
     fn what_is_no_code_is_refused_with_the_text() {
         for text in ["", "S", "SQ", "1001", "SQ7", "SQ01001", "SQ+100", "SQ 100", "XX1001", "SQ99999", "é1001"] {
             let error = text.parse::<Code>().unwrap_err();
-            assert!(error.to_string().starts_with(&format!("{text:?}")), "{error}");
+            assert!(error.to_string().starts_with(&format!("invalid error code {text:?}")), "{error}");
         }
     }
 

@@ -189,7 +189,7 @@ async fn a_leader_that_can_t_be_removed_is_called_by_its_name() {
     let name = format!("m{}", three.leader().await);
     let remove = v1::RemoveMasterRequest { mutation: mutation(), name: name.clone() };
     let refused = within(three.get(0).cluster().remove_master(remove)).await.unwrap_err();
-    assert_eq!(refused.message(), format!("SQ4005: {name} leads"));
+    assert_eq!(refused.message(), format!("SQ4005: {name} is the leader"));
 }
 
 #[tokio::test]

@@ -5,7 +5,6 @@
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
 
 /// Makes the example one that doesn't end by itself.
 const ENDLESS: &str = "--set numbers.limit=1000000000000";
