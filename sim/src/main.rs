@@ -46,6 +46,7 @@ fn one(seed: u64, trace: bool, plant: Plant) -> ExitCode {
     // A panic in one task would be one in whatever is dropped after it, and end in no words at all.
     std::panic::set_hook(Box::new(move |panic| {
         println!("{}", Report::of_panic(seed, &panic.to_string()).line());
+        #[expect(clippy::exit, reason = "unwinding would panic again in other tasks and hide the report")]
         std::process::exit(1);
     }));
     let outcome = run::simulate(seed, plant);
@@ -87,7 +88,7 @@ fn hunt(bug: Option<Plant>, seeds: u64) -> ExitCode {
         let reports = many::run(&all, bug, true).unwrap_or_default();
         match reports.iter().find_map(|it| Some((it.seed, it.violation.as_ref()?))) {
             Some((seed, violation)) => {
-                println!("{bug:?}: found by seed {seed}, after {} seeds: {violation}", reports.len())
+                println!("{bug:?}: found by seed {seed}, after {} seeds: {violation}", reports.len());
             }
             None => {
                 println!("{bug:?}: not found in {} seeds", reports.len());

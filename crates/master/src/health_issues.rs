@@ -56,7 +56,7 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
             EventKind::TopologyUpgrading { name, to, .. } => match to {
                 // By hand, or with the topology: that is no surprise.
                 Some(UpgradeStep::Undo(RollbackReason::ByHand | RollbackReason::Killed)) | None => {
-                    _ = latest.remove(name)
+                    _ = latest.remove(name);
                 }
                 Some(UpgradeStep::Undo(_)) => _ = latest.insert(name, event.text()),
                 Some(UpgradeStep::Drain | UpgradeStep::Hand | UpgradeStep::Switch | UpgradeStep::Finish) => {}

@@ -65,7 +65,7 @@ async fn carry_out(wish: Wish, master: Channel, request: RequestId) -> Result<()
     let name = TOPOLOGY.to_owned();
     match wish {
         Wish::Drain(worker) => {
-            drop(cluster.drain(v1::DrainRequest { mutation, worker: network::worker(worker) }).await?)
+            drop(cluster.drain(v1::DrainRequest { mutation, worker: network::worker(worker) }).await?);
         }
         Wish::Open(worker) => {
             cluster.undrain(v1::UndrainRequest { mutation, worker: network::worker(worker) }).await?;

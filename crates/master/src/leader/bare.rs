@@ -145,7 +145,8 @@ impl BareLeader {
 
     /// What is refused here has changed meanwhile, and is seen to in the next round.
     fn apply_all(&mut self, commands: impl IntoIterator<Item = Command>) -> bool {
-        commands.into_iter().fold(true, |all, command| self.apply(command).is_ok() && all)
+        // Counting applies every command, even after one is refused.
+        commands.into_iter().filter_map(|command| self.apply(command).err()).count() == 0
     }
 
     /// A worker's daemon says how its slots do. Nothing, while nobody leads.
@@ -225,8 +226,7 @@ impl BareLeader {
         if !due {
             return Ok(Vec::new());
         }
-        let seen =
-            self.moves_cut_off.then(|| taken_for_dead(term)).unwrap_or_else(|| term.monitored.seen(Instant::now()));
+        let seen = if self.moves_cut_off { taken_for_dead(term) } else { term.monitored.seen(Instant::now()) };
         let made = CheckedPlan::of(input(&self.state, &seen, at));
         if !made.broken.is_empty() {
             return Err(made.broken);

@@ -275,7 +275,7 @@ impl Supervisor {
                     tell(&self.place.events, self.beat(beat)).await;
                 }
                 SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Stats(stats)) })) => {
-                    self.pass_on(stats)
+                    self.pass_on(stats);
                 }
                 SupervisorEvent::Message(Some(_)) => {}
                 SupervisorEvent::Message(None) => self.attached = None,

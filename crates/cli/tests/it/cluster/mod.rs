@@ -86,7 +86,10 @@ fn a_cluster_goes_on_from_its_disk_or_from_a_backup_in_a_new_epoch() {
         ran(squall().args(["masters"]).args(verb).args(at).arg(dir.join(data)).current_dir(dir))
     };
     let (code, stdout, stderr) = offline(&["recover"], "data/master", up.dir.path());
-    assert!((code, stdout.as_str()) == (1, "") && stderr.starts_with("error[SQ4027]: the data directory is in use"), "{stderr}");
+    assert!(
+        (code, stdout.as_str()) == (1, "") && stderr.starts_with("error[SQ4027]: the data directory is in use"),
+        "{stderr}"
+    );
 
     let dir = up.ended();
     let (code, stdout, stderr) = offline(&["recover"], "data/master", dir.path());

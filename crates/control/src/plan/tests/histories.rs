@@ -95,10 +95,10 @@ fn happen(mut world: World, what: &ClusterChange) -> World {
             worker(&mut world, *it, &|it| (it.cpu_percent, it.memory_mib) = (*cpu, *memory));
         }
         ClusterChange::Retained(it, kept) => {
-            worker(&mut world, *it, &|it| it.kept = kept.then_some(0).into_iter().collect())
+            worker(&mut world, *it, &|it| it.kept = kept.then_some(0).into_iter().collect());
         }
         ClusterChange::Lost(it, lost) => {
-            worker(&mut world, *it, &|it| it.lost = lost.then_some(0).into_iter().collect())
+            worker(&mut world, *it, &|it| it.lost = lost.then_some(0).into_iter().collect());
         }
         ClusterChange::Tagged(it, tagged) => worker(&mut world, *it, &|it| it.tags = gpu(*tagged)),
         ClusterChange::Zone(it, zone) => worker(&mut world, *it, &|it| it.zone = format!("zone-{zone}")),

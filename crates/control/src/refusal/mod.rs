@@ -1,11 +1,13 @@
 //! Errors for rejected commands, with their codes, messages and suggested next steps.
 
+mod advice;
+
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, FeatureLevel, MasterName, RaftId, Revision, SlotId, TopologyName,
     TopologyVersion, UnixMillis, WorkerIncarnation, WorkerName,
 };
-use squall_types::{Code, ComponentId, Retry, codes};
+use squall_types::{Code, ComponentId};
 
 use crate::{Phase, Step, Subject, TokenId};
 
@@ -460,143 +462,4 @@ impl std::fmt::Display for Others {
 
 fn seconds(earlier: &UnixMillis, later: &UnixMillis) -> u64 {
     later.since(*earlier).as_secs()
-}
-
-impl Refusal {
-    /// The refusal's code.
-    pub const fn code(&self) -> Code {
-        match self {
-            Self::UnknownTopology { .. } => codes::UNKNOWN_TOPOLOGY,
-            Self::UnknownWorker { .. } => codes::UNKNOWN_WORKER,
-            Self::UnknownComponent { .. } => codes::NO_SUCH_COMPONENT,
-            Self::RequestTooOld { .. } => codes::REQUEST_TOO_OLD,
-            Self::RequestFromTheFuture { .. } => codes::REQUEST_FROM_THE_FUTURE,
-            Self::NotAsExpected { .. } => codes::NOT_AS_EXPECTED,
-            Self::NotNow { .. } => codes::NOT_IN_THIS_PHASE,
-            Self::WaitNotOver { .. } => codes::WAIT_NOT_OVER,
-            Self::UnknownVersion { .. } => codes::UNKNOWN_VERSION,
-            Self::NameTaken(_) => codes::NAME_TAKEN,
-            Self::KeyGroupsChanged { .. } => codes::KEY_GROUPS_CHANGED,
-            Self::Unreadable { .. } => codes::UNREADABLE_TOPOLOGY,
-            Self::Invalid { .. } => codes::INVALID_TOPOLOGY,
-            Self::UnknownBlob(_) => codes::UNKNOWN_BLOB,
-            Self::BlobInUse { .. } => codes::BLOB_IN_USE,
-            Self::StaleAssignment { .. } => codes::STALE_ASSIGNMENT,
-            Self::Misfit { .. } => codes::ASSIGNMENT_MISFIT,
-            Self::StaleWorker { .. } => codes::STALE_WORKER,
-            Self::WorkerInUse { .. } => codes::WORKER_IN_USE,
-            Self::UnknownMaster(_) => codes::UNKNOWN_MASTER,
-            Self::Level { .. } | Self::NotYetKnown { .. } => codes::LEVEL_OUT_OF_REACH,
-            Self::UnknownToken(_) => codes::UNKNOWN_TOKEN,
-            Self::TokenTaken(_) => codes::TOKEN_TAKEN,
-            Self::TooMuch { .. } => codes::TOO_MUCH,
-            Self::NotNewer { .. } => codes::NOT_NEWER,
-            Self::Moving { .. } => codes::EXECUTORS_MOVING,
-            Self::Upgrading { .. } => codes::UPGRADE_UNDER_WAY,
-            Self::NoRoomBeside { .. } => codes::NO_ROOM_BESIDE,
-            Self::Overtaken { .. } => codes::STALE_ASSIGNMENT,
-            Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } | Self::TableUnreadable { .. } => {
-                codes::STATE_UNREADABLE
-            }
-        }
-    }
-
-    /// What to do about it.
-    pub const fn next_step(&self) -> &'static str {
-        match self {
-            Self::UnknownTopology { .. } => "check the name; `squall topologies` lists the topologies",
-            Self::UnknownWorker { .. } => "check the name; `squall workers` lists the workers",
-            Self::UnknownComponent { .. } => "check the name; `squall describe` lists the topology's components",
-            Self::RequestTooOld { .. } => {
-                "check whether the change was applied, and send a new request if not; if new requests fail too, \
-                 correct this machine's clock"
-            }
-            Self::RequestFromTheFuture { .. } => "synchronise the clocks of this machine and the masters, then retry",
-            Self::NotAsExpected { .. } => "review the current state, then retry with the current revision",
-            Self::NotNow { phase: Phase::Killed, .. } => "wait until the topology is removed, then submit it again",
-            Self::NotNow { .. } => "change the topology's state first; docs/concepts.md describes the lifecycle",
-            Self::WaitNotOver { .. } => "wait, or kill the topology again with a shorter wait",
-            Self::UnknownVersion { .. } => "choose a retained version; `squall versions` lists them",
-            Self::NameTaken(_) => {
-                "submit with --update to deploy a new version, or rename the topology in its source code"
-            }
-            Self::KeyGroupsChanged { .. } => "keep the number of key groups, or kill the topology and submit it again",
-            Self::Unreadable { .. } => "submit the output of running the topology's program with --describe",
-            Self::Invalid { .. } => "fix the topology; `squall explain` describes the problem's code",
-            Self::UnknownBlob(_) => "upload the package again, then submit",
-            Self::BlobInUse { .. } => "no action is needed: the package is deleted an hour after its last use",
-            Self::StaleAssignment { .. } | Self::Misfit { .. } => "no action is needed: the leader plans again",
-            Self::StaleWorker { .. } => {
-                "two daemons use this name and the newer one holds it: rename one of them, or stop the newer one \
-                 and restart the older one"
-            }
-            Self::WorkerInUse { .. } => "drain the worker, wait until its executors have moved, then forget it",
-            Self::UnknownMaster(_) => "specify a current member; `squall masters` lists them",
-            Self::Level { .. } | Self::NotYetKnown { .. } => {
-                "upgrade the older masters (`squall -o wide masters`); the leader then raises the level automatically"
-            }
-            Self::UnknownToken(_) => "check the ID; `squall tokens` lists the tokens",
-            Self::TokenTaken(_) => "request a new token",
-            Self::TooMuch { .. } => "stay within the limit; docs/concepts.md lists the limits",
-            Self::Moving { .. } => "retry in a few seconds, when the migration has finished or been cancelled",
-            Self::Upgrading { .. } => {
-                "wait for the upgrade to finish (`squall describe` shows its progress), or run `squall rollback` \
-                 to return to the old version now"
-            }
-            Self::NoRoomBeside { .. } => {
-                "free enough slots for the new version, start a worker, or replace the old version with \
-                 --in-place, which loses its keyed state"
-            }
-            Self::Overtaken { .. } => "retry the request",
-            Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } => {
-                "make the new version read the old state, rename the component, or replace the old version with \
-                 --in-place, which loses its keyed state"
-            }
-            Self::TableUnreadable { .. } => {
-                "store the new type in a table with a different name; declare with state_version that the new \
-                 version can read the old entries; or replace the old version with --in-place, which loses its \
-                 keyed state"
-            }
-            Self::NotNewer { .. } => "restart this master; if the error recurs, replace the master and report a bug",
-        }
-    }
-
-    /// Whether the same request may work later. One that may has not used its request id up.
-    pub const fn retry(&self) -> Retry {
-        match self {
-            Self::WaitNotOver { .. }
-            | Self::UnknownBlob(_)
-            | Self::BlobInUse { .. }
-            | Self::WorkerInUse { .. }
-            | Self::Level { .. }
-            | Self::NotYetKnown { .. }
-            | Self::Moving { .. }
-            | Self::Upgrading { .. }
-            | Self::NoRoomBeside { .. }
-            | Self::Overtaken { .. }
-            | Self::RequestFromTheFuture { .. }
-            | Self::UnknownMaster(_) => Retry::Later,
-            Self::UnknownTopology { .. }
-            | Self::UnknownWorker { .. }
-            | Self::UnknownComponent { .. }
-            | Self::RequestTooOld { .. }
-            | Self::NotAsExpected { .. }
-            | Self::NotNow { .. }
-            | Self::UnknownVersion { .. }
-            | Self::NameTaken(_)
-            | Self::KeyGroupsChanged { .. }
-            | Self::StateUnreadable { .. }
-            | Self::KeyedOtherwise { .. }
-            | Self::TableUnreadable { .. }
-            | Self::Unreadable { .. }
-            | Self::Invalid { .. }
-            | Self::StaleAssignment { .. }
-            | Self::Misfit { .. }
-            | Self::StaleWorker { .. }
-            | Self::UnknownToken(_)
-            | Self::TokenTaken(_)
-            | Self::TooMuch { .. }
-            | Self::NotNewer { .. } => Retry::No,
-        }
-    }
 }
