@@ -1,5 +1,6 @@
 //! The pure logic of the data path. It uses no I/O, clock or randomness: callers pass in times and seeds.
 
+pub mod admission;
 pub mod backoff;
 pub mod edges;
 pub mod fencing;

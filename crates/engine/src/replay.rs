@@ -1,5 +1,7 @@
 //! The retry queue behind the `Replay` spout: buffers rows until they are acked and schedules failed rows for replay.
 
+mod isolation;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -7,6 +9,10 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use crate::ledger::FailureKind;
+use isolation::Isolation;
+
+/// A row is blamed for a crash once it was lost alone this often. A single loss may have had another cause.
+const SOLO_LOSSES: u32 = 2;
 
 /// The maximum retry delay while draining.
 const HURRIED_NS: u64 = 1_000_000_000;
@@ -32,6 +38,12 @@ impl Default for ReplayPolicy {
 }
 
 impl ReplayPolicy {
+    /// Returns `true` if a row that was just lost must be replayed alone. The first two losses are retried in bulk.
+    fn isolates(&self, failures: u32) -> bool {
+        let from = self.max_failures.saturating_sub(SOLO_LOSSES).max(3).min(self.max_failures);
+        self.max_failures > 1 && failures >= from
+    }
+
     /// Nanoseconds until the next try, after `failures` failures (1 at least); `random` is uniform over all of `u64`.
     fn delay_ns(&self, failures: u32, random: u64) -> u64 {
         let doublings = failures.saturating_sub(1).min(63);
@@ -72,6 +84,7 @@ pub enum Verdict<Row> {
 struct Kept<Row> {
     row: Row,
     failures: u32,
+    solo_losses: u32,
     /// When it is to be emitted again; `None` while it is out.
     due_ns: Option<u64>,
 }
@@ -86,6 +99,7 @@ pub struct ReplayQueue<Row> {
     rows: HashMap<ReplayId, Kept<Row>, FixedState>,
     /// The waiting rows: exactly those with a `due_ns`.
     waiting: BTreeSet<(u64, ReplayId)>,
+    isolation: Isolation,
     next: ReplayId,
     /// The longest that a row may wait from now on, in nanoseconds.
     longest_ns: u64,
@@ -95,20 +109,28 @@ impl<Row> ReplayQueue<Row> {
     /// An empty queue.
     pub fn new(policy: ReplayPolicy) -> Self {
         let rows = HashMap::with_hasher(FixedState::default());
-        Self { policy, rows, waiting: BTreeSet::new(), next: ReplayId::default(), longest_ns: u64::MAX }
+        Self {
+            policy,
+            rows,
+            waiting: BTreeSet::new(),
+            isolation: Isolation::default(),
+            next: ReplayId::default(),
+            longest_ns: u64::MAX,
+        }
     }
 
     /// Keeps a row that is emitted now.
     pub fn keep(&mut self, row: Row) -> ReplayId {
         let id = self.next;
         self.next = ReplayId(id.0 + 1);
-        self.rows.insert(id, Kept { row, failures: 0, due_ns: None });
+        self.rows.insert(id, Kept { row, failures: 0, solo_losses: 0, due_ns: None });
         id
     }
 
     /// The row is processed: it is kept no longer, and handed back. `None` if it wasn't kept.
     pub fn acked(&mut self, id: ReplayId) -> Option<Row> {
         let kept = self.rows.remove(&id)?;
+        self.isolation.settle(id);
         if let Some(due_ns) = kept.due_ns {
             self.waiting.remove(&(due_ns, id));
         }
@@ -121,23 +143,53 @@ impl<Row> ReplayQueue<Row> {
         kept.failures = kept.failures.saturating_add(1);
         let failures = kept.failures;
         let may_retry = self.policy.max_failures == u32::MAX || failures < self.policy.max_failures;
-        if !may_retry {
+        let alone = self.isolation.settle(id);
+        let suspect = kind == FailureKind::Lost && self.policy.isolates(failures);
+        kept.solo_losses += u32::from(alone && suspect);
+        if !may_retry && (!suspect || kept.solo_losses >= SOLO_LOSSES) {
+            if alone {
+                self.end_isolation();
+            }
             let Kept { row, .. } = self.rows.remove(&id)?;
             return Some(Verdict::GiveUp { row, failures, last: kind });
         }
         let due_ns = now_ns.saturating_add(self.policy.delay_ns(failures, random).min(self.longest_ns));
         kept.due_ns = Some(due_ns);
-        self.waiting.insert((due_ns, id));
+        if suspect {
+            self.isolation.suspect(id, due_ns);
+        } else {
+            self.waiting.insert((due_ns, id));
+        }
+        if alone && kind == FailureKind::TimedOut {
+            // A bolt may be waiting for a full batch.
+            self.end_isolation();
+        }
         Some(Verdict::Retry { due_ns })
+    }
+
+    /// Returns the suspects to the ordinary queue.
+    fn end_isolation(&mut self) {
+        let suspects = self.isolation.end().into_iter();
+        self.waiting.extend(suspects.filter_map(|id| Some((self.rows.get(&id)?.due_ns?, id))));
+    }
+
+    /// Returns `true` while rows are replayed alone to find the cause of a crash. New rows must wait meanwhile.
+    pub fn is_isolating(&self) -> bool {
+        self.isolation.is_active()
+    }
+
+    fn in_flight(&self) -> usize {
+        self.rows.len() - self.waiting()
     }
 
     /// The row to emit again now, longest due first. It counts as out from here.
     pub fn due(&mut self, now_ns: u64) -> Option<(ReplayId, &Row)> {
-        let &(due_ns, id) = self.waiting.first()?;
-        if due_ns > now_ns {
-            return None;
-        }
-        self.waiting.pop_first();
+        let id = if self.is_isolating() {
+            self.isolation.take_due(self.in_flight(), now_ns)?
+        } else {
+            self.next_due().filter(|due_ns| *due_ns <= now_ns)?;
+            self.waiting.pop_first()?.1
+        };
         let kept = self.rows.get_mut(&id)?;
         kept.due_ns = None;
         Some((id, &kept.row))
@@ -146,6 +198,7 @@ impl<Row> ReplayQueue<Row> {
     /// Has all rows that wait handed out now, and those that fail from now on after a second at most, whatever the policy says: the end is near.
     pub fn hurry(&mut self, now_ns: u64) {
         self.longest_ns = HURRIED_NS;
+        self.isolation.hurry();
         let waiting = std::mem::take(&mut self.waiting);
         for (due_ns, id) in waiting {
             let due_ns = due_ns.min(now_ns);
@@ -159,6 +212,7 @@ impl<Row> ReplayQueue<Row> {
     /// Lets go of all rows, out or waiting, in the order in which they were kept: each with how often it has failed.
     pub fn release_all(&mut self) -> Vec<(Row, u32)> {
         self.waiting.clear();
+        self.isolation.end();
         let mut rows: Vec<_> = self.rows.drain().collect();
         rows.sort_unstable_by_key(|(id, _)| *id);
         rows.into_iter().map(|(_, kept)| (kept.row, kept.failures)).collect()
@@ -166,6 +220,9 @@ impl<Row> ReplayQueue<Row> {
 
     /// When [`due`](Self::due) has a row next, in nanoseconds.
     pub fn next_due(&self) -> Option<u64> {
+        if self.is_isolating() {
+            return self.isolation.next_due(self.in_flight());
+        }
         self.waiting.first().map(|&(due_ns, _)| due_ns)
     }
 
@@ -176,7 +233,7 @@ impl<Row> ReplayQueue<Row> {
 
     /// Rows that wait to be emitted again.
     pub fn waiting(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.isolation.waiting()
     }
 }
 

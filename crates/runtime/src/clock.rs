@@ -1,4 +1,4 @@
-//! The process's clock: nanoseconds since it was made, and the wall-clock time that belongs to them.
+//! A monotonic nanosecond clock that also maps its readings to wall-clock time.
 
 use squall_types::Timestamp;
 use tokio::time::{Duration, Instant};

@@ -1,24 +1,25 @@
-//! What runs a topology, or one slot's part of it, inside a process.
+//! Runs a topology, or one slot's part of it, inside a process.
 //!
-//! A topology's executors are dealt to cores; the tasks of one component on one core make a *lane*: one inbox, one asynchronous
-//! task, shared output buffers. Bolts whose input may stay on the core are *chained*: the lane hands them its batches by
-//! reference. Decisions (where a row goes, when a root is done, who may be chained) are the engine's; here are the loops that
-//! await, the threads, the metrics, and what joins a slot to the others of its topology ([`transport`]).
+//! Executors are spread over cores. The tasks of one component on one core form a *lane*, with one inbox, one tokio
+//! task and shared output buffers. A bolt whose input can stay on the core is *chained*: it reads its parent's output
+//! in place. Pure decisions live in the engine. This crate has the run loop, threads, metrics and the [`transport`]
+//! between slots.
 //!
-//! Invariants:
-//! - nothing is dropped: a full inbox stops its senders, up to the spout, also across slots; what a lost slot had is lost with it, and the
-//!   roots of it fail;
-//! - what user code panics with stays within its task; the task starts anew and its lane goes on;
-//! - every thread and every task is owned by the [`Slot`], which sees it end or says that it couldn't.
+//! A full inbox blocks its senders, back to the spout and across slots. Rows are lost only with a slot, and their roots
+//! then fail. A panic in user code restarts only its task. The [`Slot`] owns every thread and reports those that fail
+//! to stop.
 
 mod api;
 mod clock;
+mod control;
 pub mod harness;
+mod health;
 #[cfg(unix)]
 pub mod host;
 pub mod inbox;
 mod lane;
 pub mod metrics;
+mod output;
 mod panics;
 mod replay;
 mod slot;
@@ -27,15 +28,16 @@ mod token;
 pub mod transport;
 pub mod wire;
 
+#[doc(hidden)]
+pub use api::work::Work;
 pub use api::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Collector, ContextError, Declarer, EmitError, Emitter, Failure,
     Fencing, FencingToken, Logger, Next, Result, RouteError, Spout, SpoutCollector, SpoutContext, SpoutWaker,
     StreamHandle, TaskInfo,
 };
 pub use clock::Clock;
-#[doc(hidden)]
-pub use lane::Work;
-pub use lane::{AckBatch, CustomGrouping};
+pub use health::{Health, Issue};
+pub use output::{AckBatch, CustomGrouping};
 pub use replay::{DeadLetter, Replay, Undelivered};
 pub use slot::{
     Applied, Code, DeliveryStats, Fault, GroupingFactory, Injector, Instead, Look, Membership, Misread, Monitor,

@@ -1,4 +1,4 @@
-//! What is kept of a panic in user code: its message, its place, and a backtrace if one is asked for.
+//! Captures the message, location and backtrace of a panic in user code.
 
 use std::any::Any;
 use std::backtrace::{Backtrace, BacktraceStatus};

@@ -1,4 +1,4 @@
-//! Watching a slot row by row: what the test kit captures with.
+//! A hook that observes every row and root of a slot. The test kit uses it.
 
 use std::fmt::Debug;
 use std::sync::Arc;

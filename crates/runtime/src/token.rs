@@ -13,7 +13,7 @@ pub trait Notify: Send + Sync {
     fn notify(&self);
 }
 
-impl<T: crate::inbox::Parcel + Send> Notify for crate::inbox::Inbox<T> {
+impl<T: crate::inbox::Message + Send> Notify for crate::inbox::Inbox<T> {
     fn notify(&self) {
         Self::notify(self);
     }
@@ -31,7 +31,7 @@ pub(crate) struct Returned {
 
 /// What tokens have said.
 #[derive(Default)]
-pub(crate) struct Said {
+pub(crate) struct TokenUpdates {
     /// Tokens that came back, in order.
     pub returned: Vec<Returned>,
     /// Roots that get their whole timeout again. A set, so that tokens that say so often don't fill it.
@@ -40,28 +40,28 @@ pub(crate) struct Said {
 
 /// Where a lane's tokens come back to.
 pub struct Returns {
-    said: Mutex<Said>,
+    updates: Mutex<TokenUpdates>,
     lane: Arc<dyn Notify>,
 }
 
 impl Returns {
     /// Tokens come back to this lane.
     pub fn new(lane: Arc<dyn Notify>) -> Self {
-        Self { said: Mutex::default(), lane }
+        Self { updates: Mutex::default(), lane }
     }
 
     /// All that tokens have said since it was last taken.
-    pub(crate) fn take(&self) -> Said {
-        std::mem::take(&mut self.said.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn take(&self) -> TokenUpdates {
+        std::mem::take(&mut self.updates.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn put(&self, returned: Returned) {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner).returned.push(returned);
+        self.updates.lock().unwrap_or_else(PoisonError::into_inner).returned.push(returned);
         self.lane.notify();
     }
 
     fn extend(&self, roots: impl Iterator<Item = RootId>) {
-        self.said.lock().unwrap_or_else(PoisonError::into_inner).extended.extend(roots);
+        self.updates.lock().unwrap_or_else(PoisonError::into_inner).extended.extend(roots);
         self.lane.notify();
     }
 }

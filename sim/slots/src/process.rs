@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use squall_proto::internal;
-use squall_runtime::host::{Conduct, Part, Turn, Wanted};
+use squall_runtime::host::{Part, SlotController, Turn, Wanted};
 use squall_runtime::{Look, Membership, Options, Slot};
 use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, Placement, SlotId, SlotIncarnation, TopologyVersion,
@@ -94,8 +94,8 @@ impl Process {
         let (told, orders) = mpsc::unbounded_channel();
         let seen = Rc::new(RefCell::new(Seen::default()));
         let (oracle, lines, incarnation) = (parts.oracle.clone(), parts.lines.clone(), parts.incarnation);
-        let conduct = Conduct::default();
-        let host = Host { parts, number, address: address.clone(), seen: seen.clone(), conduct, spouts_end: false };
+        let controller = SlotController::default();
+        let host = Host { parts, number, address: address.clone(), seen: seen.clone(), controller, spouts_end: false };
         let task = tokio::task::spawn_local(host.run(orders));
         Self { number, incarnation, address, hung: false, oracle, lines, told, seen, task }
     }
@@ -125,7 +125,7 @@ struct Host {
     number: Number,
     address: String,
     seen: Rc<RefCell<Seen>>,
-    conduct: Conduct,
+    controller: SlotController,
     /// Its spouts are to end as soon as there is somebody to tell.
     spouts_end: bool,
 }
@@ -136,7 +136,7 @@ impl Host {
         loop {
             let over = tokio::select! {
                 biased;
-                happened = self.conduct.next() => match self.conduct.take(happened) {
+                happened = self.controller.next() => match self.controller.take(happened) {
                     Ok(Some(Turn::Runs { acceptor, .. })) => {
                         acceptor.into_iter().for_each(|door| self.lines().listen(&self.address, self.number, door));
                         false
@@ -173,7 +173,7 @@ impl Host {
             Told::Order(orders) => self.obey(*orders),
             Told::EndSpouts => self.spouts_end = true,
             Told::KillTask(which) => self.kill_task(which),
-            Told::Stop(drain) => return self.conduct.stop(drain).is_some(),
+            Told::Stop(drain) => return self.controller.stop(drain).is_some(),
         }
         false
     }
@@ -191,7 +191,7 @@ impl Host {
         });
         let placement = wanted.placement;
         self.parts.oracle.is_of(self.number, identity.program.version);
-        if self.conduct.want(Wanted { placement: placement.clone(), active: wanted.active, part }) {
+        if self.controller.want(Wanted { placement: placement.clone(), active: wanted.active, part }) {
             self.begin(&identity, placement);
         }
         self.seen.borrow_mut().identity = Some(identity);
@@ -218,17 +218,20 @@ impl Host {
             transport: lines.transport(&self.address),
         };
         let program = program(&Seat { oracle: oracle.clone(), process: self.number });
-        self.conduct.begin(placement, async move { Slot::join(&program, &options, membership).await });
+        self.controller.begin(placement, async move { Slot::join(&program, &options, membership).await });
     }
 
     fn look(&mut self) {
-        let beat = self.conduct.says();
+        let beat = self.controller.says();
         let mut seen = self.seen.borrow_mut();
         // Where it is found is known once others are let in.
-        let address =
-            if self.conduct.slot().is_some() || seen.version.is_some() { self.address.clone() } else { String::new() };
+        let address = if self.controller.slot().is_some() || seen.version.is_some() {
+            self.address.clone()
+        } else {
+            String::new()
+        };
         seen.beat = beat.map(|beat| internal::Beat { address, ..beat });
-        let (Some(slot), Some(placement)) = (self.conduct.slot(), self.conduct.placement()) else { return };
+        let (Some(slot), Some(placement)) = (self.controller.slot(), self.controller.placement()) else { return };
         if std::mem::take(&mut self.spouts_end) {
             slot.end_spouts();
         }
@@ -241,7 +244,7 @@ impl Host {
     }
 
     fn kill_task(&self, which: u64) {
-        let Some(slot) = self.conduct.slot() else { return };
+        let Some(slot) = self.controller.slot() else { return };
         let tasks: Vec<TaskId> = self.seen.borrow().executors.iter().flat_map(|it| it.tasks()).collect();
         if let Some(task) = usize::try_from(which % tasks.len().max(1) as u64).ok().and_then(|it| tasks.get(it)) {
             slot.kill_task(*task);

@@ -1,4 +1,4 @@
-//! What the ledger says: how a root ended, and the counts.
+//! The outcome of a root, and the ledger's counters.
 
 /// A root that is no longer pending. Each root that was opened and not withdrawn settles exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The bytes of a snapshot, version 1:
+//! The snapshot format, version 1:
 //!
 //! ```text
 //! magic "SQST" | version u16 | key group u16 | length of the body u64 | body | xxh3 of all before u64
@@ -6,7 +6,9 @@
 //! ```
 //!
 //! Fixed-size numbers are little-endian. Counts and the lengths before names, keys and values are LEB128. Tables without entries are left
-//! out. Keys and values are postcard's.
+//! out. Keys and values are encoded with postcard.
+//!
+//! Version 2 adds the number of an [`Encoding`] after each table's name. It is written only if a table needs it.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +17,17 @@ use squall_types::KeyGroup;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::StateError;
+use super::encoding::{self, Encoding};
 
 const MAGIC: [u8; 4] = *b"SQST";
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
 const HEADER: usize = 16;
 const CHECKSUM: usize = 8;
 
 /// One table's entries in one group, encoded: as they lie in a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct RawGroup {
+    pub(super) encoding: Encoding,
     entries: usize,
     bytes: Vec<u8>,
 }
@@ -41,15 +45,16 @@ struct Span {
 impl RawGroup {
     /// From entries in any order, keys all different.
     pub(super) fn of<'a, K: Serialize + 'a, V: Serialize + 'a>(
+        encoding: Encoding,
         entries: impl Iterator<Item = (&'a K, &'a V)>,
-    ) -> Result<Self, postcard::Error> {
+    ) -> Result<Self, encoding::Error> {
         let mut encoded = Vec::new();
         let mut spans = Vec::with_capacity(entries.size_hint().0);
         for (key, value) in entries {
             let start = encoded.len();
-            postcard::to_io(key, &mut encoded)?;
+            encoding.write(key, &mut encoded)?;
             let middle = encoded.len();
-            postcard::to_io(value, &mut encoded)?;
+            encoding.write(value, &mut encoded)?;
             spans.push(Span { prefix: prefix(&encoded[start..middle]), start, middle, end: encoded.len() });
         }
         let key = |span: &Span| &encoded[span.start..span.middle];
@@ -59,7 +64,7 @@ impl RawGroup {
             write_slice(&mut bytes, key(span));
             write_slice(&mut bytes, &encoded[span.middle..span.end]);
         }
-        Ok(Self { entries: spans.len(), bytes })
+        Ok(Self { encoding, entries: spans.len(), bytes })
     }
 
     pub(super) fn entries(&self) -> usize {
@@ -105,19 +110,24 @@ impl Snapshot {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let version = if self.tables.values().all(|raw| raw.encoding == Encoding::Postcard) { 1 } else { VERSION };
         let mut body = Vec::new();
         write_number(&mut body, self.tables.len());
         for (name, raw) in &self.tables {
             write_slice(&mut body, name.as_bytes());
+            if version > 1 {
+                write_number(&mut body, raw.encoding as usize);
+            }
             write_number(&mut body, raw.entries());
             body.extend(&raw.bytes);
         }
-        seal(VERSION, self.group, &body)
+        seal(version, self.group, &body)
     }
 
     /// Reads a snapshot of `group`. Any bytes may come in.
     pub(super) fn from_bytes(group: KeyGroup, bytes: &[u8]) -> Result<Self, StateError> {
-        let mut reader = Reader(open(group, bytes)?);
+        let (version, body) = open(group, bytes)?;
+        let mut reader = Reader(body);
         let mut tables = BTreeMap::new();
         let mut last: Option<String> = None;
         for _ in 0..reader.number()? {
@@ -125,7 +135,8 @@ impl Snapshot {
             if last.as_ref() >= Some(&name) {
                 return Err(StateError::Damaged);
             }
-            tables.insert(name.clone(), reader.group()?);
+            let encoding = if version > 1 { reader.encoding()? } else { Encoding::Postcard };
+            tables.insert(name.clone(), reader.group(encoding)?);
             last = Some(name);
         }
         if reader.0.is_empty() { Ok(Self { group, tables }) } else { Err(StateError::Damaged) }
@@ -144,15 +155,15 @@ pub(super) fn seal(version: u16, group: KeyGroup, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Checks header and checksum, and gives the body.
-fn open(group: KeyGroup, bytes: &[u8]) -> Result<&[u8], StateError> {
+/// Checks header and checksum, and returns the version and the body.
+fn open(group: KeyGroup, bytes: &[u8]) -> Result<(u16, &[u8]), StateError> {
     let found = bytes.len() as u64;
     let least = (HEADER + CHECKSUM) as u64;
     if bytes.is_empty() || !bytes.iter().zip(MAGIC).all(|(byte, magic)| *byte == magic) {
         return Err(StateError::NotASnapshot);
     }
-    let version = fixed(bytes, 4).map(u16::from_le_bytes).filter(|&version| version > VERSION);
-    if let Some(version) = version {
+    let version = fixed(bytes, 4).map_or(0, u16::from_le_bytes);
+    if version > VERSION {
         return Err(StateError::NewerVersion { found: version, supported: VERSION });
     }
     let length = fixed(bytes, 8).map_or(0, u64::from_le_bytes);
@@ -164,12 +175,12 @@ fn open(group: KeyGroup, bytes: &[u8]) -> Result<&[u8], StateError> {
         return Err(StateError::Trailing { extra: found - expected });
     }
     let (content, checksum) = bytes.split_at(bytes.len() - CHECKSUM);
-    if xxh3_64(content).to_le_bytes() != checksum || fixed(bytes, 4).map(u16::from_le_bytes) != Some(VERSION) {
+    if xxh3_64(content).to_le_bytes() != checksum || version == 0 {
         return Err(StateError::Damaged);
     }
     match fixed(bytes, 6).map(u16::from_le_bytes) {
         Some(number) if number != group.get() => Err(StateError::WrongGroup { expected: group.get(), found: number }),
-        _ => Ok(&content[HEADER..]),
+        _ => Ok((version, &content[HEADER..])),
     }
 }
 
@@ -219,7 +230,12 @@ impl<'a> Reader<'a> {
         Ok((self.slice()?, self.slice()?))
     }
 
-    fn group(&mut self) -> Result<RawGroup, StateError> {
+    fn encoding(&mut self) -> Result<Encoding, StateError> {
+        let number = self.number()?;
+        Encoding::ALL.into_iter().find(|encoding| *encoding as u64 == number).ok_or(StateError::Damaged)
+    }
+
+    fn group(&mut self, encoding: Encoding) -> Result<RawGroup, StateError> {
         let entries = usize::try_from(self.number()?).map_err(|_| StateError::Damaged)?;
         let all = self.0;
         let mut last = None;
@@ -229,6 +245,6 @@ impl<'a> Reader<'a> {
                 return Err(StateError::Damaged);
             }
         }
-        Ok(RawGroup { entries, bytes: all[..all.len() - self.0.len()].to_vec() })
+        Ok(RawGroup { encoding, entries, bytes: all[..all.len() - self.0.len()].to_vec() })
     }
 }

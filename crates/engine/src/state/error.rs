@@ -50,17 +50,16 @@ pub enum StateError {
     Entry {
         /// The table's name.
         table: String,
-        /// What the decoder said; nothing if bytes were left over or two keys came out equal.
-        #[source]
-        source: Option<postcard::Error>,
+        /// The decoder's error.
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A key or a value can't be serialized.
     #[error("an entry of state {table:?} can't be serialized")]
     Encode {
         /// The table's name.
         table: String,
-        /// What the encoder said.
-        source: postcard::Error,
+        /// The error from writing the entry or from reading it back.
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The component has fewer key groups.
     #[error("there is no key group {group}; the component has {groups}")]

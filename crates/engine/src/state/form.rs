@@ -21,6 +21,12 @@ fn form<T: DeserializeOwned>() -> Form {
     Form::new(&writer.words)
 }
 
+/// Returns `true` if `T` is built from primitives and collections only, so that it has no fields for serde to skip.
+pub(super) fn is_primitive<T: DeserializeOwned>() -> bool {
+    let mut tracer = Tracer::new(TracerConfig::default());
+    tracer.trace_type_once::<T>(&Samples::new()).is_ok() && tracer.registry_unchecked().is_empty()
+}
+
 struct Writer<'a> {
     registry: &'a Registry,
     /// The types that are being written: one that holds itself is named.

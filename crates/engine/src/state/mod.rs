@@ -6,6 +6,7 @@
 //! Rows that came over no keyed edge carry [`KeyGroup::NONE`]; they have a place of their own, which behaves like a group.
 
 mod codec;
+mod encoding;
 mod error;
 mod form;
 mod group_map;
@@ -134,6 +135,15 @@ impl StateStore {
             }
         }
         Ok(snapshot.to_bytes())
+    }
+
+    /// Checks that a snapshot of `group` could be taken and restored. Changes nothing.
+    ///
+    /// # Errors
+    /// Returns the error that [`snapshot`](Self::snapshot) or [`restore`](Self::restore) would return.
+    pub fn verify(&self, group: KeyGroup) -> Result<(), StateError> {
+        self.check(group)?;
+        self.tables.iter().try_for_each(|table| table.decode_erased(&table.encode(group)?).map(drop))
     }
 
     /// Replaces one key group of all tables from a snapshot. Unregistered tables stay encoded and are included in later

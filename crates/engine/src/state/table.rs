@@ -6,6 +6,8 @@ use std::ops::{Deref, DerefMut};
 use squall_types::KeyGroup;
 
 use super::codec::RawGroup;
+use super::encoding::{self, Encoding, fingerprint};
+use super::form::is_primitive;
 use super::{GroupMap, StateError, StateKey, StateValue};
 
 /// A table whose types only its handles know.
@@ -69,11 +71,22 @@ pub(super) struct Table<K, V> {
     groups: Vec<GroupMap<K, V>>,
     /// For rows that came over no keyed edge.
     unkeyed: GroupMap<K, V>,
+    /// Postcard is known to round-trip both types, so snapshots need no check.
+    primitive: bool,
 }
 
 impl<K: StateKey, V: StateValue> Table<K, V> {
     pub(super) fn new(name: &str, limit: u16, seed: u64) -> Self {
-        Self { name: name.to_owned(), seed, limit, base: 0, groups: Vec::new(), unkeyed: GroupMap::new(seed) }
+        let primitive = is_primitive::<K>() && is_primitive::<V>();
+        Self {
+            name: name.to_owned(),
+            primitive,
+            seed,
+            limit,
+            base: 0,
+            groups: Vec::new(),
+            unkeyed: GroupMap::new(seed),
+        }
     }
 
     #[inline]
@@ -120,29 +133,47 @@ impl<K: StateKey, V: StateValue> Table<K, V> {
     }
 
     pub(super) fn decode(&self, raw: &RawGroup) -> Result<GroupMap<K, V>, StateError> {
-        let refuse = |source| StateError::Entry { table: self.name.clone(), source };
+        self.read(raw).map_err(|source| StateError::Entry { table: self.name.clone(), source })
+    }
+
+    fn read(&self, raw: &RawGroup) -> Result<GroupMap<K, V>, encoding::Error> {
         let mut map = GroupMap::with_room(self.seed, raw.entries());
         for (key, value) in raw.iter() {
-            let key = whole(key).map_err(refuse)?;
-            let value = whole(value).map_err(refuse)?;
-            if map.insert(key, value).is_some() {
-                return Err(refuse(None));
+            if map.insert(raw.encoding.read(key)?, raw.encoding.read(value)?).is_some() {
+                return Err("two keys are equal after decoding".into());
             }
         }
         Ok(map)
     }
 
+    /// Encodes a group with the first encoding that reads it back unchanged.
+    ///
+    /// Some types change on purpose when they are read, for example through `skip_deserializing`. They get the last
+    /// encoding that can read them at all.
+    fn write(&self, group: KeyGroup) -> Result<RawGroup, encoding::Error> {
+        let entries = || self.existing(group).into_iter().flat_map(GroupMap::iter);
+        if self.primitive
+            && let Ok(raw) = RawGroup::of(Encoding::Postcard, entries())
+        {
+            return Ok(raw);
+        }
+        let original = fingerprint(entries())?;
+        let mut fallback = Err("no encoding fits".into());
+        for encoding in Encoding::ALL {
+            let attempt = RawGroup::of(encoding, entries()).and_then(|raw| Ok((self.read(&raw)?, raw)));
+            match attempt {
+                Ok((copy, raw)) if fingerprint(copy.iter()).is_ok_and(|copy| copy == original) => return Ok(raw),
+                // Postcard has no field names, so a difference may mean that it read the wrong field.
+                Ok(_) if encoding == Encoding::Postcard => {}
+                Ok((_, raw)) => fallback = Ok(raw),
+                Err(error) => fallback = fallback.or(Err(error)),
+            }
+        }
+        fallback
+    }
+
     pub(super) fn put(&mut self, group: KeyGroup, entries: GroupMap<K, V>) {
         *self.group(group) = entries;
-    }
-}
-
-/// Decodes a value that takes up all of the bytes.
-fn whole<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Option<postcard::Error>> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok(_) => Err(None),
-        Err(error) => Err(Some(error)),
     }
 }
 
@@ -168,8 +199,7 @@ impl<K: StateKey, V: StateValue> Erased for Table<K, V> {
     }
 
     fn encode(&self, group: KeyGroup) -> Result<RawGroup, StateError> {
-        let entries = self.existing(group).into_iter().flat_map(GroupMap::iter);
-        RawGroup::of(entries).map_err(|source| StateError::Encode { table: self.name.clone(), source })
+        self.write(group).map_err(|source| StateError::Encode { table: self.name.clone(), source })
     }
 
     fn decode_erased(&self, raw: &RawGroup) -> Result<Box<dyn Any>, StateError> {

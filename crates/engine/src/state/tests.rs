@@ -187,7 +187,7 @@ fn what_is_wrong_with_a_snapshot_is_told_and_nothing_is_changed() {
     let cases = [
         (Vec::new(), 2301),
         (b"no snapshot at all, but long enough".to_vec(), 2301),
-        (seal(2, group(2), b"\x00"), 2302),
+        (seal(3, group(2), b"\x00"), 2302),
         (good[..3].to_vec(), 2303),
         (good[..good.len() - 1].to_vec(), 2303),
         ([&good[..], b"x"].concat(), 2304),

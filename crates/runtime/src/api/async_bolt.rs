@@ -6,7 +6,7 @@ use std::pin::Pin;
 use squall_types::{IntoRow, OwnedTuple, TaskId, Timestamp};
 
 use super::{BoltContext, Declarer, Result};
-use crate::lane::Emits;
+use crate::output::Emits;
 
 /// A bolt that awaits I/O, with a bounded number of tuples in flight per executor.
 ///

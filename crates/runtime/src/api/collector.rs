@@ -6,7 +6,7 @@ use squall_engine::state::{GroupMap, StateHandle, StateKey, StateStore};
 use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp};
 
 use super::{EmitError, StreamHandle};
-use crate::lane::{NO_HEAD, Origin, Outputs, Run};
+use crate::output::{NO_HEAD, Origin, Outputs, Run};
 use crate::token::Token;
 
 /// Collects a bolt's output, anchors it to the input tuple, and provides access to keyed state.
@@ -117,7 +117,7 @@ impl Collector<'_> {
         // Only the first token counts as the tuple in metrics.
         let counts = !std::mem::replace(&mut self.row.kept, true);
         if counts && !anchors.is_empty() {
-            self.run.keep(self.row.source);
+            self.run.keep(self.row.source, &anchors);
         }
         let (run, task) = (&self.run, counts.then_some(self.row.source));
         Token::new(anchors, run.returns.clone(), run.node, task, run.began_ns)

@@ -10,6 +10,7 @@ mod error;
 mod fencing;
 mod spout;
 mod spout_collector;
+pub(crate) mod work;
 
 pub use async_bolt::{AsyncBolt, AsyncCollector};
 pub(crate) use async_bolt::{Boxed, DynAsyncBolt};

@@ -5,7 +5,7 @@ use squall_types::{Anchor, EdgeId, IntoRow, RootId, TaskId, Timestamp};
 
 use super::{EmitError, StreamHandle};
 use crate::clock::Clock;
-use crate::lane::{BATCH_BYTES, Emits, Heads, NO_HEAD, Origin, Outputs};
+use crate::output::{BATCH_BYTES, Emits, Heads, NO_HEAD, Origin, Outputs};
 
 /// Collects the rows and watermarks that a spout emits.
 pub struct SpoutCollector<'a, Id> {

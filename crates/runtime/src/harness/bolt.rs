@@ -9,9 +9,10 @@ use squall_types::{Anchor, Batch, Incarnation, KeyGroup, Route, Schema, TaskId, 
 
 use crate::api::{Bolt, Failure, TaskInfo};
 use crate::clock::Clock;
-use crate::inbox::{Bound, Inbox, Parcel, WakeReceiver};
-use crate::lane::{AckBatch, AckOut, AckRoutes, Chain, Intake, Node, Senders, Step, TaskCell};
+use crate::inbox::{Bound, Inbox, Message, WakeReceiver};
+use crate::lane::{Chain, Intake, Node, Step, TaskCell};
 use crate::metrics::{NodeMetrics, TaskMetrics, UserMetrics, UserSnapshot};
+use crate::output::{AckBatch, AckOut, AckRoutes, Senders};
 use crate::tap::Tap;
 use crate::token::Returns;
 use crate::transport::LaneNumber;

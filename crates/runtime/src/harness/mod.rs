@@ -11,7 +11,7 @@ use squall_engine::edges::EdgeIds;
 use squall_types::{Schema, TaskId};
 
 use crate::api::TaskInfo;
-use crate::lane::{OutStream, Outputs};
+use crate::output::{OutStream, Outputs};
 use crate::tap::Tap;
 
 pub use bolt::BoltDriver;

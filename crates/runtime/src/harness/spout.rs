@@ -7,8 +7,8 @@ use squall_types::{EdgeId, RootId, Timestamp};
 
 use crate::api::{Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
 use crate::clock::Clock;
-use crate::lane::{AckOut, AckRoutes, Emits, NO_HEAD, Origin, Outputs};
 use crate::metrics::{UserMetrics, UserSnapshot};
+use crate::output::{AckOut, AckRoutes, Emits, NO_HEAD, Origin, Outputs};
 use crate::tap::Tap;
 use crate::token::Notify;
 

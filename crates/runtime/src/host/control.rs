@@ -1,4 +1,4 @@
-//! The loop that speaks with the daemon and watches the topology.
+//! The event loop that talks to the worker and supervises the topology.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
-use super::conduct::{Conduct, Happened, Turn};
+use super::controller::{Happened, SlotController, Turn};
 use super::logs::Logs;
 use super::orders::Orders;
 use super::port::Port;
@@ -53,7 +53,7 @@ pub(super) struct Control<'a> {
     /// When the daemon said last that it hears a master, or the topology began.
     heard: Instant,
     began: Instant,
-    conduct: Conduct,
+    controller: SlotController,
     /// Where the daemon finds this slot, and since when that has been gone.
     socket: PathBuf,
     homeless: Option<Instant>,
@@ -92,7 +92,7 @@ impl<'a> Control<'a> {
             known: Known::default(),
             heard: Instant::now(),
             began: Instant::now(),
-            conduct: Conduct::default(),
+            controller: SlotController::default(),
             socket: folder.join(slot::SOCKET),
             homeless: None,
             monitor: None,
@@ -111,7 +111,7 @@ impl<'a> Control<'a> {
                 Ok(None) => {}
                 Ok(Some(ended)) => return Ok(ended),
                 Err(error) => {
-                    let beat = self.conduct.said(internal::Phase::Failed, &error.line());
+                    let beat = self.controller.said(internal::Phase::Failed, &error.line());
                     self.beat(beat);
                     self.last_words().await;
                     return Err(error);
@@ -127,7 +127,7 @@ impl<'a> Control<'a> {
             biased;
             _ = self.terminate.recv() => Event::Signal,
             Some(attached) = self.attached.recv() => Event::Attached(attached),
-            happened = self.conduct.next() => Event::Happened(happened),
+            happened = self.controller.next() => Event::Happened(happened),
             Some(said) = said => Event::Said(said.ok().flatten().and_then(|message| message.kind)),
             _ = self.beats.tick() => Event::Beat,
             _ = hangup.recv() => Event::Beat,
@@ -147,11 +147,11 @@ impl<'a> Control<'a> {
             Event::Said(Some(Down::Stop(stop))) => return Ok(self.stop(Duration::from_millis(stop.drain_ms))),
             // It is gone, or speaks of what this build doesn't know: it will be back, or say the rest again.
             Event::Said(None) => self.daemon = None,
-            Event::Happened(happened) => match self.conduct.take(happened)? {
+            Event::Happened(happened) => match self.controller.take(happened)? {
                 Some(Turn::Runs { acceptor, monitor }) => {
                     self.monitor = Some(monitor);
                     if let (Some(port), Some(acceptor)) = (&self.port, acceptor) {
-                        port.let_in(acceptor);
+                        port.set_acceptor(acceptor);
                     }
                 }
                 Some(Turn::Ended(ended)) => {
@@ -169,7 +169,7 @@ impl<'a> Control<'a> {
                 if self.beaten.is_multiple_of(STATS) {
                     self.tell_stats();
                 }
-                if self.conduct.waits() && self.began.elapsed() > FORGOTTEN {
+                if self.controller.waits() && self.began.elapsed() > FORGOTTEN {
                     return Err(HostError::Forgotten);
                 }
                 self.look_at_calls()?;
@@ -185,7 +185,7 @@ impl<'a> Control<'a> {
     /// Ends the process if a bolt's call in it doesn't return, where the topology says so.
     fn look_at_calls(&self) -> Result<(), HostError> {
         let limit = self.orders.as_ref().and_then(|orders| orders.topology.stuck_after);
-        let (Some(limit), Some(slot)) = (limit, self.conduct.slot()) else { return Ok(()) };
+        let (Some(limit), Some(slot)) = (limit, self.controller.slot()) else { return Ok(()) };
         match slot.longest_call() {
             Some((component, tasks, held)) if held > limit => Err(HostError::Stuck { component, tasks, held }),
             Some(_) | None => Ok(()),
@@ -195,7 +195,7 @@ impl<'a> Control<'a> {
     /// Whether the topology stops for want of a master. What is in flight isn't waited for: others may do its work already.
     fn is_isolated(&self) -> bool {
         let limit = self.orders.as_ref().and_then(|orders| orders.topology.isolated);
-        let isolated = self.conduct.runs() && limit.is_some_and(|limit| self.heard.elapsed() > limit);
+        let isolated = self.controller.runs() && limit.is_some_and(|limit| self.heard.elapsed() > limit);
         if isolated {
             let code = squall_types::codes::SLOT_ISOLATED;
             tracing::warn!(%code, "no master has been heard of for {:.1} s: the topology stops here", self.heard.elapsed().as_secs_f64());
@@ -210,7 +210,7 @@ impl<'a> Control<'a> {
             return false;
         }
         let since = *self.homeless.get_or_insert_with(Instant::now);
-        let homeless = since.elapsed() > HOMELESS && !self.conduct.ends();
+        let homeless = since.elapsed() > HOMELESS && !self.controller.ends();
         if homeless {
             let code = squall_types::codes::SLOT_HOMELESS;
             tracing::warn!(%code, socket = %self.socket.display(), "the slot's folder has been taken away, so no worker can find it: it ends");
@@ -232,7 +232,7 @@ impl<'a> Control<'a> {
         let orders = Orders::try_from(orders).map_err(HostError::Misfit)?;
         (self.logs.bytes, self.logs.files) = (orders.log_bytes, orders.log_files);
         self.known.are(orders.certificates.clone());
-        if self.conduct.want(orders.wanted.clone()) {
+        if self.controller.want(orders.wanted.clone()) {
             self.begin(&orders).await?;
         }
         self.orders = Some(orders);
@@ -252,7 +252,7 @@ impl<'a> Control<'a> {
         };
         let port = Port::open(&orders.listen, security).await.map_err(HostError::Port)?;
         self.address = format!("{}:{}", orders.advertised_host, port.number());
-        tracing::info!(topology = %orders.name, slot = %orders.own, life = %orders.incarnation, "starting");
+        tracing::info!(topology = %orders.name, slot = %orders.own, incarnation = %orders.incarnation, "starting");
         let membership = Membership {
             cluster: orders.cluster,
             topology: orders.name.clone(),
@@ -265,13 +265,13 @@ impl<'a> Control<'a> {
         // Whether it is to be active is known from the latest orders once it runs: spouts of one that isn't are never asked.
         let options = Options { active: false, ..Options::default() };
         let work = async move { Slot::join(&program, &options, membership).await };
-        self.conduct.begin(orders.wanted.placement.clone(), work);
+        self.controller.begin(orders.wanted.placement.clone(), work);
         Ok(())
     }
 
     /// Ends the topology. None: that takes a while.
     fn stop(&mut self, drain: Duration) -> Option<Ended> {
-        let ended = self.conduct.stop(drain);
+        let ended = self.controller.stop(drain);
         if ended.is_none() {
             self.tell();
         }
@@ -279,7 +279,7 @@ impl<'a> Control<'a> {
     }
 
     fn tell(&mut self) {
-        if let Some(beat) = self.conduct.says() {
+        if let Some(beat) = self.controller.says() {
             self.beat(beat);
         }
     }
@@ -297,7 +297,7 @@ impl<'a> Control<'a> {
 
     fn tell_stats(&mut self) {
         if let Some(monitor) = self.monitor.as_ref().filter(|_| self.greeted) {
-            let traffic = self.conduct.slot().map_or_else(Traffic::default, Slot::traffic);
+            let traffic = self.controller.slot().map_or_else(Traffic::default, Slot::traffic);
             let stats = stats::of(&monitor.totals(), traffic);
             self.say(Up::Stats(stats));
         }

@@ -1,4 +1,4 @@
-//! Why a process can't be a slot.
+//! Errors that end a slot process.
 
 use std::path::PathBuf;
 use std::time::Duration;

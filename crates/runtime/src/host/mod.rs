@@ -1,13 +1,11 @@
-//! A slot's process: a topology's program that runs as its worker's daemon says.
+//! Runs a topology's program as a slot process under a worker.
 //!
-//! The daemon starts the program with nothing but a private folder in its environment. There the program listens on a socket; who connects
-//! is the daemon, for the folder is its own. The daemon may go and come back: what runs goes on, and the newest stream counts.
-//!
-//! Invariants: one process a folder (it holds a lock there); the same orders again change nothing; the thread that speaks with the daemon
-//! runs no user code, so it is heard whatever the topology does.
+//! The worker passes a private directory in the environment. The process locks it and listens on a socket there. The
+//! topology keeps running while the worker restarts, and the newest connection wins. Orders are idempotent. The thread
+//! that talks to the worker runs no user code, so heartbeats continue whatever the topology does.
 
-mod conduct;
 mod control;
+mod controller;
 mod error;
 mod logs;
 mod orders;
@@ -24,7 +22,7 @@ use rustix::fs::FlockOperation;
 use squall_proto::slot;
 use squall_types::topology::Topology;
 
-pub use conduct::{Conduct, Happened, Part, Turn, Wanted};
+pub use controller::{Happened, Part, SlotController, Turn, Wanted};
 pub use error::HostError;
 
 use crate::Program;

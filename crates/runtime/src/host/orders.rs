@@ -1,4 +1,4 @@
-//! What the daemon wants, read.
+//! Parses and validates the worker's orders.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use squall_types::cluster::{ClusterId, Fingerprint, Revision, SlotId, SlotIncarn
 use squall_types::topology::Topology;
 
 use super::Misfit;
-use super::conduct::{Part, Wanted};
+use super::controller::{Part, Wanted};
 
 /// What a slot has to run, read and checked as far as it can be without the program.
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! The port where a slot answers other machines: slots of its topology, and who asks whether it lives.
+//! The TCP port on which a slot serves its peers and health checks.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +14,7 @@ use crate::transport::{Acceptor, Ask, Channel, Giving, Hello, Inbound, Welcome};
 pub(super) struct Port {
     /// User code runs elsewhere: a slow `execute` must not make this slot look dead to its peers.
     runtime: Option<Runtime>,
-    door: Arc<Door>,
+    acceptor: Arc<LateAcceptor>,
     security: Security,
     number: u16,
 }
@@ -25,8 +25,8 @@ impl Port {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).div_ceil(4);
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(threads).thread_name("squall-peers").enable_all().build()?;
-        let door = Arc::new(Door::default());
-        let (listen, shared, speaks) = (listen.to_owned(), door.clone(), security.clone());
+        let acceptor = Arc::new(LateAcceptor::default());
+        let (listen, shared, speaks) = (listen.to_owned(), acceptor.clone(), security.clone());
         let opened = runtime.spawn(async move {
             let listener = bind(&listen).await?;
             let number = listener.local_addr()?.port();
@@ -40,7 +40,7 @@ impl Port {
             Ok::<_, io::Error>(number)
         });
         let number = opened.await.map_err(io::Error::other)??;
-        Ok(Self { runtime: Some(runtime), door, security, number })
+        Ok(Self { runtime: Some(runtime), acceptor, security, number })
     }
 
     /// Its number.
@@ -55,9 +55,9 @@ impl Port {
     }
 
     /// Lets others in from now on.
-    pub(super) fn let_in(&self, acceptor: Arc<dyn Acceptor>) {
+    pub(super) fn set_acceptor(&self, acceptor: Arc<dyn Acceptor>) {
         // A slot is made once in a process's life.
-        let _ = self.door.0.set(acceptor);
+        let _ = self.acceptor.0.set(acceptor);
     }
 }
 
@@ -80,16 +80,16 @@ async fn bind(listen: &str) -> io::Result<TcpListener> {
 
 /// Lets nobody in before the topology runs.
 #[derive(Default)]
-struct Door(OnceLock<Arc<dyn Acceptor>>);
+struct LateAcceptor(OnceLock<Arc<dyn Acceptor>>);
 
-impl Door {
+impl LateAcceptor {
     fn acceptor(&self) -> Result<&Arc<dyn Acceptor>, Refusal> {
         // They ask again.
         self.0.get().ok_or(Refusal::NoSuchLane)
     }
 }
 
-impl Acceptor for Door {
+impl Acceptor for LateAcceptor {
     fn greet(&self, hello: &Hello) -> Result<Welcome, Refusal> {
         self.acceptor()?.greet(hello)
     }

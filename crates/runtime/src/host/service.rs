@@ -1,4 +1,4 @@
-//! The socket where the daemon is met.
+//! The Unix socket on which the worker connects to the slot.
 
 use std::io;
 use std::path::Path;

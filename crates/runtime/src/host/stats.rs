@@ -1,4 +1,4 @@
-//! What a slot's components have counted, as its daemon takes it.
+//! Converts a slot's metrics to the message that its worker expects.
 
 use prost::Message as _;
 use squall_proto::v1;

@@ -10,7 +10,7 @@ struct Rows {
     sender: (u16, u16),
 }
 
-impl Parcel for Rows {
+impl Message for Rows {
     fn rows(&self) -> usize {
         self.rows
     }
@@ -34,9 +34,9 @@ fn of(sender: (u16, u16), rows: usize) -> Rows {
 }
 
 fn done(inbox: &Inbox<Rows>) -> (u16, u16) {
-    let parcel = inbox.take().unwrap();
-    let (rows, sender) = (parcel.rows, parcel.sender);
-    inbox.done(rows, 0, parcel);
+    let message = inbox.take().unwrap();
+    let (rows, sender) = (message.rows, message.sender);
+    inbox.done(rows, 0, message);
     sender
 }
 
@@ -59,9 +59,9 @@ fn a_sender_with_nothing_here_passes_a_full_inbox_once() {
 fn what_is_being_worked_on_holds_its_credit_until_it_is_done() {
     let inbox = inbox();
     assert!(inbox.try_send(of((0, 0), 100), WakeReceiver::Now).is_ok());
-    let parcel = inbox.take().unwrap();
+    let message = inbox.take().unwrap();
     assert!(inbox.try_send(of((0, 0), 1), WakeReceiver::Now).is_err());
-    inbox.done(100, 0, parcel);
+    inbox.done(100, 0, message);
     assert!(inbox.try_send(of((0, 0), 1), WakeReceiver::Now).is_ok());
 }
 
@@ -75,8 +75,8 @@ fn a_parcel_over_the_bound_passes_alone() {
 #[test]
 fn an_inbox_that_is_held_or_left_gives_back_what_it_is_sent() {
     let inbox = Inbox::<Rows>::held();
-    let (waker, parcel) = (Waker::noop(), of((0, 0), 1));
-    let mut waiting = Box::pin(inbox.room_for(Size::of(&parcel)));
+    let (waker, message) = (Waker::noop(), of((0, 0), 1));
+    let mut waiting = Box::pin(inbox.room_for(Size::of(&message)));
     assert!(waiting.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
     assert_eq!(inbox.try_send(of((0, 0), 1), WakeReceiver::Now), Err(of((0, 0), 1)));
     assert_eq!(inbox.push(of((0, 0), 1), WakeReceiver::Now), Err(of((0, 0), 1)));
@@ -114,9 +114,9 @@ fn what_was_queued_in_an_inbox_that_is_left_is_counted() {
     for rows in [1, 50, 7] {
         assert!(inbox.try_send(of((0, 0), rows), WakeReceiver::Now).is_ok());
     }
-    let parcel = inbox.take().unwrap();
+    let message = inbox.take().unwrap();
     assert_eq!(inbox.leave(), 57);
-    inbox.done(1, 0, parcel);
+    inbox.done(1, 0, message);
     assert!(inbox.is_left() && inbox.take().is_none());
     assert_eq!(inbox.leave(), 0);
 }
@@ -165,7 +165,7 @@ fn as_many_buffers_come_back_as_full_batches_fit_the_bound() {
 #[derive(Debug, Default)]
 struct Load(Option<Arc<()>>, usize);
 
-impl Parcel for Load {
+impl Message for Load {
     fn rows(&self) -> usize {
         1
     }

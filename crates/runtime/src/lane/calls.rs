@@ -1,6 +1,6 @@
-//! For how long an asynchronous lane's calls have been under way: whoever waits for something that never comes is found by it.
+//! Tracks the age of an asynchronous lane's oldest call, to detect calls that hang.
 //!
-//! While the lane itself waits, for room to emit or for a task to start again, its calls can't go on: that time isn't theirs.
+//! Time that the lane spends blocked or in restart backoff does not count.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ impl Calls {
     /// A call begins. Its number.
     pub fn begin(&mut self, now_ns: u64, metrics: &NodeMetrics) -> u64 {
         self.began.push_back(Some(now_ns.saturating_sub(self.paused_ns)));
-        self.tell(metrics);
+        self.publish(metrics);
         self.first + self.began.len() as u64 - 1
     }
 
@@ -33,7 +33,7 @@ impl Calls {
             self.began.pop_front();
             self.first += 1;
         }
-        self.tell(metrics);
+        self.publish(metrics);
     }
 
     /// The lane waits: until it says for how long it has, no call is under way.
@@ -42,12 +42,12 @@ impl Calls {
     }
 
     /// The lane has waited for so long.
-    pub fn go_on(&mut self, waited_ns: u64, metrics: &NodeMetrics) {
+    pub fn resume(&mut self, waited_ns: u64, metrics: &NodeMetrics) {
         self.paused_ns += waited_ns;
-        self.tell(metrics);
+        self.publish(metrics);
     }
 
-    fn tell(&self, metrics: &NodeMetrics) {
+    fn publish(&self, metrics: &NodeMetrics) {
         let oldest = self.began.front().copied().flatten();
         // 0 says that there is none.
         metrics.set_call_since(oldest.map_or(0, |began| began.saturating_add(self.paused_ns).max(1)));
@@ -78,7 +78,7 @@ mod tests {
         let first = calls.begin(10, &metrics);
         calls.pause(&metrics);
         assert_eq!(metrics.call_since(), None);
-        calls.go_on(500, &metrics);
+        calls.resume(500, &metrics);
         assert_eq!(metrics.call_since(), Some(510));
         calls.begin(600, &metrics);
         calls.end(first, &metrics);

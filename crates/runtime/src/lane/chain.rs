@@ -7,19 +7,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use squall_types::{Batch, Mark, OwnedTuple, Schema, TaskId, Timestamp};
+use squall_types::{Batch, KeyGroup, Mark, OwnedTuple, Schema, TaskId, Timestamp};
 
-use super::acks::AckOut;
-use super::control::Control;
 use super::node::{Node, Stretch, TaskCell};
-use super::run::Run;
-use super::senders::Senders;
-use super::target::{Blocked, FlushPolicy};
-use super::ways::{Follower, Moving, Ways};
-use super::work::{Places, Rows};
+use crate::api::work::{Places, Rows};
 use crate::api::{Failure, TaskInfo};
 use crate::clock::Clock;
+use crate::control::Control;
+use crate::health::{Health, Stage};
 use crate::inbox::WakeReceiver;
+use crate::output::acks::AckOut;
+use crate::output::routing::{Moving, RouteSubscriber, RoutingTable};
+use crate::output::run::Run;
+use crate::output::senders::Senders;
+use crate::output::target::{Blocked, FlushPolicy};
 use crate::token::Returns;
 
 /// One of the head's inputs.
@@ -65,7 +66,7 @@ pub struct Chain {
     intakes: Vec<Intake>,
     batch: Option<Batch>,
     /// Where tasks are to be found, in a slot that isn't alone.
-    ways: Option<Follower>,
+    routing: Option<RouteSubscriber>,
     /// Tasks that a change has moved, by the ways that were taken last; `None` once that was asked for.
     moving: Option<Arc<Moving>>,
     /// When the step before ended: the next one's beginning.
@@ -93,7 +94,7 @@ impl Chain {
             acks,
             intakes,
             batch: None,
-            ways: None,
+            routing: None,
             moving: None,
             last_ns: 0,
             sent_ns: 0,
@@ -104,49 +105,49 @@ impl Chain {
 
     /// Follows changes of where tasks are.
     #[must_use]
-    pub fn following(mut self, follower: Follower, ways: &Ways) -> Self {
-        self.ways = Some(follower);
-        self.learn_moving(ways);
+    pub fn following(mut self, subscriber: RouteSubscriber, routing: &RoutingTable) -> Self {
+        self.routing = Some(subscriber);
+        self.learn_moving(routing);
         self
     }
 
-    fn learn_moving(&mut self, ways: &Ways) {
+    fn learn_moving(&mut self, routing: &RoutingTable) {
         // That a change is over is heard from who sends.
-        if !ways.moving.tasks.is_empty() {
-            self.moving = Some(ways.moving.clone());
+        if !routing.moving.tasks.is_empty() {
+            self.moving = Some(routing.moving.clone());
         }
     }
 
     /// The tasks that are on the move by the ways that hold now, if these are others than when this was last asked.
     pub fn newly_moving(&mut self) -> Option<Arc<Moving>> {
-        self.follow_ways();
+        self.refresh_routes();
         self.moving.take()
     }
 
     /// Takes the ways that hold now: what is filled for a task goes where the task is.
     #[inline]
-    pub fn follow_ways(&mut self) {
-        if let Some(ways) = self.ways.as_mut().and_then(Follower::newer) {
-            self.take_ways(&ways);
+    pub fn refresh_routes(&mut self) {
+        if let Some(routing) = self.routing.as_mut().and_then(RouteSubscriber::newer) {
+            self.apply_routes(&routing);
         }
     }
 
     #[cold]
-    fn take_ways(&mut self, ways: &Ways) {
-        self.nodes.iter_mut().for_each(|node| node.reroute(ways, self.last_ns, &mut self.acks));
-        self.learn_moving(ways);
-        self.acks.reroute(ways.acks.clone());
-        if let Some(follower) = &self.ways {
-            follower.follow();
+    fn apply_routes(&mut self, routing: &RoutingTable) {
+        self.nodes.iter_mut().for_each(|node| node.reroute(routing, self.last_ns, &mut self.acks));
+        self.learn_moving(routing);
+        self.acks.reroute(routing.acks.clone());
+        if let Some(subscriber) = &self.routing {
+            subscriber.follow();
         }
     }
 
     /// Returns once tasks are to be found elsewhere; never in a slot that is alone.
-    pub fn turned(&self) -> impl Future<Output = ()> + Send + use<> {
-        let turned = self.ways.as_ref().map(Follower::turned);
+    pub fn routes_changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let routes_changed = self.routing.as_ref().map(RouteSubscriber::routes_changed);
         async move {
-            match turned {
-                Some(turned) => turned.await,
+            match routes_changed {
+                Some(routes_changed) => routes_changed.await,
                 None => std::future::pending().await,
             }
         }
@@ -215,10 +216,12 @@ impl Chain {
         Some(batch)
     }
 
-    /// What a head row has cost since the batch began, with everything that the chain made of it; `None` without rows, and
-    /// under simulated time, where work takes none and shuffles would else take every bolt for an infinitely fast one.
-    pub fn head_row_cost_ns(&self, rows: usize) -> Option<u32> {
-        (rows > 0 && self.spent_ns > 0).then(|| u32::try_from(self.spent_ns / rows as u64).unwrap_or(u32::MAX).max(1))
+    /// Returns the cost per head row of the current batch so far, including the chained bolts.
+    ///
+    /// Returns `None` if no time has passed, as under simulated time, where every bolt would seem infinitely fast.
+    pub fn head_row_cost_ns(&self) -> Option<u32> {
+        let cost = self.spent_ns.checked_div(self.nodes[0].cursor as u64)?;
+        (self.batch.is_some() && self.spent_ns > 0).then(|| u32::try_from(cost).unwrap_or(u32::MAX).max(1))
     }
 
     fn rows_left(&self, node: usize) -> usize {
@@ -251,28 +254,42 @@ impl Chain {
         let node = &mut self.nodes[node];
         node.metrics.run_ends(self.last_ns);
         node.route(self.last_ns, &mut self.acks, false);
-        node.book(spent, Some(self.sent_ns), self.last_ns);
+        node.record(spent, Some(self.sent_ns), self.last_ns);
         match stretch {
             Stretch::Restarting(until) => {
-                self.settle_done();
+                self.settle_finished();
                 Step::Restarting(until)
             }
             Stretch::Done | Stretch::Full => Step::Ran,
         }
     }
 
-    /// A task waits to start again: what is known of the rows before it isn't kept waiting. Where other bolts are chained behind the
-    /// head, they may still have rows of these.
-    fn settle_done(&mut self) {
-        if let [head] = &*self.nodes {
-            self.run.heads.settle_before(head.cursor, &mut self.acks);
-            self.acks.touch(self.last_ns);
+    /// Acks or fails the head rows that no node has work left for, without waiting for the rest of the batch.
+    #[cold]
+    pub fn settle_finished(&mut self) {
+        let mut finished = vec![true; self.run.heads.anchors.len()];
+        let unread = self.nodes[0].cursor..self.nodes[0].cursor + self.rows_left(0);
+        let chained = self.nodes.iter().zip(&self.parents).filter_map(|(node, parent)| {
+            let (parent, stream) = (*parent)?;
+            self.nodes[parent].outputs.streams[stream].heads.get(node.cursor..)
+        });
+        for head in chained.flatten().map(|head| *head as usize).chain(unread) {
+            if let Some(finished) = finished.get_mut(head) {
+                *finished = false;
+            }
         }
+        self.run.heads.settle_some(&finished, &mut self.acks);
+        self.acks.touch(self.last_ns);
+    }
+
+    /// Tells the spouts whose tuples the lane has begun to hold that it is waiting for more.
+    pub fn request_more(&mut self) {
+        self.run.take_held_spouts().for_each(|spout| self.acks.demand(spout));
     }
 
     /// The chain is done with what a node appended: sends on what also leaves, and makes room.
     fn retire(&mut self, node: usize) {
-        let chained = |stream: &super::outputs::OutStream| stream.rows > 0 && !stream.chained.is_empty();
+        let chained = |stream: &crate::output::outputs::OutStream| stream.rows > 0 && !stream.chained.is_empty();
         if !self.nodes[node].outputs.streams.iter().any(chained) {
             return;
         }
@@ -349,7 +366,7 @@ impl Chain {
         self.last_ns = self.run.clock.now_ns();
         let node = &mut self.nodes[node];
         node.route(self.last_ns, &mut self.acks, false);
-        node.book(self.last_ns - began, None, self.last_ns);
+        node.record(self.last_ns - began, None, self.last_ns);
     }
 
     /// Puts a mark on every edge that leaves, behind everything. All that came before has been flushed.
@@ -418,9 +435,24 @@ impl Chain {
         })
     }
 
-    /// A task of one of its bolts.
-    pub fn task_mut(&mut self, task: TaskId) -> Option<&mut TaskCell> {
-        self.nodes.iter_mut().flat_map(|node| &mut node.tasks).find(|cell| cell.info.task == task)
+    /// Returns the node of a synchronous bolt's task, and the task's index there.
+    pub fn find(&mut self, task: TaskId) -> Option<(&mut Node, usize)> {
+        self.nodes
+            .iter_mut()
+            .find_map(|node| node.tasks.iter().position(|cell| cell.info.task == task).map(|index| (node, index)))
+    }
+
+    /// Returns the key groups in which a task has state.
+    pub fn held_groups(&mut self, task: TaskId) -> BTreeSet<KeyGroup> {
+        self.find(task).map(|(node, index)| node.tasks[index].state().held_groups()).unwrap_or_default()
+    }
+
+    /// Cleans up and removes a bolt's task that has moved away.
+    pub fn release(&mut self, task: TaskId, health: &Health) {
+        if let Some((node, index)) = self.find(task) {
+            let _call = health.enter(&node.component, Stage::Cleanup);
+            node.release(index);
+        }
     }
 
     /// Whether all tasks of its bolts have been let go.

@@ -1,15 +1,15 @@
-//! What a lane's senders have said of event time, and of barriers.
+//! Merges the watermarks and barriers of a lane's senders.
 
 use squall_engine::marks::{Barriers, Watermarks};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::{Mark, TaskId, Timestamp};
 
 use super::chain::Chain;
-use super::ways::Moving;
+use crate::output::routing::Moving;
 
 /// Whose marks count on one input.
 #[derive(Clone, Debug, Default)]
-pub struct Voices {
+pub struct WatermarkSources {
     /// Lanes of this slot that were there when the lane was made: one voice each.
     pub lanes: usize,
     /// Tasks that run elsewhere, ascending: one voice each, for who sends for which of them may change.
@@ -61,14 +61,14 @@ impl Speaker {
 #[derive(Debug)]
 struct Counted {
     first: usize,
-    voices: Voices,
+    sources: WatermarkSources,
     /// By the voices' tasks.
     speakers: Vec<Speaker>,
 }
 
 impl Counted {
-    fn voice_of(&self, at: usize) -> usize {
-        self.first + self.voices.lanes + at
+    fn source_of(&self, at: usize) -> usize {
+        self.first + self.sources.lanes + at
     }
 }
 
@@ -89,19 +89,19 @@ pub struct Marks {
 
 impl Marks {
     /// Counts the voices of each input; `None` for an input that marks don't cross.
-    pub fn new(inputs: Vec<Option<Voices>>) -> Self {
+    pub fn new(inputs: Vec<Option<WatermarkSources>>) -> Self {
         let mut total = 0;
-        let mut count = |voices: Voices| {
+        let mut count = |sources: WatermarkSources| {
             let first = total;
-            total += voices.lanes + voices.tasks.len();
-            Counted { first, speakers: voices.tasks.iter().map(|_| Speaker::default()).collect(), voices }
+            total += sources.lanes + sources.tasks.len();
+            Counted { first, speakers: sources.tasks.iter().map(|_| Speaker::default()).collect(), sources }
         };
-        let inputs = inputs.into_iter().map(|voices| voices.map(&mut count)).collect();
+        let inputs = inputs.into_iter().map(|sources| sources.map(&mut count)).collect();
         Self { watermarks: Watermarks::new(total), barriers: Barriers::new(total), inputs }
     }
 
     /// A batch's mark has come, from a sender that the chain knows. Returns the mark to pass on, if all have now got so far.
-    pub fn hear(&mut self, chain: &mut Chain, (input, sender): (u16, u16), mark: Mark) -> Option<Mark> {
+    pub fn receive(&mut self, chain: &mut Chain, (input, sender): (u16, u16), mark: Mark) -> Option<Mark> {
         // Who has followed the same ways before this mark was sent may have sent rows past whoever spoke here.
         if let Some(moving) = chain.newly_moving() {
             self.moves(&moving);
@@ -115,7 +115,7 @@ impl Marks {
     /// These tasks are on the move: what new places say of them waits.
     pub fn moves(&mut self, moving: &Moving) {
         for counted in self.inputs.iter_mut().flatten() {
-            for (task, speaker) in counted.voices.tasks.iter().zip(&mut counted.speakers) {
+            for (task, speaker) in counted.sources.tasks.iter().zip(&mut counted.speakers) {
                 if speaker.change < moving.change && moving.tasks.contains(task) {
                     speaker.change = moving.change;
                     speaker.next.get_or_insert_default();
@@ -128,12 +128,12 @@ impl Marks {
     pub fn left(&mut self, task: TaskId) -> Option<Mark> {
         let mut rises = None;
         for counted in self.inputs.iter_mut().flatten() {
-            let Ok(at) = counted.voices.tasks.binary_search(&task) else { continue };
+            let Ok(at) = counted.sources.tasks.binary_search(&task) else { continue };
             let Some(Next(said)) = counted.speakers[at].next.take() else { continue };
             // What both places have said holds, so whoever speaks next for the task goes on from it.
             counted.speakers[at].latest = None;
-            let voice = counted.voice_of(at);
-            rises = said.and_then(|to| self.watermarks.advance(voice, to)).or(rises);
+            let source = counted.source_of(at);
+            rises = said.and_then(|to| self.watermarks.advance(source, to)).or(rises);
         }
         rises.map(Mark::Watermark)
     }
@@ -144,37 +144,37 @@ impl Marks {
     /// each sender, but it is no consistent cut yet.
     pub fn advance(&mut self, input: u16, sender: u16, tasks: &[TaskId], mark: Mark) -> Option<Mark> {
         let counted = self.inputs[usize::from(input)].as_mut()?;
-        if usize::from(sender) < counted.voices.lanes {
-            let voice = counted.first + usize::from(sender);
+        if usize::from(sender) < counted.sources.lanes {
+            let source = counted.first + usize::from(sender);
             return match mark {
-                Mark::Watermark(to) => self.watermarks.advance(voice, to).map(Mark::Watermark),
-                Mark::Barrier(number) => self.barriers.arrive(voice, number).then_some(mark),
+                Mark::Watermark(to) => self.watermarks.advance(source, to).map(Mark::Watermark),
+                Mark::Barrier(number) => self.barriers.arrive(source, number).then_some(mark),
                 Mark::Ended(_) | Mark::Left(_) => None,
             };
         }
-        let mut voices = Vec::with_capacity(tasks.len());
-        for at in tasks.iter().filter_map(|task| counted.voices.tasks.binary_search(task).ok()) {
-            let voice = counted.voice_of(at);
+        let mut sources = Vec::with_capacity(tasks.len());
+        for at in tasks.iter().filter_map(|task| counted.sources.tasks.binary_search(task).ok()) {
+            let source = counted.source_of(at);
             match (counted.speakers[at].word_of(sender), mark) {
                 (Word::Counts { anew }, _) => {
                     if anew {
-                        self.watermarks.restart(voice);
+                        self.watermarks.restart(source);
                     }
-                    voices.push(voice);
+                    sources.push(source);
                 }
                 (Word::Waits, Mark::Watermark(to)) => {
                     let said = counted.speakers[at].next.get_or_insert_default();
                     said.0 = said.0.max(Some(to));
                 }
-                (Word::Waits, _) => voices.push(voice),
+                (Word::Waits, _) => sources.push(source),
                 (Word::Late, _) => {}
             }
         }
         match mark {
-            Mark::Watermark(to) => self.watermarks.advance_all(voices, to).map(Mark::Watermark),
+            Mark::Watermark(to) => self.watermarks.advance_all(sources, to).map(Mark::Watermark),
             Mark::Barrier(number) => {
                 let passes =
-                    voices.into_iter().map(|voice| self.barriers.arrive(voice, number)).fold(false, |a, b| a | b);
+                    sources.into_iter().map(|source| self.barriers.arrive(source, number)).fold(false, |a, b| a | b);
                 passes.then_some(mark)
             }
             Mark::Ended(_) | Mark::Left(_) => None,
@@ -200,7 +200,7 @@ mod tests {
 
     /// A lane here, and tasks 3 and 4 elsewhere, on the second of two inputs; the first closes a cycle.
     fn marks() -> Marks {
-        Marks::new(vec![None, Some(Voices { lanes: 1, tasks: vec![task(3), task(4)] })])
+        Marks::new(vec![None, Some(WatermarkSources { lanes: 1, tasks: vec![task(3), task(4)] })])
     }
 
     #[test]
@@ -264,7 +264,7 @@ mod tests {
     #[derive(Default)]
     struct Move {
         /// What is on its way from the old lane, and from the new one.
-        ways: [VecDeque<Parcel>; 2],
+        routing: [VecDeque<Message>; 2],
         /// The marks that the two have sent.
         said: [i64; 2],
         /// What the old lane had said when it began to speak for 4 alone.
@@ -274,7 +274,7 @@ mod tests {
         watermark: i64,
     }
 
-    enum Parcel {
+    enum Message {
         Row(i64),
         Mark(&'static str, i64),
         Left,
@@ -285,22 +285,22 @@ mod tests {
         fn step(&mut self, marks: &mut Marks, what: u8, by: i64) -> Result<(), TestCaseError> {
             let moved = self.until.unwrap_or(self.said[0]);
             match what {
-                0 if !self.left => self.ways[0].push_back(Parcel::Row(moved + by)),
-                1 => self.ways[0].push_back(Parcel::Row(self.said[0] + by)),
+                0 if !self.left => self.routing[0].push_back(Message::Row(moved + by)),
+                1 => self.routing[0].push_back(Message::Row(self.said[0] + by)),
                 2 => {
                     self.said[0] += by;
                     let name = if self.until.is_some() { "old, for 4" } else { "old, for both" };
-                    self.ways[0].push_back(Parcel::Mark(name, self.said[0]));
+                    self.routing[0].push_back(Message::Mark(name, self.said[0]));
                 }
                 3 => _ = self.until.get_or_insert(self.said[0]),
-                4 if self.until.is_some() => self.ways[1].push_back(Parcel::Row(moved.max(self.said[1]) + by)),
+                4 if self.until.is_some() => self.routing[1].push_back(Message::Row(moved.max(self.said[1]) + by)),
                 5 if self.until.is_some() => {
                     self.said[1] += by;
-                    self.ways[1].push_back(Parcel::Mark("new, for 3", self.said[1]));
+                    self.routing[1].push_back(Message::Mark("new, for 3", self.said[1]));
                 }
                 6 if self.until.is_some() && !self.left => {
                     self.left = true;
-                    self.ways[0].push_back(Parcel::Left);
+                    self.routing[0].push_back(Message::Left);
                 }
                 7 | 8 => return self.arrives(marks, usize::from(what - 7)),
                 _ => {}
@@ -309,18 +309,18 @@ mod tests {
         }
 
         fn arrives(&mut self, marks: &mut Marks, way: usize) -> Result<(), TestCaseError> {
-            let Some(parcel) = self.ways[way].pop_front() else { return Ok(()) };
+            let Some(message) = self.routing[way].pop_front() else { return Ok(()) };
             // Whoever moves tasks has everybody know before it sends by other ways; that the receiver knows early does no harm.
             if self.until.is_some() {
                 marks.moves(&moving(1, &[3]));
             }
-            let rises = match parcel {
-                Parcel::Row(at) => {
+            let rises = match message {
+                Message::Row(at) => {
                     prop_assert!(at >= self.watermark, "a row of {} comes behind {}", at, self.watermark);
                     None
                 }
-                Parcel::Left => marks.left(task(3)),
-                Parcel::Mark(name, at) => {
+                Message::Left => marks.left(task(3)),
+                Message::Mark(name, at) => {
                     let known = self.numbers.iter().position(|it| *it == name).unwrap_or(self.numbers.len());
                     self.numbers.extend((known == self.numbers.len()).then_some(name));
                     let tasks: &[u16] = match name {
@@ -346,7 +346,7 @@ mod tests {
             steps in prop::collection::vec((0..9u8, 1..5i64), 0..120),
             last in 0..2usize,
         ) {
-            let mut marks = Marks::new(vec![Some(Voices { lanes: 0, tasks: vec![task(3), task(4)] })]);
+            let mut marks = Marks::new(vec![Some(WatermarkSources { lanes: 0, tasks: vec![task(3), task(4)] })]);
             let mut history = Move::default();
             for (what, by) in steps {
                 history.step(&mut marks, what, by)?;
@@ -355,7 +355,7 @@ mod tests {
                 history.step(&mut marks, what, by)?;
             }
             for way in [last, 1 - last] {
-                while !history.ways[way].is_empty() {
+                while !history.routing[way].is_empty() {
                     history.arrives(&mut marks, way)?;
                 }
             }

@@ -1,55 +1,36 @@
-//! Lanes: what runs the tasks of one component on one core, and the chain of bolts behind them.
+//! Lanes. A lane runs one component's tasks on one core, together with the bolts chained behind them.
+//!
+//! [`Lane`] is the run loop. Its [`Head`] supplies the work: spouts, a synchronous bolt or an asynchronous bolt.
 
-mod acks;
-mod async_lane;
-mod bolt_lane;
+mod async_bolt;
+mod bolt;
 mod calls;
 mod chain;
-mod control;
-mod desk;
-mod edge;
-mod emits;
-mod heads;
-mod leaving;
+mod driver;
+mod input;
+mod mailbox;
 mod marks;
-mod moving;
 mod node;
-mod outputs;
 mod room;
-mod router;
-mod run;
-mod scatter;
-mod senders;
+mod spout;
 mod spout_cell;
-mod spout_lane;
 mod spout_run;
-mod target;
+mod spout_task;
 #[cfg(test)]
 mod tests;
 mod threaded_spout;
-mod ways;
-mod work;
+mod transfer;
 
-pub use acks::AckBatch;
-pub(crate) use acks::{AckOut, AckRoutes};
-pub(crate) use async_lane::{AsyncFactory, AsyncLane, AsyncParts, AsyncTask, prepare as prepare_async};
-pub(crate) use bolt_lane::{BoltLane, Tick};
+pub(crate) use async_bolt::{AsyncFactory, AsyncHead};
+pub(crate) use bolt::BoltHead;
 pub(crate) use chain::{Chain, Intake, Step};
-pub(crate) use control::{Control, Phase};
-pub(crate) use desk::{Copied, Copying, Desk, Order, Said};
-pub(crate) use edge::{Edge, Subscribed};
-pub(crate) use emits::{Emits, Emitted};
-pub(crate) use heads::{Heads, NO_HEAD};
-pub(crate) use leaving::Shifts;
-pub(crate) use marks::{Marks, Voices};
+pub(crate) use driver::{Head, Lane, Tick};
+pub(crate) use input::BatchInput;
+pub(crate) use mailbox::{LaneCommand, LaneEvent, Mailbox, SnapshotRequest};
+pub(crate) use marks::{Marks, WatermarkSources};
 pub(crate) use node::{BoltFactory, Node, TaskCell};
-pub(crate) use outputs::{BATCH_BYTES, Origin, OutStream, Outputs};
-pub use router::CustomGrouping;
-pub(crate) use router::Router;
-pub(crate) use run::Run;
-pub(crate) use senders::Senders;
-pub(crate) use spout_cell::{Due, MakeSpout, SpoutCell, SpoutParts, SpoutTask};
-pub(crate) use spout_lane::{SpoutLane, TREES};
+pub(crate) use spout::{SpoutHead, TREES};
+pub(crate) use spout_cell::{Due, SpoutCell};
+pub(crate) use spout_task::{MakeSpout, SpoutParts, SpoutTask};
 pub(crate) use threaded_spout::{Owner, ThreadedSpout};
-pub(crate) use ways::{Follower, Moving, Names, Signpost, Way, Ways};
-pub use work::Work;
+pub(crate) use transfer::{STATE_NOT_MOVABLE, Transfer};

@@ -1,4 +1,4 @@
-//! The tasks of one bolt in one lane, and what they emit.
+//! Runs one bolt's tasks in a lane, and restarts them after a panic.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,15 +8,15 @@ use squall_engine::backoff::RestartPolicy;
 use squall_engine::state::StateStore;
 use squall_types::{ComponentId, Timestamp, Tuple};
 
-use super::acks::AckOut;
-use super::outputs::{BATCH, Outputs};
-use super::run::Run;
-use super::target::{Blocked, FlushPolicy};
-use super::ways::Ways;
-use super::work::{Failed, Rows, RunCounts, Work};
+use crate::api::work::{Failed, Rows, RunCounts, Work};
 use crate::api::{Bolt, BoltContext, Collector, Failure, Row, TaskInfo};
 use crate::clock::Clock;
 use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::output::acks::AckOut;
+use crate::output::outputs::{BATCH, Outputs};
+use crate::output::routing::RoutingTable;
+use crate::output::run::Run;
+use crate::output::target::{Blocked, FlushPolicy};
 
 /// Makes a bolt, for each task and for each start.
 pub type BoltFactory = Arc<dyn Fn() -> Box<dyn Bolt> + Send + Sync>;
@@ -77,14 +77,14 @@ pub enum Stretch {
 
 /// Whether a task's failure is one that its operator is to see: the first, and then few enough for a log to bear however
 /// many there are.
-fn is_said(failures: u64) -> bool {
+fn should_log(failures: u64) -> bool {
     const EVERY: u64 = 1_000;
     failures == 1 || failures.is_multiple_of(EVERY)
 }
 
 /// A bolt in a lane.
 pub struct Node {
-    component: ComponentId,
+    pub component: ComponentId,
     pub tasks: Vec<TaskCell>,
     pub outputs: Outputs,
     pub metrics: Arc<NodeMetrics>,
@@ -97,6 +97,10 @@ pub struct Node {
     restarting: usize,
     /// What a row costs, in nanoseconds: a moving average, 0 while unknown.
     pub row_cost_ns: u64,
+    /// The most rows to execute between two clock readings.
+    max_stretch: usize,
+    /// A tick has emitted rows to chained bolts since the node last executed a row.
+    tick_emitted: bool,
 }
 
 impl Node {
@@ -120,7 +124,20 @@ impl Node {
             cursor: 0,
             restarting: 0,
             row_cost_ns: 0,
+            max_stretch: BATCH,
+            tick_emitted: false,
         }
+    }
+
+    /// Shortens the stretches of a blocking bolt. It can turn slow at any row, and no acks leave during a stretch.
+    pub fn set_blocking(&mut self) {
+        self.max_stretch = 16;
+    }
+
+    /// Returns `true` if the node can tick in the middle of a batch. Its tasks must be running, and its ticks must not
+    /// keep the chained bolts so busy that the batch never advances.
+    pub fn can_tick_in_batch(&self) -> bool {
+        self.restarting == 0 && !self.tick_emitted
     }
 
     /// Prepares all tasks.
@@ -148,7 +165,7 @@ impl Node {
         const STRETCH_NS: u64 = 100_000;
         match self.row_cost_ns {
             0 => 1,
-            cost => usize::try_from(STRETCH_NS / cost).unwrap_or(BATCH).clamp(1, BATCH),
+            cost => usize::try_from(STRETCH_NS / cost).unwrap_or(BATCH).clamp(1, self.max_stretch),
         }
     }
 
@@ -157,6 +174,7 @@ impl Node {
         if let Some(until) = self.restart(&run.clock, run.began_ns) {
             return Stretch::Restarting(until);
         }
+        self.tick_emitted = false;
         let end = rows.rows.min(self.cursor + self.stretch_rows());
         run.node = self.index;
         run.more.clear();
@@ -223,22 +241,22 @@ impl Node {
         let failure = failed.failure.or(emitted);
         run.heads.fail(failed.head, failure.as_ref().map(|failure| failure.said().into()));
         if let Some(failure) = failure {
-            self.keep_error_aside(task, &failure, false, &run.clock);
+            self.record_error_untimed(task, &failure, false, &run.clock);
         }
     }
 
     /// Keeps an error of the run under way, which isn't blamed for the time that it takes to write down a backtrace.
-    fn keep_error_aside(&self, task: usize, failure: &Failure, panic: bool, clock: &Clock) {
+    fn record_error_untimed(&self, task: usize, failure: &Failure, panic: bool, clock: &Clock) {
         let in_run = self.metrics.running_since().is_some();
         self.metrics.run_ends(clock.now_ns());
-        self.keep_error(task, failure, panic);
+        self.record_error(task, failure, panic);
         if in_run {
             self.metrics.run_begins(clock.now_ns());
         }
     }
 
     /// Counts an error of a task, and keeps it.
-    pub fn keep_error(&self, task: usize, failure: &Failure, panic: bool) {
+    pub fn record_error(&self, task: usize, failure: &Failure, panic: bool) {
         let (what, backtrace) = (failure.said(), failure.backtrace());
         let failures = {
             let mut metrics = self.metrics.tasks();
@@ -255,7 +273,7 @@ impl Node {
         let (component, task) = (&self.component, self.outputs.task_ids[task].get());
         if panic {
             tracing::error!(%component, task, error = what, "a task panicked");
-        } else if is_said(failures) {
+        } else if should_log(failures) {
             tracing::warn!(%component, task, error = what, failures, "a tuple failed");
         } else {
             tracing::debug!(%component, task, error = what, failures, "a tuple failed");
@@ -265,20 +283,20 @@ impl Node {
     /// A task panicked: it starts again, at once or after a while. Returns when, in that case.
     #[cold]
     fn panicked(&mut self, task: usize, failure: &Failure, clock: &Clock) -> Option<u64> {
-        self.keep_error_aside(task, failure, true, clock);
-        self.start_anew(task);
+        self.record_error_untimed(task, failure, true, clock);
+        self.reset(task);
         let now_ns = clock.now_ns();
         let cell = &mut self.tasks[task];
         cell.restart_at = Some(now_ns + cell.restart.after_panic(now_ns));
         self.restart(clock, now_ns)
     }
 
-    fn start_anew(&mut self, task: usize) {
+    fn reset(&mut self, task: usize) {
         if let Some(factory) = &self.factory {
             // Dropping the broken instance, or making the new one, may panic too: both are the user's code.
             let made = catch_unwind(AssertUnwindSafe(|| self.tasks[task].bolt = factory()));
             if let Err(panic) = made {
-                self.keep_error(task, &crate::panics::take_failure(&*panic), true);
+                self.record_error(task, &crate::panics::take_failure(&*panic), true);
             }
         }
         let cell = &mut self.tasks[task];
@@ -302,7 +320,7 @@ impl Node {
                 prepared.is_err().then(|| now_ns + cell.restart.after_panic(now_ns).max(RestartPolicy::FIRST_NS));
             match prepared {
                 Ok(()) => self.restarting -= 1,
-                Err(failure) => self.keep_error(task, &failure, false),
+                Err(failure) => self.record_error(task, &failure, false),
             }
         }
         self.tasks.iter().filter_map(|cell| cell.restart_at).min()
@@ -313,13 +331,18 @@ impl Node {
         if self.tasks[task].gone {
             return;
         }
-        self.start_anew(task);
+        self.reset(task);
         let _ = self.restart(clock, clock.now_ns());
     }
 
     /// Gives every task a tick.
     pub fn tick(&mut self, run: &mut Run, acks: &mut AckOut) {
+        let chained_rows = |outputs: &Outputs| -> u32 {
+            outputs.streams.iter().filter(|stream| !stream.chained.is_empty()).map(|stream| stream.rows).sum()
+        };
+        let before = chained_rows(&self.outputs);
         self.call_all(run, acks, Bolt::tick);
+        self.tick_emitted = chained_rows(&self.outputs) > before;
     }
 
     /// Tells every task that the watermark has risen.
@@ -351,7 +374,7 @@ impl Node {
                     let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
                     if let Some(failure) = result.err().or(emitted) {
                         self.outputs.withdraw(acks);
-                        self.keep_error(task, &failure, false);
+                        self.record_error(task, &failure, false);
                         self.metrics.tasks()[task].errors.outside += 1;
                     } else {
                         self.tasks[task].run.emitted += (self.outputs.appended - before) as u64;
@@ -387,10 +410,10 @@ impl Node {
 
     /// Tasks are elsewhere from now on.
     #[cold]
-    pub fn reroute(&mut self, ways: &Ways, now_ns: u64, acks: &mut AckOut) {
+    pub fn reroute(&mut self, routing: &RoutingTable, now_ns: u64, acks: &mut AckOut) {
         // Only streams of a single task wait to be routed.
         let mut transferred = 0;
-        self.outputs.reroute(ways, now_ns, acks, |_, copies| transferred += copies);
+        self.outputs.reroute(routing, now_ns, acks, |_, copies| transferred += copies);
         if transferred > 0 {
             self.metrics.tasks()[0].transferred += transferred;
         }
@@ -405,12 +428,12 @@ impl Node {
         let streams = self.outputs.streams.iter_mut();
         let misrouted: Vec<_> = streams.flat_map(|stream| std::mem::take(&mut stream.misrouted)).collect();
         for (task, error) in misrouted {
-            self.keep_error(usize::from(task), &Failure::from(error), false);
+            self.record_error(usize::from(task), &Failure::from(error), false);
         }
     }
 
     /// Books a stretch that took `spent_ns`; the rows' batch was handed over at `sent_ns`.
-    pub fn book(&mut self, spent_ns: u64, sent_ns: Option<u64>, now_ns: u64) {
+    pub fn record(&mut self, spent_ns: u64, sent_ns: Option<u64>, now_ns: u64) {
         let rows: u64 = self.tasks.iter().map(|cell| cell.run.rows).sum();
         let per_row = spent_ns / rows.max(1);
         if rows > 0 {
@@ -440,7 +463,7 @@ impl Node {
         for task in (0..self.tasks.len()).filter(|task| !self.tasks[*task].gone).collect::<Vec<_>>() {
             let bolt = &mut *self.tasks[task].bolt;
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| bolt.cleanup())) {
-                self.keep_error(task, &crate::panics::take_failure(&*panic), true);
+                self.record_error(task, &crate::panics::take_failure(&*panic), true);
             }
         }
     }
@@ -457,7 +480,7 @@ impl Bolt for Gone {
 
 impl Node {
     /// Ends a task that goes on elsewhere. Tuples that it still keeps fail.
-    pub fn let_go(&mut self, task: usize) {
+    pub fn release(&mut self, task: usize) {
         let ended = catch_unwind(AssertUnwindSafe(|| self.tasks[task].bolt.cleanup()));
         let cell = &mut self.tasks[task];
         self.restarting -= usize::from(cell.restart_at.take().is_some());
@@ -466,7 +489,7 @@ impl Node {
         // Dropping it is the user's code too.
         let dropped = catch_unwind(AssertUnwindSafe(|| drop(bolt)));
         for panic in [ended.err(), dropped.err()].into_iter().flatten() {
-            self.keep_error(task, &crate::panics::take_failure(&*panic), true);
+            self.record_error(task, &crate::panics::take_failure(&*panic), true);
         }
     }
 

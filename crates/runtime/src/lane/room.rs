@@ -1,6 +1,6 @@
-//! How many rows a spout is asked for at a time.
+//! Sizes a spout's batches from the size of its rows.
 
-use super::outputs::{BATCH, BATCH_BYTES};
+use crate::output::outputs::{BATCH, BATCH_BYTES};
 
 /// The rows that a batch may have: a full one while rows are small, fewer once their bytes would go over the bound.
 #[derive(Clone, Copy, Debug)]

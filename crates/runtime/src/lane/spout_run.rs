@@ -1,4 +1,4 @@
-//! What a spout task did since its figures were last written.
+//! Counters that a spout task accumulates between two metric updates.
 
 use crate::metrics::{Errors, Latency};
 

@@ -16,25 +16,25 @@ use squall_types::{
     Anchor, Batch, ComponentId, EdgeId, Incarnation, Mark, RootId, Schema, Sequence, TaskId, Timestamp, Tuple, Value,
 };
 
-use super::acks::{AckBatch, AckOut, AckRoutes};
-use super::bolt_lane::BoltLane;
 use super::chain::{Chain, Intake};
-use super::control::{Control, Phase};
-use super::desk::Desk;
-use super::edge::{Edge, Subscribed};
-use super::heads::{Heads, NO_HEAD};
-use super::leaving::Shifts;
-use super::marks::{Marks, Voices};
+use super::mailbox::Mailbox;
+use super::marks::{Marks, WatermarkSources};
 use super::node::{Node, TaskCell};
-use super::outputs::{BATCH, Origin, OutStream, Outputs};
-use super::router::Router;
-use super::senders::Senders;
-use super::target::FlushPolicy;
-use super::ways::{Names, Way, Ways};
+use super::transfer::Transfer;
+use super::{BatchInput, BoltHead, Lane};
 use crate::api::{Bolt, Collector, Result, StreamHandle, TaskInfo};
 use crate::clock::Clock;
+use crate::control::{Control, Phase};
 use crate::inbox::{Bound, Inbox, WakeReceiver};
 use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::output::acks::{AckBatch, AckOut, AckRoutes};
+use crate::output::edge::{Edge, Subscribed};
+use crate::output::heads::{Heads, NO_HEAD};
+use crate::output::outputs::{BATCH, Origin, OutStream, Outputs};
+use crate::output::router::Router;
+use crate::output::routing::{Destination, Names, RoutingTable};
+use crate::output::senders::Senders;
+use crate::output::target::FlushPolicy;
 use crate::token::{Notify, Returns};
 use crate::transport::LaneNumber;
 
@@ -110,26 +110,31 @@ fn a_branch_below_a_head_cancels_once_it_is_acked() {
 /// An edge to a single task, whose inbox takes a batch at a time.
 fn edge() -> (Edge, Arc<Inbox<Batch>>) {
     let inbox = Arc::new(Inbox::new(Bound { rows: 1, ..Bound::DEFAULT }));
-    (edge_to(&ways(&[(2, &inbox, 0)]), Router::Global, &[2]), inbox)
+    (edge_to(&routing(&[(2, &inbox, 0)]), Router::Global, &[2]), inbox)
 }
 
 /// Ways to these tasks: their inboxes, and their places there.
-fn ways(to: &[(u16, &Arc<Inbox<Batch>>, u16)]) -> Ways {
-    let mut ways = Ways::new(9, [false, false].into(), AckRoutes::new(Vec::new(), 9));
+fn routing(to: &[(u16, &Arc<Inbox<Batch>>, u16)]) -> RoutingTable {
+    let mut routing = RoutingTable::new(9, [false, false].into(), AckRoutes::new(Vec::new(), 9));
     for (task, inbox, at) in to {
         let shared = to.iter().filter(|(_, other, _)| Arc::ptr_eq(inbox, other)).count() > 1;
-        let way =
-            Way { inbox: (*inbox).clone(), at: *at, shared, nearness: Nearness::Cluster, names: Names::default() };
-        ways.set(TaskId::new(*task), way);
+        let way = Destination {
+            inbox: (*inbox).clone(),
+            at: *at,
+            shared,
+            nearness: Nearness::Cluster,
+            names: Names::default(),
+        };
+        routing.set(TaskId::new(*task), way);
     }
-    ways
+    routing
 }
 
-fn edge_to(ways: &Ways, router: Router, tasks: &[u16]) -> Edge {
-    edge_of(&[1], ways, router, tasks)
+fn edge_to(routing: &RoutingTable, router: Router, tasks: &[u16]) -> Edge {
+    edge_of(&[1], routing, router, tasks)
 }
 
-fn edge_of(sources: &[u16], ways: &Ways, router: Router, tasks: &[u16]) -> Edge {
+fn edge_of(sources: &[u16], routing: &RoutingTable, router: Router, tasks: &[u16]) -> Edge {
     let subscribed = Subscribed {
         component: 1,
         input: 0,
@@ -141,7 +146,7 @@ fn edge_of(sources: &[u16], ways: &Ways, router: Router, tasks: &[u16]) -> Edge 
         sources: sources.iter().map(|task| TaskId::new(*task)).collect(),
         feedback: None,
     };
-    Edge::new(router, subscribed, ways)
+    Edge::new(router, subscribed, routing)
 }
 
 fn outputs() -> (Outputs, Arc<Inbox<Batch>>) {
@@ -297,16 +302,10 @@ async fn a_barrier_leaves_a_chain_behind_the_rows_before_it_once_every_sender_ha
     let control = Arc::new(Control::new(1));
     control.enlist(inbox.clone());
     control.set_phase(Phase::Active);
-    let desk = Arc::new(Desk::new(LaneNumber(0), inbox.clone(), tokio::sync::mpsc::unbounded_channel().0));
-    let lane = BoltLane::new(
-        chain,
-        inbox.clone(),
-        Marks::new(vec![Some(Voices { lanes: 2, tasks: Vec::new() })]),
-        Vec::new(),
-        control.clone(),
-        vec![false],
-        Shifts::new(desk, BTreeSet::new()),
-    );
+    let mailbox = Arc::new(Mailbox::new(LaneNumber(0), inbox.clone(), tokio::sync::mpsc::unbounded_channel().0));
+    let marks = Marks::new(vec![Some(WatermarkSources { lanes: 2, tasks: Vec::new() })]);
+    let head = BoltHead(BatchInput::new(inbox.clone(), marks, vec![false]));
+    let lane = Lane::new(head, chain, control.clone(), Vec::new(), Transfer::new(mailbox, BTreeSet::new()));
     let lane = tokio::spawn(lane.run());
     let barrier = Some(Mark::Barrier(7));
     for batch in [numbers(0, 1, barrier), numbers(1, 2, None), numbers(1, 3, barrier), numbers(0, 4, None)] {
@@ -344,14 +343,14 @@ fn outputs_over(edge: Edge) -> Outputs {
 #[test]
 fn rows_for_a_task_that_is_nowhere_wait_and_go_where_it_turns_up() {
     let (here, there) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
-    let mut outputs = outputs_over(edge_to(&ways(&[(2, &here, 0)]), Router::All, &[2, 3]));
+    let mut outputs = outputs_over(edge_to(&routing(&[(2, &here, 0)]), Router::All, &[2, 3]));
     let (mut acks, _) = acks();
     append(&mut outputs, 3);
     outputs.route(1, &mut acks, false, |_, _| ());
     let blocked = outputs.flush(1, FlushPolicy::All, |_, _| ()).expect("nobody takes what is for task 3");
     assert_eq!(sent(&here), (vec![0, 1, 2], vec![0, 0, 0], None));
-    let turned = ways(&[(2, &here, 0), (4, &there, 0), (3, &there, 1)]);
-    outputs.reroute(&turned, 2, &mut acks, |_, _| ());
+    let routes_changed = routing(&[(2, &here, 0), (4, &there, 0), (3, &there, 1)]);
+    outputs.reroute(&routes_changed, 2, &mut acks, |_, _| ());
     assert!(!blocked.inbox.is_left(), "whoever turns the signpost lets them go");
     assert!(outputs.flush(2, FlushPolicy::All, |_, _| ()).is_none());
     assert_eq!(sent(&there), (vec![0, 1, 2], vec![1, 1, 1], None));
@@ -361,12 +360,12 @@ fn rows_for_a_task_that_is_nowhere_wait_and_go_where_it_turns_up() {
 #[test]
 fn rows_filled_for_a_task_that_is_lost_are_dealt_to_others_by_a_shuffle() {
     let (one, two) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
-    let both = ways(&[(2, &one, 0), (3, &two, 0)]);
+    let both = routing(&[(2, &one, 0), (3, &two, 0)]);
     let mut outputs = outputs_over(edge_to(&both, Router::Shuffle(Dealer::new(1)), &[2, 3]));
     let (mut acks, _) = acks();
     append(&mut outputs, 6);
     outputs.route(1, &mut acks, false, |_, _| ());
-    outputs.reroute(&ways(&[(3, &two, 0)]), 2, &mut acks, |_, _| ());
+    outputs.reroute(&routing(&[(3, &two, 0)]), 2, &mut acks, |_, _| ());
     append(&mut outputs, 2);
     outputs.route(3, &mut acks, false, |_, _| ());
     assert!(outputs.flush(3, FlushPolicy::All, |_, _| ()).is_none());
@@ -386,7 +385,7 @@ fn rows_filled_for_a_task_that_is_lost_are_dealt_to_others_by_a_shuffle() {
 fn what_a_full_inbox_does_not_take_goes_to_a_shuffles_other_task_and_its_mark_stays() {
     let small = || Arc::new(Inbox::new(Bound { rows: 4, ..Bound::DEFAULT }));
     let (one, two) = (small(), small());
-    let both = ways(&[(2, &one, 0), (3, &two, 7)]);
+    let both = routing(&[(2, &one, 0), (3, &two, 7)]);
     let mut outputs = outputs_over(edge_of(&[1, 4], &both, Router::Shuffle(Dealer::new(1)), &[2, 3]));
     let emit = |outputs: &mut Outputs, rows: usize| {
         append(outputs, rows);
@@ -417,7 +416,7 @@ fn what_a_full_inbox_does_not_take_goes_to_a_shuffles_other_task_and_its_mark_st
 fn a_sender_is_not_woken_for_room_in_which_nothing_that_waits_can_leave() {
     let small = || Arc::new(Inbox::new(Bound { rows: 4, ..Bound::DEFAULT }));
     let inboxes = [small(), small()];
-    let both = ways(&[(2, &inboxes[0], 0), (3, &inboxes[1], 0)]);
+    let both = routing(&[(2, &inboxes[0], 0), (3, &inboxes[1], 0)]);
     let mut outputs = outputs_over(edge_of(&[1, 4], &both, Router::Shuffle(Dealer::new(1)), &[2, 3]));
     for _ in 0..3 {
         append(&mut outputs, 2);
@@ -441,14 +440,14 @@ fn a_sender_is_not_woken_for_room_in_which_nothing_that_waits_can_leave() {
 #[test]
 fn rows_that_wait_for_the_only_receiver_leave_when_there_are_two() {
     let (one, two) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
-    let alone = ways(&[(2, &one, 0)]);
+    let alone = routing(&[(2, &one, 0)]);
     let mut outputs = outputs_over(edge_to(&alone, Router::Shuffle(Dealer::new(1)), &[2, 3]));
     let (mut acks, _) = acks();
     append(&mut outputs, 3);
     let mut copies = 0;
     outputs.route(1, &mut acks, false, |_, sent| copies += sent);
     assert!(outputs.flush(1, FlushPolicy::Busy(1_000_000), |_, sent| copies += sent).is_none());
-    outputs.reroute(&ways(&[(2, &one, 0), (3, &two, 0)]), 2, &mut acks, |_, sent| copies += sent);
+    outputs.reroute(&routing(&[(2, &one, 0), (3, &two, 0)]), 2, &mut acks, |_, sent| copies += sent);
     // Nothing more is emitted: the spout waits for the acks of these.
     assert!(outputs.flush(3, FlushPolicy::All, |_, sent| copies += sent).is_none());
     let mut all = [sent(&one).0, sent(&two).0].concat();
@@ -460,11 +459,11 @@ fn rows_that_wait_for_the_only_receiver_leave_when_there_are_two() {
 fn a_new_receiver_is_told_the_watermark_and_one_that_stays_is_not_told_again() {
     let (stays, comes) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
     let mark = Mark::Watermark(Timestamp::from_micros(7));
-    let mut outputs = outputs_over(edge_to(&ways(&[(2, &stays, 0)]), Router::All, &[2, 3]));
+    let mut outputs = outputs_over(edge_to(&routing(&[(2, &stays, 0)]), Router::All, &[2, 3]));
     outputs.mark(mark);
     assert!(outputs.flush(1, FlushPolicy::All, |_, _| ()).is_none(), "who is nowhere holds up no mark");
     assert_eq!(sent(&stays).2, Some(mark));
-    outputs.reroute(&ways(&[(2, &stays, 0), (3, &comes, 0)]), 2, &mut acks().0, |_, _| ());
+    outputs.reroute(&routing(&[(2, &stays, 0), (3, &comes, 0)]), 2, &mut acks().0, |_, _| ());
     assert!(outputs.flush(2, FlushPolicy::All, |_, _| ()).is_none());
     assert_eq!((sent(&comes).2, sent(&stays).2), (Some(mark), None));
 }
@@ -474,14 +473,14 @@ fn a_lane_that_tasks_leave_marks_in_the_name_of_the_others_behind_rows_of_all() 
     let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
     let mark = Mark::Watermark(Timestamp::from_micros(7));
     let leave = |gone: &[u16]| {
-        let mut ways = ways(&[(2, &inbox, 0)]);
-        ways.gone = Arc::new([(LaneNumber(0), gone.iter().map(|task| TaskId::new(*task)).collect())].into());
-        ways
+        let mut routing = routing(&[(2, &inbox, 0)]);
+        routing.gone = Arc::new([(LaneNumber(0), gone.iter().map(|task| TaskId::new(*task)).collect())].into());
+        routing
     };
-    let mut outputs = outputs_over(edge_of(&[1, 4], &ways(&[(2, &inbox, 0)]), Router::All, &[2]));
-    let mut marked = |ways: &Ways| {
+    let mut outputs = outputs_over(edge_of(&[1, 4], &routing(&[(2, &inbox, 0)]), Router::All, &[2]));
+    let mut marked = |routing: &RoutingTable| {
         append(&mut outputs, 2);
-        outputs.reroute(ways, 1, &mut acks().0, |_, _| ());
+        outputs.reroute(routing, 1, &mut acks().0, |_, _| ());
         outputs.route(1, &mut acks().0, false, |_, _| ());
         assert!(outputs.flush(1, FlushPolicy::All, |_, _| ()).is_none());
         outputs.mark(mark);

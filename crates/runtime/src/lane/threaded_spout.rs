@@ -14,17 +14,18 @@ use squall_types::Timestamp;
 
 use tokio::sync::watch;
 
-use super::emits::Emits;
 use super::room::Room;
-use super::spout_cell::MakeSpout;
+use super::spout_task::MakeSpout;
 use crate::api::{Declarer, Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
 use crate::clock::Clock;
+use crate::health::{Health, Stage};
 use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::output::emits::Emits;
 use crate::panics::Panic;
 use crate::token::Notify;
 
 /// What the lane tells the thread.
-enum Order<Id> {
+enum Command<Id> {
     Activate,
     Deactivate,
     Drain,
@@ -34,7 +35,7 @@ enum Order<Id> {
 }
 
 /// What one call of the user's `next` made.
-struct Made<Id> {
+struct CallOutput<Id> {
     ids: Vec<Option<Id>>,
     emits: Emits,
     watermark: Option<Timestamp>,
@@ -45,8 +46,8 @@ struct Made<Id> {
 
 struct Shared<Id> {
     /// Bounded by the roots pending, and a few.
-    orders: VecDeque<Order<Id>>,
-    made: VecDeque<Made<Id>>,
+    commands: VecDeque<Command<Id>>,
+    made: VecDeque<CallOutput<Id>>,
     /// What the spout said last of the rows it has given up.
     given_up: Option<u64>,
 }
@@ -64,8 +65,8 @@ impl<Id> Link<Id> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn order(&self, order: Order<Id>) {
-        self.lock().orders.push_back(order);
+    fn send_command(&self, command: Command<Id>) {
+        self.lock().commands.push_back(command);
         self.changed.notify_one();
     }
 }
@@ -84,6 +85,7 @@ pub struct Owner {
     /// The task's figures, and its place among them.
     pub metrics: Arc<NodeMetrics>,
     pub index: u16,
+    pub health: Health,
     /// Held by the thread until it ends: the slot waits for that.
     #[expect(dead_code, reason = "what counts is when it is dropped")]
     pub running: watch::Receiver<()>,
@@ -95,7 +97,7 @@ pub struct ThreadedSpout<S: Spout> {
     owner: Owner,
     link: Arc<Link<S::Id>>,
     /// Rows of a call that there was no room for yet.
-    rest: Option<(Made<S::Id>, usize)>,
+    rest: Option<(CallOutput<S::Id>, usize)>,
     ids: Vec<Option<S::Id>>,
     /// Nothing new is wanted.
     drains: bool,
@@ -109,12 +111,12 @@ const LOOK: Duration = Duration::from_millis(50);
 impl<S: Spout> ThreadedSpout<S> {
     /// A stand-in for the spout that `make` makes.
     pub fn new(make: MakeSpout<S>, owner: Owner) -> Self {
-        let shared = Shared { orders: VecDeque::new(), made: VecDeque::new(), given_up: None };
+        let shared = Shared { commands: VecDeque::new(), made: VecDeque::new(), given_up: None };
         let link = Arc::new(Link { shared: Mutex::new(shared), changed: Condvar::new() });
         Self { make, owner, link, rest: None, ids: Vec::new(), drains: false }
     }
 
-    fn take_made(&mut self) -> Option<(Made<S::Id>, usize)> {
+    fn take_made(&mut self) -> Option<(CallOutput<S::Id>, usize)> {
         if let Some(rest) = self.rest.take() {
             return Some(rest);
         }
@@ -209,33 +211,33 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
     }
 
     fn ack(&mut self, id: S::Id) {
-        self.link.order(Order::Ack(id));
+        self.link.send_command(Command::Ack(id));
     }
 
     fn fail_with(&mut self, id: S::Id, kind: FailureKind, error: Option<Arc<str>>) {
-        self.link.order(Order::Fail(id, kind, error));
+        self.link.send_command(Command::Fail(id, kind, error));
     }
 
     fn activate(&mut self) {
         self.drains = false;
-        self.link.order(Order::Activate);
+        self.link.send_command(Command::Activate);
     }
 
     fn deactivate(&mut self) {
-        self.link.order(Order::Deactivate);
+        self.link.send_command(Command::Deactivate);
     }
 
     fn drain(&mut self) -> bool {
         // Others have nothing to emit again, so nobody waits for what they do.
         self.drains = self.abandoned().is_some();
         if self.drains {
-            self.link.order(Order::Drain);
+            self.link.send_command(Command::Drain);
         }
         self.drains
     }
 
     fn close(&mut self) {
-        self.link.order(Order::Close);
+        self.link.send_command(Command::Close);
     }
 
     fn abandoned(&self) -> Option<u64> {
@@ -245,7 +247,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
 
 impl<S: Spout> Drop for ThreadedSpout<S> {
     fn drop(&mut self) {
-        self.link.order(Order::Close);
+        self.link.send_command(Command::Close);
     }
 }
 
@@ -298,6 +300,7 @@ impl<S: Spout> Thread<S> {
         let _ = opened.send(told);
         let Some(mut spout) = spout else { return };
         if self.work(&mut spout) {
+            let _call = self.owner.health.enter(&self.info.component, Stage::Cleanup);
             self.user(&mut spout, S::close);
             // The lane has asked for the last time.
             let before = self.link.lock().given_up.unwrap_or_default();
@@ -319,7 +322,7 @@ impl<S: Spout> Thread<S> {
     /// Calls the spout and follows orders until it is told to close. Not so if the spout panics.
     fn work(&mut self, spout: &mut S) -> bool {
         let (mut active, mut pause) = (false, Pause::No);
-        while let Work::Call = self.follow_orders(spout, &mut active, pause) {
+        while let Work::Call = self.handle_commands(spout, &mut active, pause) {
             let made = self.call(spout);
             let panicked = made.panic.is_some();
             pause = self.pause_after(&made.outcome);
@@ -349,19 +352,19 @@ impl<S: Spout> Thread<S> {
     }
 
     /// Does what the lane says until the spout may be called.
-    fn follow_orders(&mut self, spout: &mut S, active: &mut bool, mut pause: Pause) -> Work {
+    fn handle_commands(&mut self, spout: &mut S, active: &mut bool, mut pause: Pause) -> Work {
         loop {
             let mut shared = self.link.lock();
-            if let Some(order) = shared.orders.pop_front() {
+            if let Some(command) = shared.commands.pop_front() {
                 drop(shared);
-                match order {
-                    Order::Close => return Work::End,
+                match command {
+                    Command::Close => return Work::End,
                     // Whatever it waited for, it has something to say now.
-                    Order::Drain => _ = self.drained.get_or_insert(std::mem::replace(&mut pause, Pause::No)),
-                    Order::Activate => pause = self.drained.take().unwrap_or(pause),
+                    Command::Drain => _ = self.drained.get_or_insert(std::mem::replace(&mut pause, Pause::No)),
+                    Command::Activate => pause = self.drained.take().unwrap_or(pause),
                     _ => {}
                 }
-                self.follow(spout, active, order);
+                self.follow(spout, active, command);
                 self.tell_given_up(spout);
                 continue;
             }
@@ -397,23 +400,23 @@ impl<S: Spout> Thread<S> {
         self.link.lock().given_up = given_up;
     }
 
-    fn follow(&self, spout: &mut S, active: &mut bool, order: Order<S::Id>) {
-        match order {
-            Order::Activate => {
+    fn follow(&self, spout: &mut S, active: &mut bool, command: Command<S::Id>) {
+        match command {
+            Command::Activate => {
                 *active = true;
                 self.user(spout, S::activate);
             }
-            Order::Deactivate => {
+            Command::Deactivate => {
                 *active = false;
                 self.user(spout, S::deactivate);
             }
-            Order::Drain => {
+            Command::Drain => {
                 *active = true;
                 self.user(spout, |spout| _ = spout.drain());
             }
-            Order::Ack(id) => self.user(spout, |spout| spout.ack(id)),
-            Order::Fail(id, kind, error) => self.user(spout, |spout| spout.fail_with(id, kind, error)),
-            Order::Close => {}
+            Command::Ack(id) => self.user(spout, |spout| spout.ack(id)),
+            Command::Fail(id, kind, error) => self.user(spout, |spout| spout.fail_with(id, kind, error)),
+            Command::Close => {}
         }
     }
 
@@ -431,7 +434,7 @@ impl<S: Spout> Thread<S> {
         self.owner.metrics.set_thread_since(0);
     }
 
-    fn call(&mut self, spout: &mut S) -> Made<S::Id> {
+    fn call(&mut self, spout: &mut S) -> CallOutput<S::Id> {
         let (mut ids, mut emits, mut watermark) = (Vec::new(), Emits::default(), None);
         let mut out = SpoutCollector {
             sink: Sink::Thread(&mut ids, &mut emits),
@@ -451,6 +454,6 @@ impl<S: Spout> Thread<S> {
             emits.clear();
             watermark = None;
         }
-        Made { ids, emits, watermark, outcome, panic }
+        CallOutput { ids, emits, watermark, outcome, panic }
     }
 }

@@ -1,4 +1,4 @@
-//! Watermarks that wait for rows.
+//! Holds watermarks back until the rows before them have settled.
 
 use std::collections::VecDeque;
 

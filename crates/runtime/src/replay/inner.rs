@@ -1,4 +1,4 @@
-//! The spout that is wrapped: called so that its panics stay with it.
+//! Calls the wrapped spout and recreates it after a panic.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::metrics::UserMetrics;
 use crate::token::Notify;
 
 /// What a spout is opened with, kept to open it anew.
-struct Seat {
+struct SavedContext {
     info: TaskInfo,
     clock: Clock,
     metrics: UserMetrics,
@@ -30,7 +30,7 @@ impl Notify for Pass {
 pub struct Inner<S> {
     make: Box<dyn Fn() -> S + Send>,
     spout: S,
-    seat: Option<Seat>,
+    context: Option<SavedContext>,
     /// Counts the instances, so that none is told of another's rows.
     instance: u64,
     panicked: bool,
@@ -42,7 +42,7 @@ impl<S: Spout> Inner<S> {
     /// A spout that isn't open yet.
     pub fn new(make: impl Fn() -> S + Send + 'static) -> Self {
         let spout = make();
-        Self { make: Box::new(make), spout, seat: None, instance: 0, panicked: false, active: false, due: Due::Now }
+        Self { make: Box::new(make), spout, context: None, instance: 0, panicked: false, active: false, due: Due::Now }
     }
 
     /// The instance, to ask it what doesn't change it.
@@ -59,30 +59,24 @@ impl<S: Spout> Inner<S> {
     pub fn open(&mut self, context: &SpoutContext<'_>) -> Result {
         let waker = SpoutWaker::new(Arc::new(Pass(context.waker())));
         let (clock, metrics) = (*context.clock, context.metrics.clone());
-        self.seat = Some(Seat { info: context.info.clone(), clock, metrics, waker });
-        self.take_seat()
+        self.context = Some(SavedContext { info: context.info.clone(), clock, metrics, waker });
+        self.open_instance()
     }
 
-    fn take_seat(&mut self) -> Result {
-        let Some(Seat { info, clock, metrics, waker }) = &self.seat else { return Ok(()) };
+    fn open_instance(&mut self) -> Result {
+        let Some(SavedContext { info, clock, metrics, waker }) = &self.context else { return Ok(()) };
         self.spout.open(&mut SpoutContext { info, clock, metrics, waker })
     }
 
     /// Whether it has something to do now: its time has come, or its waker has called.
     pub fn is_due(&mut self, now_ns: u64) -> bool {
-        let called = self.seat.as_ref().is_some_and(|seat| seat.waker.take_call());
-        match self.due {
-            Due::Now => true,
-            Due::At(ns) => called || ns <= now_ns,
-            Due::After(ns) => ns <= now_ns,
-            Due::OnCall => called,
-            Due::Never => false,
-        }
+        let called = self.context.as_ref().is_some_and(|context| context.waker.take_call());
+        self.due.is_reached(now_ns, called)
     }
 
     /// Whether its waker has called and it hasn't been asked since.
     pub fn is_called(&self) -> bool {
-        self.seat.as_ref().is_some_and(|seat| seat.waker.called.load(std::sync::atomic::Ordering::Acquire))
+        self.context.as_ref().is_some_and(|context| context.waker.called.load(std::sync::atomic::Ordering::Acquire))
     }
 
     /// Calls it, on a new instance if the last call panicked.
@@ -106,7 +100,7 @@ impl<S: Spout> Inner<S> {
         self.spout = (self.make)();
         self.instance += 1;
         self.due = Due::Now;
-        self.take_seat()?;
+        self.open_instance()?;
         if self.active {
             self.spout.activate();
         }

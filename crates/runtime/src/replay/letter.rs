@@ -1,4 +1,4 @@
-//! Rows that are given up.
+//! Dead letters: rows that will not be replayed again.
 
 use squall_engine::ledger::FailureKind;
 use squall_types::OwnedTuple;

@@ -1,4 +1,4 @@
-//! Keeping rows until they are acked, around a spout whose source can't repeat itself.
+//! A spout wrapper that buffers rows until they are acked and replays those that fail.
 
 mod held;
 mod inner;
@@ -18,7 +18,8 @@ use crate::api::{
     Declarer, EmitError, Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, StreamHandle,
 };
 use crate::clock::Clock;
-use crate::lane::{Due, Emits, Emitted};
+use crate::lane::Due;
+use crate::output::{Emits, Emitted};
 use held::HeldMarks;
 use inner::{Inner, caught};
 
@@ -33,6 +34,8 @@ use inner::{Inner, caught};
 /// - When the topology drains or the task migrates, queued rows are replayed immediately. Rows still buffered at the
 ///   deadline become dead letters.
 /// - With at-most-once delivery, rows pass through unbuffered.
+/// - A crash of another slot loses all pending rows. Before such rows run out of attempts they are replayed one at a
+///   time, and only a row that is lost alone twice becomes a dead letter.
 pub struct Replay<S: Spout> {
     inner: Inner<S>,
     queue: ReplayQueue<Kept<S::Id>>,
@@ -131,6 +134,11 @@ impl<S: Spout> Replay<S> {
         self.max_queued(rows)
     }
 
+    /// Returns `true` if the inner spout may be asked for new rows.
+    fn accepts_rows(&self) -> bool {
+        self.queue.waiting() < self.max_queued && !self.queue.is_isolating()
+    }
+
     fn is_tracked(&self) -> bool {
         self.place.as_ref().is_some_and(|place| place.tracked)
     }
@@ -220,7 +228,7 @@ impl<S: Spout> Replay<S> {
     /// When to be called again.
     fn rest(&mut self, now_ns: u64) -> Next {
         let inner = match self.inner.due {
-            _ if self.queue.waiting() >= self.max_queued => None,
+            _ if !self.accepts_rows() => None,
             Due::Never if self.queue.outstanding() == 0 => return Next::Done,
             Due::Now => Some(0),
             Due::At(_) | Due::OnCall if self.inner.is_called() => Some(0),
@@ -344,7 +352,7 @@ impl<S: Spout> Spout for Replay<S> {
         let now_ns = out.clock.now_ns();
         // Either or: a call that fails is withdrawn whole, and what is emitted again must not be.
         let again = self.emit_due(now_ns, out);
-        if !again && self.queue.waiting() < self.max_queued && self.inner.is_due(now_ns) {
+        if !again && self.accepts_rows() && self.inner.is_due(now_ns) {
             self.call_inner(now_ns, out)?;
         }
         if let Some(to) = self.held.take() {
@@ -354,6 +362,9 @@ impl<S: Spout> Spout for Replay<S> {
     }
 
     fn ack(&mut self, id: ReplayId) {
+        if self.queue.is_isolating() {
+            self.call_me();
+        }
         let Some(row) = self.queue.acked(id) else { return };
         if let Some(id) = row.id {
             let told = self.inner.tell(row.instance, |spout| spout.ack(id));
@@ -367,6 +378,9 @@ impl<S: Spout> Spout for Replay<S> {
     }
 
     fn fail_with(&mut self, id: ReplayId, kind: FailureKind, error: Option<Arc<str>>) {
+        if self.queue.is_isolating() {
+            self.call_me();
+        }
         let Some(place) = &mut self.place else { return };
         let (now_ns, random) = (place.clock.now_ns(), place.random.next().to_bits());
         match self.queue.failed(id, kind, now_ns, random) {

@@ -1,4 +1,4 @@
-//! From a program and a plan to lanes that can run.
+//! Builds runnable lanes from a program and a plan.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -15,20 +15,23 @@ use squall_types::topology::{Component, Config, Delivery, Execution, Grouping, I
 use squall_types::{Batch, ComponentId, Schema, TaskId};
 use tokio::sync::watch;
 
+use super::incarnation::IdSpace;
 use super::lanes::{Inlet, LocalLane};
-use super::life::Life;
 use super::options::Options;
 use super::program::{CellParts, Code, CodeKind, Program};
 use super::registry::{AnyInbox, LaneEntry, NodeEntry, Registry};
-use super::start::{Prepared, StartError};
+use super::start::{Prepared, StartError, run};
 use crate::api::{SpoutWaker, TaskInfo};
 use crate::clock::Clock;
+use crate::control::Control;
 use crate::inbox::Inbox;
 use crate::lane::{
-    AckBatch, AckOut, AsyncParts, AsyncTask, BoltLane, Chain, Control, Edge, Follower, Intake, Marks, Node, OutStream,
-    Outputs, Router, Shifts, Signpost, SpoutLane, Subscribed, TaskCell, Tick, Ways,
+    AsyncHead, BatchInput, BoltHead, Chain, Intake, Lane, Marks, Node, SpoutHead, TaskCell, Tick, Transfer,
 };
 use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::output::{
+    AckBatch, AckOut, Edge, OutStream, Outputs, RouteSubscriber, Router, RoutingTable, SharedRoutes, Subscribed,
+};
 use crate::token::Returns;
 
 /// Simulated time moves only while every lane waits, so there a spout that always has more is called once a millisecond.
@@ -49,7 +52,7 @@ pub struct Assembler {
     options: Options,
     clock: Clock,
     control: Arc<Control>,
-    signpost: Arc<Signpost>,
+    shared_routes: Arc<SharedRoutes>,
     user_metrics: Vec<UserMetrics>,
     configs: Vec<Arc<Config>>,
     directory: Arc<[(ComponentId, Box<[TaskId]>)]>,
@@ -60,7 +63,7 @@ pub struct Assembler {
 pub struct Starting {
     pub prepared: Prepared,
     pub running: watch::Receiver<()>,
-    pub life: Life,
+    pub id_space: IdSpace,
 }
 
 impl Assembler {
@@ -70,7 +73,7 @@ impl Assembler {
         options: &Options,
         clock: Clock,
         control: Arc<Control>,
-        signpost: Arc<Signpost>,
+        shared_routes: Arc<SharedRoutes>,
     ) -> Self {
         let topology = &program.topology;
         let configs = topology.components().iter().map(|component| Arc::new(settings(program, component)));
@@ -84,7 +87,7 @@ impl Assembler {
             options: options.clone(),
             clock,
             control,
-            signpost,
+            shared_routes,
         }
     }
 
@@ -105,7 +108,7 @@ impl Assembler {
         lanes
             .iter()
             .map(|lane| {
-                self.control.enlist(lane.desk.clone());
+                self.control.enlist(lane.mailbox.clone());
                 let (future, entry) = self.lane(lane, starting)?;
                 Ok((Assembled { place: lane.plan.place, future }, entry))
             })
@@ -114,38 +117,45 @@ impl Assembler {
 
     fn lane(&self, lane: &Arc<LocalLane>, starting: &Starting) -> Result<(LaneFuture, LaneEntry), StartError> {
         let head = lane.head().component;
-        let returns = Arc::new(Returns::new(lane.inlet.notify()));
-        let (follower, ways) = Follower::new(self.signpost.clone());
+        let returns = Arc::new(Returns::new(lane.mailbox.clone()));
+        let (subscriber, routing) = RouteSubscriber::new(self.shared_routes.clone());
         let mut nodes = Vec::new();
         let mut entries = Vec::new();
         for at in 0..lane.plan.nodes.len() {
-            let (node, entry) = self.node(lane, at, &ways, starting.life)?;
+            let (node, entry) = self.node(lane, at, &routing, starting.id_space)?;
             nodes.push(node);
             entries.push(entry);
         }
         let parents = lane.plan.nodes.iter().map(|node| node.parent).collect();
         let intakes = (0..lane.senders.len()).map(|input| self.intake(lane, input)).collect();
-        let acks = AckOut::new(ways.acks.clone());
-        let chain = Chain::new(nodes, parents, intakes, acks, returns, self.clock).following(follower, &ways);
+        let acks = AckOut::new(routing.acks.clone());
+        let chain = Chain::new(nodes, parents, intakes, acks, returns, self.clock).following(subscriber, &routing);
         let ticks = self.ticks(lane);
         let prepared = starting.prepared.clone();
         let waiting = if lane.prepared == AssignmentVersion::ZERO { BTreeSet::new() } else { lane.tasks().collect() };
-        let shifts = Shifts::new(lane.desk.clone(), waiting);
+        let transfer = Transfer::new(lane.mailbox.clone(), waiting);
+        let control = self.control.clone();
         let (future, inbox): (LaneFuture, Arc<dyn AnyInbox>) = match (&lane.inlet, &self.program.codes[head].0) {
             (Inlet::Acks(inbox), CodeKind::Spout(make)) => {
                 let cells = self.cells(lane, inbox, make.as_ref(), &entries[0].metrics, starting);
-                let lane = SpoutLane::new(chain, inbox.clone(), self.control.clone(), cells, ticks, shifts);
-                (Box::pin(super::start::spout_lane(lane, prepared)), inbox.clone())
+                let head = SpoutHead::new(inbox.clone(), cells, &control);
+                (Box::pin(run(Lane::new(head, chain, control, ticks, transfer), prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Bolt(_)) => {
-                let (marks, feedback) = self.marks(lane);
-                let lane = BoltLane::new(chain, inbox.clone(), marks, ticks, self.control.clone(), feedback, shifts);
-                (Box::pin(super::start::bolt_lane(lane, prepared)), inbox.clone())
+                let head = BoltHead(self.input(lane, inbox));
+                (Box::pin(run(Lane::new(head, chain, control, ticks, transfer), prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Async(factory)) => {
-                let parts =
-                    self.async_parts(lane, (chain, shifts), inbox.clone(), factory.clone(), ticks.first().copied());
-                (Box::pin(super::start::async_lane(parts, prepared)), inbox.clone())
+                let calls = match self.program.topology.component(head).execution {
+                    Execution::Async { in_flight, ordered } => (in_flight as usize, ordered),
+                    Execution::Sync | Execution::Blocking => (1, true),
+                };
+                let infos = lane.head().tasks.iter().map(|task| self.info(lane, head, *task)).collect();
+                let head =
+                    AsyncHead::new(self.input(lane, inbox), infos, factory.clone(), entries[0].metrics.clone(), calls);
+                let lane = run(Lane::new(head, chain, control, ticks, transfer), prepared);
+                // All calls share the lane's tokio task, whose budget would let only 128 of them finish per turn.
+                (Box::pin(tokio::task::coop::unconstrained(lane)), inbox.clone())
             }
             _ => unreachable!("a lane's inbox is made by its component's kind"),
         };
@@ -170,12 +180,18 @@ impl Assembler {
         }
     }
 
-    fn node(&self, lane: &LocalLane, at: usize, ways: &Ways, life: Life) -> Result<(Node, NodeEntry), StartError> {
+    fn node(
+        &self,
+        lane: &LocalLane,
+        at: usize,
+        routing: &RoutingTable,
+        id_space: IdSpace,
+    ) -> Result<(Node, NodeEntry), StartError> {
         let part = &lane.plan.nodes[at];
         let inputs = if at == 0 { self.program.topology.component(part.component).inputs.len() } else { 0 };
         let metrics = NodeMetrics::with_inputs(part.tasks.len(), inputs);
         let user = self.user_metrics[part.component].clone();
-        let outputs = self.outputs(lane, at, ways, life)?;
+        let outputs = self.outputs(lane, at, routing, id_space)?;
         let factory = match &self.program.codes[part.component] {
             Code(CodeKind::Bolt(factory)) => Some(factory.clone()),
             _ => None,
@@ -183,13 +199,16 @@ impl Assembler {
         let groups = self.program.topology.topology().key_groups;
         let cells = factory.iter().flat_map(|factory| {
             part.tasks.iter().map(|task| {
-                let state = StateStore::new(groups, mix(life.seed, u64::from(task.get())));
+                let state = StateStore::new(groups, mix(id_space.seed, u64::from(task.get())));
                 TaskCell::new(self.info(lane, part.component, *task), factory(), state)
             })
         });
         let number = u16::try_from(at).expect("a lane has fewer nodes than the topology components");
         let id = self.program.topology.component(part.component).id.clone();
-        let node = Node::new((id, number), cells.collect(), outputs, factory.clone(), (metrics.clone(), user));
+        let mut node = Node::new((id, number), cells.collect(), outputs, factory.clone(), (metrics.clone(), user));
+        if self.program.topology.component(part.component).execution == Execution::Blocking {
+            node.set_blocking();
+        }
         Ok((node, NodeEntry { component: part.component, tasks: part.tasks.clone(), metrics, chained: at > 0 }))
     }
 
@@ -197,7 +216,13 @@ impl Assembler {
         self.program.topology.topology().delivery == Delivery::AtLeastOnce
     }
 
-    fn outputs(&self, lane: &LocalLane, at: usize, ways: &Ways, life: Life) -> Result<Outputs, StartError> {
+    fn outputs(
+        &self,
+        lane: &LocalLane,
+        at: usize,
+        routing: &RoutingTable,
+        id_space: IdSpace,
+    ) -> Result<Outputs, StartError> {
         let nodes = &lane.plan.nodes;
         let part = &nodes[at];
         let component = self.program.topology.component(part.component);
@@ -214,14 +239,14 @@ impl Assembler {
                         &sources,
                         part.component,
                         (consumer.component, consumer.input),
-                        ways,
+                        routing,
                     )?);
                 }
             }
             let schema = Arc::new(Schema::new(component.id.clone(), stream.id.clone(), stream.fields.clone()));
             streams.push(OutStream::new(schema, stream.direct, edges, chained));
         }
-        let key = mix(life.seed, u64::from(lane.number.0) << 32 | at as u64);
+        let key = mix(id_space.seed, u64::from(lane.number.0) << 32 | at as u64);
         let mut outputs = Outputs::new(streams, EdgeIds::new(key), self.tracked(), sources);
         outputs.tap = self.options.tap.clone();
         Ok(outputs)
@@ -233,7 +258,7 @@ impl Assembler {
         sources: &Arc<[TaskId]>,
         source: usize,
         (component, input): (usize, usize),
-        ways: &Ways,
+        routing: &RoutingTable,
     ) -> Result<Edge, StartError> {
         let topology = &self.program.topology;
         let declared = &topology.component(component).inputs[input];
@@ -250,7 +275,7 @@ impl Assembler {
             sources: sources.clone(),
             feedback: topology.closes_cycle(component, input).then(|| self.control.clone()),
         };
-        Ok(Edge::new(router, subscribed, ways))
+        Ok(Edge::new(router, subscribed, routing))
     }
 
     fn router(&self, source: usize, component: usize, input: &Input, tasks: &[TaskId]) -> Result<Router, StartError> {
@@ -290,9 +315,9 @@ impl Assembler {
         Intake::new(schema, lane.senders[input].clone())
     }
 
-    fn marks(&self, lane: &LocalLane) -> (Marks, Vec<bool>) {
+    fn input(&self, lane: &LocalLane, inbox: &Arc<Inbox<Batch>>) -> BatchInput {
         let closes = |input| self.program.topology.closes_cycle(lane.head().component, input);
-        (Marks::new(lane.voices.clone()), (0..lane.voices.len()).map(closes).collect())
+        BatchInput::new(inbox.clone(), Marks::new(lane.sources.clone()), (0..lane.sources.len()).map(closes).collect())
     }
 
     fn ticks(&self, lane: &LocalLane) -> Vec<Tick> {
@@ -333,44 +358,13 @@ impl Assembler {
                 user_metrics: self.user_metrics[part.component].clone(),
                 tap: self.options.tap.clone(),
                 pace_ns: if self.options.one_thread { SIMULATED_PACE_NS } else { 0 },
-                life: starting.life.of(lane.number, *task),
+                id_space: starting.id_space.of(lane.number, *task),
                 running: starting.running.clone(),
+                health: self.control.health.clone(),
             };
             make(parts, own_thread)
         };
         part.tasks.iter().enumerate().map(cell).collect()
-    }
-
-    fn async_parts(
-        &self,
-        lane: &LocalLane,
-        (chain, shifts): (Chain, Shifts),
-        inbox: Arc<Inbox<Batch>>,
-        factory: crate::lane::AsyncFactory,
-        tick: Option<Tick>,
-    ) -> (AsyncParts, Vec<TaskInfo>) {
-        let component = lane.head().component;
-        let (marks, feedback) = self.marks(lane);
-        let (limit, ordered) = match self.program.topology.component(component).execution {
-            Execution::Async { in_flight, ordered } => (in_flight as usize, ordered),
-            Execution::Sync | Execution::Blocking => (1, true),
-        };
-        let infos = lane.head().tasks.iter().map(|task| self.info(lane, component, *task)).collect();
-        let parts = AsyncParts {
-            chain,
-            inbox,
-            marks,
-            tick,
-            control: self.control.clone(),
-            feedback,
-            tasks: Vec::<AsyncTask>::new(),
-            factory,
-            user_metrics: self.user_metrics[component].clone(),
-            limit,
-            ordered,
-            shifts,
-        };
-        (parts, infos)
     }
 }
 

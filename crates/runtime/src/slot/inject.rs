@@ -1,4 +1,4 @@
-//! Faults on purpose, before a bolt's `execute`.
+//! Injects delays, failures and panics before a bolt's `execute`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The lanes of a slot: how others find them, and whom they take from.
+//! The directory of a slot's lanes, with their inboxes and senders.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,8 @@ use squall_types::{Batch, TaskId};
 use tokio::sync::mpsc;
 
 use crate::inbox::{Bound, Inbox};
-use crate::lane::{AckBatch, AckRoutes, Desk, Names, Said, Senders, Voices, Way, Ways};
+use crate::lane::{LaneEvent, Mailbox, WatermarkSources};
+use crate::output::{AckBatch, AckRoutes, Destination, Names, RoutingTable, Senders};
 use crate::token::Notify;
 use crate::transport::LaneNumber;
 
@@ -45,9 +46,9 @@ pub struct LocalLane {
     /// By the head's inputs: who sends.
     pub senders: Arc<[Arc<Senders>]>,
     /// By the head's inputs: whose marks count; `None` where the edge closes a cycle.
-    pub voices: Vec<Option<Voices>>,
+    pub sources: Vec<Option<WatermarkSources>>,
     /// Where it is told of tasks that move.
-    pub desk: Arc<Desk>,
+    pub mailbox: Arc<Mailbox>,
     /// The assignment that prepared it, if one did: its tasks wait for what they are handed.
     pub prepared: AssignmentVersion,
     /// All its tasks have left, or the change that made it is undone.
@@ -61,7 +62,7 @@ pub struct Making<'a> {
     /// What an inbox takes.
     pub bound: Bound,
     /// Where lanes say what there is to say of tasks that move.
-    pub says: &'a mpsc::UnboundedSender<Said>,
+    pub events: &'a mpsc::UnboundedSender<LaneEvent>,
     /// The assignment that prepares them; zero: they begin at once.
     pub prepared: AssignmentVersion,
     /// Marks count by task, for who sends for which may change; else by lane, in a slot that is alone.
@@ -91,7 +92,7 @@ impl LocalLane {
 
     /// Whether it takes a task's rows, on an input that marks cross.
     pub fn takes_from(&self, task: TaskId) -> bool {
-        self.voices.iter().flatten().any(|voices| voices.tasks.binary_search(&task).is_ok())
+        self.sources.iter().flatten().any(|sources| sources.tasks.binary_search(&task).is_ok())
     }
 
     /// Nothing is sent there any more, and it does nothing.
@@ -165,30 +166,30 @@ impl Lanes {
 
     /// The ways to the tasks here that the slot owns, and to the ledgers that are given. Of two lanes of a task the later one counts, but for lanes of a change
     /// that is still being prepared.
-    pub fn ways(
+    pub fn routing(
         &self,
         topology: &Checked,
         local: Arc<[bool]>,
         ledgers: Vec<(Arc<Inbox<AckBatch>>, Vec<u16>)>,
         preparing: Option<AssignmentVersion>,
         owns: impl Fn(TaskId) -> bool,
-    ) -> Ways {
+    ) -> RoutingTable {
         let tasks = topology.task_count();
-        let mut ways = Ways::new(tasks, local, AckRoutes::new(ledgers, usize::from(tasks)));
+        let mut routing = RoutingTable::new(tasks, local, AckRoutes::new(ledgers, usize::from(tasks)));
         for lane in self.iter().filter(|lane| preparing != Some(lane.prepared)) {
             let Inlet::Batches(inbox) = &lane.inlet else { continue };
             for (at, task) in (0..).zip(&lane.head().tasks).filter(|(_, task)| owns(**task)) {
-                let way = Way {
+                let way = Destination {
                     inbox: inbox.clone(),
                     at,
                     shared: lane.has_several_tasks(),
                     nearness: Nearness::Slot,
                     names: Names(Some(lane.senders.clone())),
                 };
-                ways.set(*task, way);
+                routing.set(*task, way);
             }
         }
-        ways
+        routing
     }
 }
 
@@ -198,14 +199,14 @@ fn make(
     all: &[(LaneNumber, &Lane)],
     making: &Making<'_>,
 ) -> LocalLane {
-    let Making { local, bound, says, prepared, by_task } = *making;
+    let Making { local, bound, events, prepared, by_task } = *making;
     let head = plan.nodes[0].component;
     let inlet = match topology.component(head).kind {
         Kind::Spout => Inlet::Acks(Arc::new(Inbox::new(bound))),
         Kind::Bolt => Inlet::Batches(Arc::new(Inbox::new(bound))),
     };
     let mut senders = Vec::new();
-    let mut voices = Vec::new();
+    let mut sources = Vec::new();
     for input in 0..topology.component(head).inputs.len() {
         let source = topology.source(head, input).component;
         let part = |(number, lane): &(LaneNumber, &Lane)| {
@@ -216,11 +217,11 @@ fn make(
         let runs_here = |task: &TaskId| here.iter().any(|(_, tasks)| tasks.contains(task));
         let counts = |task: &TaskId| if local[head] { runs_here(task) } else { true };
         let tasks = if by_task { topology.tasks_of(source).iter().filter(counts).collect() } else { Vec::new() };
-        let counted = Voices { lanes: if by_task { 0 } else { here.len() }, tasks };
-        voices.push((!topology.closes_cycle(head, input)).then_some(counted));
+        let counted = WatermarkSources { lanes: if by_task { 0 } else { here.len() }, tasks };
+        sources.push((!topology.closes_cycle(head, input)).then_some(counted));
         senders.push(Arc::new(Senders::new(here)));
     }
-    let desk = Arc::new(Desk::new(number, inlet.notify(), says.clone()));
+    let mailbox = Arc::new(Mailbox::new(number, inlet.notify(), events.clone()));
     let ended = AtomicBool::new(false);
-    LocalLane { number, plan: plan.clone(), inlet, senders: senders.into(), voices, desk, prepared, ended }
+    LocalLane { number, plan: plan.clone(), inlet, senders: senders.into(), sources, mailbox, prepared, ended }
 }

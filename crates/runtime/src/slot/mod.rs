@@ -1,13 +1,14 @@
-//! A slot: one process's part of a topology, from its start to its end. A topology runs in one slot, or in several that have each other as
-//! peers.
+//! A slot: one process's part of a topology, from start to shutdown.
 
 mod assemble;
-mod crew;
+mod deadlines;
+mod incarnation;
 mod inject;
 mod lanes;
-mod life;
+mod migration;
 mod options;
 mod peers;
+mod pool;
 mod program;
 mod registry;
 mod start;
@@ -23,27 +24,30 @@ use squall_types::{ComponentId, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+pub(crate) use incarnation::RootIdSpace;
 pub(crate) use inject::advance;
 pub use inject::{Fault, Injector, Instead};
-pub(crate) use life::SpoutLife;
+pub use migration::upgrade::Misread;
 pub use options::Options;
-pub use peers::{Membership, Misread, Traffic};
+pub use peers::{Membership, Traffic};
 pub use program::{Code, GroupingFactory, Program};
 pub use start::StartError;
 
 use crate::clock::Clock;
-use crate::lane::{Phase, TREES};
+use crate::control::Phase;
+use crate::health::{Health, Issue, Stage};
+use crate::lane::TREES;
 use crate::metrics::Snapshot;
 use crate::transport::Acceptor;
-use crew::Crew;
+use incarnation::IdSpace;
 use lanes::{Lanes, Making};
-use life::Life;
 use peers::{Common, Peers};
+use pool::LanePool;
 use registry::Registry;
 
 /// A running topology.
 pub struct Slot {
-    crew: Crew,
+    pool: LanePool,
     peers: Option<Peers>,
 }
 
@@ -165,17 +169,17 @@ impl Slot {
         let local: Arc<[bool]> = local_edges(topology, None).into();
         let mut lanes = Lanes::default();
         // Nobody listens: nothing moves in a slot that is alone.
-        let (says, _) = mpsc::unbounded_channel();
+        let (events, _) = mpsc::unbounded_channel();
         let prepared = AssignmentVersion::ZERO;
-        let making = Making { local: &local, bound: options.bound, says: &says, prepared, by_task: false };
+        let making = Making { local: &local, bound: options.bound, events: &events, prepared, by_task: false };
         let made = lanes.add(topology, &plan, &making);
-        let mut crew =
-            Crew::new(program, options, lanes.ways(topology, local.clone(), lanes.ledgers(), None, |_| true))?;
-        let started = u64::try_from(crew.clock.now().micros()).unwrap_or(0);
-        crew.control.fencing.is_life(started);
-        crew.add(&made, Life::alone(options.seed()?)).await?;
-        crew.control.set_phase(options.phase());
-        Ok(Self { crew, peers: None })
+        let routing = lanes.routing(topology, local.clone(), lanes.ledgers(), None, |_| true);
+        let mut pool = LanePool::new(program, options, routing, Health::default())?;
+        let started = u64::try_from(pool.clock.now().micros()).unwrap_or(0);
+        pool.control.fencing.is_life(started);
+        pool.add(&made, IdSpace::alone(options.seed()?)).await?;
+        pool.control.set_phase(options.phase());
+        Ok(Self { pool, peers: None })
     }
 
     /// Like [`start`](Self::start), but runs only this slot's executors and connects to its peers. Peers connect
@@ -184,6 +188,16 @@ impl Slot {
     /// # Errors
     /// Fails if a component cannot be prepared or a thread cannot be spawned.
     pub async fn join(program: &Program, options: &Options, membership: Membership) -> Result<Self, StartError> {
+        Self::join_with_health(program, options, membership, Health::default()).await
+    }
+
+    /// Like [`join`](Self::join), but reports to `health`, which the caller can read while components are prepared.
+    pub(crate) async fn join_with_health(
+        program: &Program,
+        options: &Options,
+        membership: Membership,
+        health: Health,
+    ) -> Result<Self, StartError> {
         let seed = options.seed()?;
         let (topology, placement) = (&program.topology, &membership.placement);
         let local: Arc<[bool]> = locals(topology, placement).into();
@@ -191,22 +205,23 @@ impl Slot {
         let begins = membership.begins(topology, placement);
         let plan = Plan::for_slot(&shape, options.lane_cores(), &begins, &local);
         let mut lanes = Lanes::default();
-        let (says, said) = mpsc::unbounded_channel();
+        let (events, said) = mpsc::unbounded_channel();
         let prepared = AssignmentVersion::ZERO;
-        let making = Making { local: &local, bound: options.bound, says: &says, prepared, by_task: true };
+        let making = Making { local: &local, bound: options.bound, events: &events, prepared, by_task: true };
         let made = lanes.add(topology, &plan, &making);
-        let mut crew =
-            Crew::new(program, options, lanes.ways(topology, local.clone(), lanes.ledgers(), None, |_| true))?;
-        let life = membership.life(seed, placement.version);
-        crew.control.fencing.is_life(membership.incarnation.get());
-        crew.control.fencing.knows(placement.version.get());
-        let shared = (crew.control.clone(), crew.signpost.clone());
-        let common = Common::new(topology.clone(), options.bound, crew.clock, shared, lanes, membership.fence(), says);
+        let routing = lanes.routing(topology, local.clone(), lanes.ledgers(), None, |_| true);
+        let mut pool = LanePool::new(program, options, routing, health)?;
+        let id_space = membership.id_space(seed, placement.version);
+        pool.control.fencing.is_life(membership.incarnation.get());
+        pool.control.fencing.knows(placement.version.get());
+        let shared = (pool.control.clone(), pool.shared_routes.clone());
+        let common =
+            Common::new(topology.clone(), options.bound, pool.clock, shared, lanes, membership.fence(), events);
         let placement = placement.clone();
         let peers = Peers::meet(Arc::new(common), membership, options, seed, said).await;
-        crew.add(&made, life).await?;
-        crew.control.set_phase(options.phase());
-        let mut slot = Self { crew, peers: Some(peers) };
+        pool.add(&made, id_space).await?;
+        pool.control.set_phase(options.phase());
+        let mut slot = Self { pool, peers: Some(peers) };
         if placement.change.is_some() {
             // What it is to be handed.
             slot.apply(placement).await?;
@@ -216,7 +231,7 @@ impl Slot {
 
     /// Returns the handler for incoming peer connections, or `None` for a standalone slot.
     pub fn acceptor(&self) -> Option<Arc<dyn Acceptor>> {
-        self.peers.as_ref().map(Peers::door)
+        self.peers.as_ref().map(Peers::acceptor)
     }
 
     /// Applies a newer placement, or updated addresses and incarnations for the current one. Starts new executors in
@@ -230,18 +245,18 @@ impl Slot {
         let prepared = peers.prepare(&placement);
         // Who lets tasks go stays behind those that are to have them.
         if prepared.is_ok() && !peers.lets_go() {
-            self.crew.control.fencing.knows(version.get());
+            self.pool.control.fencing.knows(version.get());
         }
         match prepared {
             Err(otherwise) => return Ok(otherwise),
             Ok(None) => peers.take(placement, None).await,
-            Ok(Some((made, lanes, life))) => {
+            Ok(Some((made, lanes, id_space))) => {
                 // Before they run: what they emit, and what is acked of it, finds its way.
                 peers.take(placement, Some(lanes)).await;
                 if prepares && made.iter().all(|lane| lane.prepared == version) {
-                    if let Err(error) = self.crew.try_add(&made, life).await {
+                    if let Err(error) = self.pool.try_add(&made, id_space).await {
                         if peers.runs_nothing() {
-                            self.crew.stop();
+                            self.pool.stop();
                             return Err(error);
                         }
                         // Those that run are not to suffer: the change is undone.
@@ -250,7 +265,7 @@ impl Slot {
                         return Ok(Applied::Now);
                     }
                 } else {
-                    self.crew.add(&made, life).await?;
+                    self.pool.add(&made, id_space).await?;
                 }
             }
         }
@@ -289,7 +304,7 @@ impl Slot {
 
     /// Returns the component, tasks and duration of the oldest running call. Awaiting counts; backpressure does not.
     pub fn longest_call(&self) -> Option<(ComponentId, Vec<TaskId>, Duration)> {
-        self.crew.registry.longest_call()
+        self.pool.registry.longest_call()
     }
 
     /// Returns the components that are chained when the program runs on `cores` cores.
@@ -301,12 +316,12 @@ impl Slot {
 
     /// Resumes the spouts.
     pub fn activate(&self) {
-        self.crew.control.set_phase(Phase::Active);
+        self.pool.control.set_phase(Phase::Active);
     }
 
     /// Pauses the spouts. In-flight tuples continue.
     pub fn deactivate(&self) {
-        self.crew.control.set_phase(Phase::Inactive);
+        self.pool.control.set_phase(Phase::Inactive);
     }
 
     /// Stops the spouts and closes them when their trees complete, or after 10 s.
@@ -315,8 +330,8 @@ impl Slot {
     /// the slot.
     pub fn close_spouts(&self) -> impl Future<Output = ()> + use<> {
         const RESTS: Duration = Duration::from_secs(2);
-        self.crew.control.close_spouts(true);
-        let (control, registry) = (self.crew.control.clone(), self.crew.registry.clone());
+        self.pool.control.close_spouts(true);
+        let (control, registry) = (self.pool.control.clone(), self.pool.registry.clone());
         let common = self.peers.as_ref().map(|peers| peers.common.clone());
         async move {
             // What is for a slot that doesn't come back would hold up for ever whoever has it.
@@ -333,15 +348,15 @@ impl Slot {
 
     /// Waits without a timeout until the slot is idle. The future does not borrow the slot.
     pub fn rests(&self) -> impl Future<Output = ()> + use<> {
-        let registry = self.crew.registry.clone();
+        let registry = self.pool.registry.clone();
         let common = self.peers.as_ref().map(|peers| peers.common.clone());
         async move { at_rest(&registry, common.as_deref()).await }
     }
 
     /// Suspends ticks and lets slots of another version copy this slot's keyed state during upgrade step `step`.
     pub fn keep(&self, step: Revision) {
-        self.crew.control.close_spouts(true);
-        self.crew.control.freeze(true);
+        self.pool.control.close_spouts(true);
+        self.pool.control.freeze(true);
         if let Some(peers) = &self.peers {
             peers.common.keep(Some(step));
         }
@@ -353,8 +368,8 @@ impl Slot {
             peers.common.keep(None);
             peers.common.give_up(false);
         }
-        self.crew.control.freeze(false);
-        self.crew.control.close_spouts(false);
+        self.pool.control.freeze(false);
+        self.pool.control.close_spouts(false);
     }
 
     /// Copies keyed state from the previous version's slots into tasks that have not opened yet.
@@ -364,9 +379,9 @@ impl Slot {
     pub fn inherit(
         &self,
         step: Revision,
-        givers: Vec<(SlotId, String)>,
+        sources: Vec<(SlotId, String)>,
     ) -> impl Future<Output = Result<(), Misread>> + use<> {
-        let inheriting = self.peers.as_ref().map(|peers| peers.inherit(step, givers));
+        let inheriting = self.peers.as_ref().map(|peers| peers.inherit(step, sources));
         async move {
             match inheriting {
                 Some(inheriting) => inheriting.await,
@@ -378,7 +393,7 @@ impl Slot {
     /// Stops this slot's spouts. To stop a distributed topology, call this on every slot, wait until all are idle, and
     /// then [drain](Self::drain) them.
     pub fn end_spouts(&self) {
-        self.crew.control.set_phase(Phase::Draining);
+        self.pool.control.set_phase(Phase::Draining);
     }
 
     /// Samples the slot's activity, to detect whether it is idle.
@@ -387,7 +402,7 @@ impl Slot {
         let moved = self.moved();
         Look {
             rests: moved.is_some(),
-            pending: self.crew.registry.pending(),
+            pending: self.pool.registry.pending(),
             moved: moved.unwrap_or_default(),
             traffic,
         }
@@ -398,6 +413,12 @@ impl Slot {
         self.peers.as_ref().map(|peers| peers.common.unreached().said(Instant::now())).unwrap_or_default()
     }
 
+    /// Returns the problems that the slot reports to its worker.
+    #[doc(hidden)]
+    pub fn issues(&self) -> Vec<Issue> {
+        self.pool.control.health.issues()
+    }
+
     /// Returns counts of the traffic to and from other slots.
     pub fn traffic(&self) -> Traffic {
         self.peers.as_ref().map(|peers| peers.common.counts.read()).unwrap_or_default()
@@ -405,44 +426,44 @@ impl Slot {
 
     /// A number that changes with everything that moves; none while something is under way.
     fn moved(&self) -> Option<u64> {
-        moved(&self.crew.registry, self.peers.as_ref().map(|peers| &*peers.common))
+        moved(&self.pool.registry, self.peers.as_ref().map(|peers| &*peers.common))
     }
 
     /// Returns the current metrics.
     pub fn metrics(&self) -> Snapshot {
-        self.crew.registry.snapshot()
+        self.pool.registry.snapshot()
     }
 
     /// Returns a handle for reading metrics from another thread.
     pub fn monitor(&self) -> Monitor {
-        Monitor { registry: self.crew.registry.clone() }
+        Monitor { registry: self.pool.registry.clone() }
     }
 
     /// Returns a component's task IDs, or an empty list if the component does not exist.
     pub fn tasks_of(&self, component: &str) -> Vec<TaskId> {
-        self.crew.registry.tasks_of(component)
+        self.pool.registry.tasks_of(component)
     }
 
     /// Restarts a task as if it had panicked between two rows. Its kept tuples fail, a spout's pending roots are lost,
     /// and keyed state survives.
     pub fn kill_task(&self, task: TaskId) {
-        self.crew.control.kill(task);
+        self.pool.control.kill(task);
     }
 
     /// The slot's clock.
     pub fn clock(&self) -> Clock {
-        self.crew.clock
+        self.pool.clock
     }
 
     /// Returns once every spout is done and nothing is in flight or pending.
     pub async fn ended(&self) {
-        self.crew.control.spouts_ended().await;
+        self.pool.control.spouts_ended().await;
         self.at_rest().await;
     }
 
     /// Waits until nothing is under way.
     async fn at_rest(&self) {
-        at_rest(&self.crew.registry, self.peers.as_ref().map(|peers| &*peers.common)).await;
+        at_rest(&self.pool.registry, self.peers.as_ref().map(|peers| &*peers.common)).await;
     }
 
     /// Waits until nothing is under way, and where other slots send here, until nothing has come for a while: they end too, perhaps a moment
@@ -463,41 +484,56 @@ impl Slot {
     }
 
     /// Stops the spouts, waits up to `deadline` for in-flight tuples, and cleans up the components.
+    ///
+    /// Cleanup may take the rest of the deadline or the setting `squall.cleanup_timeout` (30 s), whichever is longer.
+    /// A zero deadline allows half a second. Components that overrun are logged and listed in `hung`.
     pub async fn drain(self, deadline: Duration) -> DeliveryStats {
-        self.crew.control.set_phase(Phase::Draining);
+        let began = Instant::now();
+        self.pool.control.set_phase(Phase::Draining);
         let finished = tokio::time::timeout(deadline, self.is_done_for_all()).await.is_ok();
         if let Some(peers) = &self.peers {
             peers.parted().await;
         }
-        self.stop(finished).await
+        let cleanup = self.pool.control.health.deadline(Stage::Cleanup).max(deadline.saturating_sub(began.elapsed()));
+        self.stop(finished, if deadline.is_zero() { Duration::ZERO } else { cleanup }).await
     }
 
     /// Stops the topology without draining it.
     pub async fn kill(self) -> DeliveryStats {
-        self.stop(false).await
+        self.stop(false, Duration::ZERO).await
     }
 
-    async fn stop(mut self, finished: bool) -> DeliveryStats {
+    async fn stop(mut self, finished: bool, cleanup: Duration) -> DeliveryStats {
         const GRACE: Duration = Duration::from_millis(500);
-        self.crew.stop();
+        self.pool.stop();
         self.peers.iter_mut().for_each(Peers::end);
-        let mut ended = self.crew.end(GRACE).await;
+        let (began, health) = (Instant::now(), self.pool.control.health.clone());
+        let mut ended = self.pool.end(GRACE).await;
         // Once nothing is in flight, a spout that blocks in `next` is left to the process's end; a bolt may need time to clean up.
-        if !ended && finished && !self.crew.registry.running_bolts().is_empty() {
-            ended = self.crew.end(GRACE * 9).await;
+        if !ended && finished && !self.pool.registry.running_bolts().is_empty() {
+            ended = self.pool.end(GRACE * 9).await;
+        }
+        while !ended && began.elapsed() < cleanup && !health.in_stage(Stage::Cleanup).is_empty() {
+            ended = self.pool.end(GRACE.min(cleanup.saturating_sub(began.elapsed()))).await;
         }
         // Lanes have written their last figures by now.
         let mut books = DeliveryStats { cut_short: !finished, ..self.delivery_stats() };
         if !ended {
-            let registry = &self.crew.registry;
+            let registry = &self.pool.registry;
             books.hung = if finished { registry.running_bolts() } else { registry.running() };
+            for component in health.in_stage(Stage::Cleanup).into_keys() {
+                health.report(&component, Stage::Cleanup.overdue(&component, cleanup.max(GRACE)));
+                if !books.hung.contains(&component) {
+                    books.hung.push(component);
+                }
+            }
         }
         books
     }
 
     /// Returns the current delivery statistics.
     pub fn delivery_stats(&self) -> DeliveryStats {
-        DeliveryStats::of(&self.crew.registry.snapshot())
+        DeliveryStats::of(&self.pool.registry.snapshot())
     }
 
     /// Deprecated name of `delivery_stats`.
@@ -530,7 +566,7 @@ async fn at_rest(registry: &Registry, common: Option<&Common>) {
 impl Drop for Slot {
     /// Stops the slot without waiting for its threads.
     fn drop(&mut self) {
-        self.crew.stop();
+        self.pool.stop();
         self.peers.iter_mut().for_each(Peers::end);
     }
 }

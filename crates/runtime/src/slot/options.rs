@@ -1,4 +1,4 @@
-//! How a slot is run.
+//! Runtime options for a slot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use squall_types::Timestamp;
 
 use super::start::StartError;
+use crate::control::Phase;
 use crate::inbox::Bound;
-use crate::lane::Phase;
 use crate::tap::Tap;
 
 /// Runtime options for a slot. The defaults use all cores.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use squall_types::topology::{Checked, Execution};
 use tokio::sync::watch;
 
-use super::life::SpoutLife;
+use super::incarnation::RootIdSpace;
 use crate::api::{AsyncBolt, Bolt, DynAsyncBolt, Spout, SpoutWaker, TaskInfo};
-use crate::lane::{
-    AsyncFactory, BoltFactory, CustomGrouping, MakeSpout, Owner, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout,
-};
+use crate::health::Health;
+use crate::lane::{AsyncFactory, BoltFactory, MakeSpout, Owner, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout};
 use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::output::CustomGrouping;
 use crate::tap::Tap;
 
 /// Makes a custom grouping, for each sending lane.
@@ -27,7 +27,8 @@ pub(crate) struct CellParts {
     pub user_metrics: UserMetrics,
     pub tap: Option<Arc<dyn Tap>>,
     pub pace_ns: u64,
-    pub life: SpoutLife,
+    pub health: Health,
+    pub id_space: RootIdSpace,
     /// For a thread of its own to hold until it ends.
     pub running: watch::Receiver<()>,
 }
@@ -63,7 +64,12 @@ impl Code {
             if own_thread {
                 let user = make.clone();
                 let CellParts { metrics, index, running, .. } = &parts;
-                let owner = Owner { metrics: metrics.clone(), index: *index, running: running.clone() };
+                let owner = Owner {
+                    metrics: metrics.clone(),
+                    index: *index,
+                    running: running.clone(),
+                    health: parts.health.clone(),
+                };
                 let make: MakeSpout<ThreadedSpout<S>> =
                     Arc::new(move || ThreadedSpout::new(user.clone(), owner.clone()));
                 Box::new(SpoutTask::new(with(parts, make)))
@@ -90,8 +96,8 @@ impl Code {
 }
 
 fn with<S: Spout>(parts: CellParts, make: MakeSpout<S>) -> SpoutParts<S> {
-    let CellParts { info, index, tracking, waker, metrics, user_metrics, tap, pace_ns, life, running: _ } = parts;
-    SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, life }
+    let CellParts { info, index, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space, .. } = parts;
+    SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space }
 }
 
 /// A checked topology with the code of each component.

@@ -1,4 +1,4 @@
-//! What can be read of a running slot.
+//! Collects the metrics and activity of a slot's lanes.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -10,7 +10,7 @@ use squall_types::{ComponentId, TaskId};
 use super::lanes::LocalLane;
 use super::program::Program;
 use crate::clock::Clock;
-use crate::inbox::{Inbox, Parcel, Rest};
+use crate::inbox::{Inbox, Message, Rest};
 use crate::metrics::{
     ComponentSnapshot, InputSnapshot, LaneSnapshot, NodeMetrics, Snapshot, TaskMetrics, TaskSnapshot, UserMetrics,
 };
@@ -24,7 +24,7 @@ pub trait AnyInbox: Send + Sync {
     fn close(&self);
 }
 
-impl<T: Parcel + Send> AnyInbox for Inbox<T> {
+impl<T: Message + Send> AnyInbox for Inbox<T> {
     fn rest(&self) -> Rest {
         Self::rest(self)
     }

@@ -1,10 +1,10 @@
-//! How lanes begin: components are prepared on the thread that runs them, and each lane reports before anything flows.
+//! Starts a lane. Components are prepared on their own thread before any row flows.
 
 use squall_types::{Code, ComponentId, TaskId};
 use tokio::sync::mpsc;
 
 use crate::api::{Failure, TaskInfo};
-use crate::lane::{AsyncLane, AsyncParts, AsyncTask, BoltLane, SpoutLane, prepare_async};
+use crate::lane::{Head, Lane};
 
 /// Where lanes report that they are ready: one message a lane.
 pub type Prepared = mpsc::Sender<Result<(), StartError>>;
@@ -78,49 +78,14 @@ impl StartError {
     }
 }
 
-async fn report(prepared: &Prepared, result: Result<(), StartError>) -> bool {
+/// Prepares a lane, reports the result, and runs the lane if it is ready.
+pub async fn run<H: Head>(mut lane: Lane<H>, prepared: Prepared) {
+    let result = lane.prepare().await.map_err(|(info, failure)| StartError::prepare(&info, &failure));
     let ready = result.is_ok();
-    // Nobody listens any more once another lane has failed.
-    prepared.send(result).await.is_ok() && ready
-}
-
-/// A bolt's lane, from the start.
-pub async fn bolt_lane(mut lane: BoltLane, prepared: Prepared) {
-    let result = lane.chain.prepare().map_err(|(info, failure)| StartError::prepare(&info, &failure));
-    let ready = report(&prepared, result).await;
+    // The receiver is gone if another lane has failed.
+    let wanted = prepared.send(result).await.is_ok();
     drop(prepared);
-    if ready {
+    if ready && wanted {
         lane.run().await;
-    }
-}
-
-/// A spout's lane, from the start.
-pub async fn spout_lane(mut lane: SpoutLane, prepared: Prepared) {
-    let result = lane.prepare().map_err(|(info, failure)| StartError::prepare(&info, &failure));
-    let ready = report(&prepared, result).await;
-    drop(prepared);
-    if ready {
-        lane.run().await;
-    }
-}
-
-/// An asynchronous bolt's lane, from the start.
-pub async fn async_lane((mut parts, infos): (AsyncParts, Vec<TaskInfo>), prepared: Prepared) {
-    let mut result = Ok(());
-    for info in infos {
-        match prepare_async(&parts.factory, &info, &parts.chain.run.clock, &parts.user_metrics).await {
-            Ok(bolt) => parts.tasks.push(AsyncTask::new(info, bolt)),
-            Err(failure) => {
-                result = Err(StartError::prepare(&info, &failure));
-                break;
-            }
-        }
-    }
-    let ready = report(&prepared, result).await;
-    drop(prepared);
-    if ready {
-        // Its calls share the lane's one task, and with it tokio's budget of 128 a turn: a thousand that end together would
-        // take eight turns. The lane gives way by itself.
-        tokio::task::coop::unconstrained(AsyncLane::new(parts).run()).await;
     }
 }

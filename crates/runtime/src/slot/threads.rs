@@ -1,4 +1,4 @@
-//! The threads that drive lanes: one a core, one for each executor that blocks, and one that watches.
+//! A slot's threads: one per core, one per blocking executor, and a watchdog.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc as std_mpsc};

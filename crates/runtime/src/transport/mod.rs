@@ -1,10 +1,9 @@
-//! What joins a slot to the others of its topology: tuples, ack records and words between processes.
+//! The interface for sending rows, ack records, state and control messages between slots.
 //!
-//! A slot dials each slot that it sends to, once, and opens a channel for each lane there and one for acks. Channels are independent: a
-//! full one holds up nobody else. What is sent on a channel arrives in order, once, or the channel is lost; nobody is told what has arrived.
+//! A slot opens one connection to each receiving slot, with a channel per lane and one for acks. A full channel does
+//! not block the others. A channel delivers in order and once, or is lost; there are no receipts.
 //!
-//! The runtime gives what it sends to an [`Outbound`] and takes what comes through an [`Inbound`]; a transport only carries. It is for the
-//! runtime to decide who is let in ([`Acceptor`]).
+//! The runtime sends through [`Outbound`], receives through [`Inbound`] and admits peers through [`Acceptor`].
 
 pub mod grpc;
 pub mod memory;
@@ -22,7 +21,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::AckBatch;
-use crate::lane::Copied;
+
 use crate::wire::Unsendable;
 
 /// A lane of a slot, as others name it: unique as long as the slot's process lives.
@@ -193,6 +192,15 @@ pub struct Ask {
 pub trait Taking: Send {
     /// The next part; none, once all has come.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Handed>, Lost>>;
+}
+
+/// An item in the stream of snapshots that a task sends during an upgrade.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Copied {
+    /// The snapshot of one key group.
+    Group(TaskId, KeyGroup, Bytes),
+    /// The task has sent all its groups.
+    End(TaskId),
 }
 
 /// What a slot gives who asks for it, part by part.

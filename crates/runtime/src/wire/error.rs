@@ -1,4 +1,4 @@
-//! Why bytes are no frame, and why a row can't be sent.
+//! Errors for malformed frames and for rows that cannot be sent.
 
 use squall_types::{Code, codes};
 

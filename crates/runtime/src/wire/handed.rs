@@ -1,4 +1,4 @@
-//! What slots send each other while executors move: that old routes have ended, and keyed state.
+//! Migration frames: end-of-route markers and keyed state.
 //!
 //! ```text
 //!  0  format 1, kind 7 (ended), what u16 (0 old routes, 1 lanes that leave)

@@ -1,4 +1,4 @@
-//! What a frame may hold at the most. Both ends hold to it: who writes refuses what who reads would.
+//! Size limits of a frame. Writers and readers enforce the same ones.
 
 /// Bytes of values after which a frame is full. A row is never split, so a frame may be larger.
 pub const FULL: usize = 64 << 10;

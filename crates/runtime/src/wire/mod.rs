@@ -1,4 +1,4 @@
-//! Frames: what slots send each other, as bytes.
+//! The binary frames that slots exchange.
 //!
 //! A frame is a header and columns, little-endian, written by hand: a batch of rows with its mark, a batch of ack records, or word of a slot
 //! that was lost. `docs/internals/wire-format.md` has the layout, and the tests have its bytes.

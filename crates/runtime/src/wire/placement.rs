@@ -1,4 +1,4 @@
-//! Placements, which slots tell each other when one knows a newer.
+//! The frame that carries a newer placement to a peer.
 //!
 //! ```text
 //!  0  format 1, kind 6, flags u16 (1 numbers of executors, 2 a change that is being prepared, 4 one that is switched to)

@@ -1,4 +1,4 @@
-//! Taking bytes from the front of a slice, or saying that they aren't there.
+//! A bounds-checked reader over a byte slice.
 
 use super::FrameError;
 

@@ -1,4 +1,4 @@
-//! Values, one after the other: a byte of type, and what the type needs.
+//! Encodes values as a type byte followed by the payload.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What slots tell each other beside rows and ack records: who sends, and who is lost.
+//! Control frames that introduce a sender or report a lost slot.
 //!
 //! ```text
 //! 0  format 1, kind 3 (left), slot's number u16

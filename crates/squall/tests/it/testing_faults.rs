@@ -180,7 +180,7 @@ fn a_delay_is_simulated_time_that_the_bolt_is_busy() {
     let LatencySnapshot { p50, p99, .. } = LatencySnapshot::of(&metrics.total.execute);
     assert!(about(p50, 2.0) && about(p99, 2.0), "{p50}, {p99}");
     let LatencySnapshot { p50, .. } = LatencySnapshot::of(&metrics.total.process);
-    assert!(about(p50, 4.0), "most are kept until the next one is done: {p50}");
+    assert!(about(p50, 2.0), "the tick after each slow row acks its tuple: {p50}");
     let roots = delayed.metrics().component("numbers").expect("there");
     let LatencySnapshot { p50, max, .. } = LatencySnapshot::of(&roots.total.complete);
     // Roots time out after 5 s, at the next turn of a wheel that has a few.

@@ -1,4 +1,4 @@
-//! The receiving end of an ack channel: records to the ledgers here, words to the task that watches over the peers.
+//! The receiving end of an ack channel. Passes records to the ledgers and loss reports to the peer manager.
 
 use std::sync::Arc;
 
@@ -8,11 +8,12 @@ use squall_engine::losses::Word;
 use squall_types::Anchor;
 use squall_types::cluster::Refusal;
 
+use super::acceptor::lost_acks;
 use super::common::Common;
-use super::door::lost_acks;
 use crate::AckBatch;
+use crate::control::Phase;
 use crate::inbox::WakeReceiver;
-use crate::lane::{AckOut, AckRoutes, Phase};
+use crate::output::{AckOut, AckRoutes};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Left};
 
 /// A peer's acks.
@@ -35,12 +36,12 @@ impl AcksIn {
         Self { out: AckOut::new(AckRoutes::new(Vec::new(), 0)), lanes: (0, 0), common, from, fence_seen, channel }
     }
 
-    async fn take(&mut self, parcel: Incoming) -> Result<(), Refusal> {
+    async fn take(&mut self, message: Incoming) -> Result<(), Refusal> {
         self.look()?;
-        match parcel {
+        match message {
             Incoming::Placement(placement) => self.common.hear(placement).await,
             Incoming::Acks(batch) => self.deal(batch),
-            Incoming::Left(left) => self.heed(left)?,
+            Incoming::Left(left) => self.report_loss(left)?,
             Incoming::Ended(Ended { version, what: Ending::Lanes }) => {
                 self.common.shown(version).await;
                 self.channel.into_iter().for_each(|channel| self.common.flushed(channel));
@@ -79,7 +80,7 @@ impl AcksIn {
         self.out.flush(self.common.clock.now_ns(), None, WakeReceiver::Later);
     }
 
-    fn heed(&mut self, left: Left) -> Result<(), Refusal> {
+    fn report_loss(&mut self, left: Left) -> Result<(), Refusal> {
         let Left { slot, incarnation, components } = left;
         let components = components.into_iter().map(usize::from).collect::<std::collections::BTreeSet<_>>();
         if components.last().is_some_and(|last| *last >= self.common.topology.components().len()) {
@@ -96,9 +97,9 @@ impl Inbound for AcksIn {
         self.out.flush(self.common.clock.now_ns(), None, WakeReceiver::Now);
     }
 
-    fn deliver(&mut self, parcel: Incoming) -> BoxFuture<'_, Result<(), Refusal>> {
+    fn deliver(&mut self, message: Incoming) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            let taken = self.take(parcel).await;
+            let taken = self.take(message).await;
             taken.map_err(|refusal| self.common.refuse(refusal))
         }
         .boxed()

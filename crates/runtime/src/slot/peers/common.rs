@@ -1,4 +1,4 @@
-//! What a slot's lanes, links and door share about the other slots of its topology.
+//! State shared by the peer manager, the acceptor and the channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,8 +16,10 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::unreached::Unreached;
 use crate::clock::Clock;
-use crate::inbox::{Bound, Inbox, Parcel, WakeReceiver};
-use crate::lane::{AckOut, Control, Said, Signpost};
+use crate::control::Control;
+use crate::inbox::{Bound, Inbox, Message, WakeReceiver};
+use crate::lane::LaneEvent;
+use crate::output::{AckOut, SharedRoutes};
 use crate::slot::lanes::Lanes;
 use crate::slot::registry::AnyInbox;
 use crate::transport::LaneNumber;
@@ -141,7 +143,7 @@ struct Inlets {
 }
 
 /// The latest lives of slots that are known.
-pub type Lives = BTreeMap<SlotId, Option<SlotIncarnation>>;
+pub type Incarnations = BTreeMap<SlotId, Option<SlotIncarnation>>;
 
 /// Shared by all that deals with peers.
 pub struct Common {
@@ -150,7 +152,7 @@ pub struct Common {
     pub bound: Bound,
     pub clock: Clock,
     pub control: Arc<Control>,
-    pub signpost: Arc<Signpost>,
+    pub shared_routes: Arc<SharedRoutes>,
     /// Takes what lanes have for others that are lost, and that nobody takes in their stead.
     pub lost: Arc<Inbox<Batch>>,
     lanes: RwLock<Lanes>,
@@ -163,7 +165,7 @@ pub struct Common {
     /// There is mail.
     pub rung: Notify,
     /// The version whose ways lanes have been shown.
-    turned: watch::Sender<AssignmentVersion>,
+    routes_changed: watch::Sender<AssignmentVersion>,
     unreached: Mutex<Unreached>,
     /// What waits to leave.
     outlets: Mutex<Vec<Arc<dyn AnyInbox>>>,
@@ -176,7 +178,7 @@ pub struct Common {
     /// The tasks of lanes here that have left them, or do.
     gone: RwLock<Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>>>,
     /// Where lanes say what there is to say of tasks that move.
-    pub says: mpsc::UnboundedSender<Said>,
+    pub events: mpsc::UnboundedSender<LaneEvent>,
     /// The step of an upgrade in which what tasks here keep by key may be copied.
     keeps: Mutex<Option<Revision>>,
     /// The version whose step has been taken here: what it prepares is ready, or what it moves has moved.
@@ -194,10 +196,10 @@ impl Common {
         topology: Arc<Checked>,
         bound: Bound,
         clock: Clock,
-        (control, signpost): (Arc<Control>, Arc<Signpost>),
+        (control, shared_routes): (Arc<Control>, Arc<SharedRoutes>),
         lanes: Lanes,
         fence: Fence,
-        says: mpsc::UnboundedSender<Said>,
+        events: mpsc::UnboundedSender<LaneEvent>,
     ) -> Self {
         Self {
             reach: Reach::new(&topology),
@@ -205,7 +207,7 @@ impl Common {
             bound,
             clock,
             control,
-            signpost,
+            shared_routes,
             lost: Arc::new(Inbox::new(bound)),
             lanes: RwLock::new(lanes),
             counts: Counts::default(),
@@ -214,7 +216,7 @@ impl Common {
             fence_changed: Notify::new(),
             mail: Mutex::default(),
             rung: Notify::new(),
-            turned: watch::channel(AssignmentVersion::ZERO).0,
+            routes_changed: watch::channel(AssignmentVersion::ZERO).0,
             unreached: Mutex::default(),
             outlets: Mutex::default(),
             inlets: Mutex::default(),
@@ -223,7 +225,7 @@ impl Common {
             left_behind: AtomicBool::new(false),
             given_up: AtomicBool::new(false),
             gone: RwLock::default(),
-            says,
+            events,
             keeps: Mutex::default(),
             done: watch::channel(AssignmentVersion::ZERO).0,
         }
@@ -263,7 +265,7 @@ impl Common {
     /// Rows of a batch come to nobody: they are counted, and their roots fail, each with what was wrong.
     pub fn lose(&self, batch: &Batch, rows: impl ExactSizeIterator<Item = (usize, Arc<str>)>) {
         self.counts.rows_lost(rows.len());
-        let mut acks = AckOut::new(self.signpost.now().acks.clone());
+        let mut acks = AckOut::new(self.shared_routes.now().acks.clone());
         for (row, why) in rows {
             let more = batch.more_anchors.iter().filter(|(of, _)| *of as usize == row).map(|(_, anchor)| anchor.root);
             let roots = more.chain([batch.anchor(row).root]);
@@ -300,7 +302,7 @@ impl Common {
     }
 
     /// Who this is, and the latest lives of the placement's slots that are known.
-    pub fn lives(&self) -> (Identity, Lives) {
+    pub fn incarnations(&self) -> (Identity, Incarnations) {
         self.ask(|fence| {
             let known = |slot: &SlotId| (slot.clone(), fence.latest(slot));
             (fence.own().clone(), fence.placement().slots.keys().map(known).collect())
@@ -356,14 +358,14 @@ impl Common {
 
     /// Returns once lanes have been shown the ways of this version, or a newer one.
     pub async fn shown(&self, version: AssignmentVersion) {
-        let mut turned = self.turned.subscribe();
+        let mut routes_changed = self.routes_changed.subscribe();
         // The sender is this one's.
-        let _ = turned.wait_for(|turned| *turned >= version).await;
+        let _ = routes_changed.wait_for(|routes_changed| *routes_changed >= version).await;
     }
 
     /// Lanes have been shown the ways of this version.
     pub fn show(&self, version: AssignmentVersion) {
-        self.turned.send_replace(version);
+        self.routes_changed.send_replace(version);
     }
 
     /// Leaves a word for the task that watches over the peers.
@@ -517,7 +519,7 @@ impl Common {
     /// Lets all go that wait for a slot: this one ends.
     pub fn close(&self) {
         lock(&self.outlets).iter().for_each(|outlet| outlet.close());
-        self.signpost.now().nowhere.close();
+        self.shared_routes.now().nowhere.close();
         self.fence_version.fetch_add(1, Ordering::AcqRel);
         self.fence_changed.notify_waiters();
     }

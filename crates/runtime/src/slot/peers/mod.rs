@@ -1,15 +1,13 @@
-//! The other slots of a topology: who they are, how they are reached, and what happens when one is lost.
+//! A slot's membership in its topology and its connections to the other slots.
 
+mod acceptor;
 mod acks_in;
-mod common;
-mod door;
-mod hub;
-mod inherit;
-mod link;
-mod reached;
+pub(super) mod common;
+pub(super) mod link;
+mod manager;
+pub(super) mod reached;
 mod rows_in;
-mod shift;
-mod state_in;
+pub(super) mod state;
 mod unreached;
 
 use std::collections::BTreeSet;
@@ -29,13 +27,13 @@ use tokio::time::Instant;
 
 pub(super) use common::Common;
 pub use common::Traffic;
-pub use inherit::Misread;
 
 use super::Applied;
+use super::incarnation::IdSpace;
 use super::lanes::{Lanes, LocalLane, Making};
-use super::life::Life;
+use super::migration::upgrade::{self, Misread};
 use super::options::Options;
-use crate::lane::Said;
+use crate::lane::LaneEvent;
 use crate::transport::{Acceptor, Transport};
 
 /// A slot's place among the others of its topology.
@@ -73,8 +71,8 @@ impl Membership {
     }
 
     /// What tells executors that are started by a version from others.
-    pub(super) fn life(&self, seed: u64, version: AssignmentVersion) -> Life {
-        Life::among_others(seed, &self.own, self.incarnation, version)
+    pub(super) fn id_space(&self, seed: u64, version: AssignmentVersion) -> IdSpace {
+        IdSpace::among_others(seed, &self.own, self.incarnation, version)
     }
 
     /// What the slot knows of others at first.
@@ -106,11 +104,11 @@ pub(super) struct Peers {
     /// The executors that leave by the change that is under way, as it was when this slot first heard of it.
     planned: Option<BTreeSet<ExecutorId>>,
     /// The task that watches over them; it ends with this.
-    hub: JoinSet<()>,
+    manager: JoinSet<()>,
 }
 
 /// Lanes to be started, with all that there are then, and what tells them from others.
-type Fresh = (Vec<Arc<LocalLane>>, Lanes, Life);
+type Fresh = (Vec<Arc<LocalLane>>, Lanes, IdSpace);
 
 impl Peers {
     /// Begins to reach the peers; returns once lanes know where to find them.
@@ -119,13 +117,13 @@ impl Peers {
         membership: Membership,
         options: &Options,
         seed: u64,
-        said: mpsc::UnboundedReceiver<Said>,
+        said: mpsc::UnboundedReceiver<LaneEvent>,
     ) -> Self {
-        let mut hub = JoinSet::new();
-        let watching = hub::Hub::new(common.clone(), membership.transport.clone(), said).run();
+        let mut manager = JoinSet::new();
+        let watching = manager::PeerManager::new(common.clone(), membership.transport.clone(), said).run();
         match membership.transport.runtime() {
-            Some(runtime) => hub.spawn_on(watching, runtime),
-            None => hub.spawn(watching),
+            Some(runtime) => manager.spawn_on(watching, runtime),
+            None => manager.spawn(watching),
         };
         common.shown(membership.placement.version).await;
         let runs = membership.begins(&common.topology, &membership.placement);
@@ -139,13 +137,13 @@ impl Peers {
             unready: None,
             left: BTreeSet::new(),
             planned: None,
-            hub,
+            manager,
         }
     }
 
     /// What lets others in.
-    pub fn door(&self) -> Arc<dyn Acceptor> {
-        Arc::new(door::Door(self.common.clone()))
+    pub fn acceptor(&self) -> Arc<dyn Acceptor> {
+        Arc::new(acceptor::PeerAcceptor(self.common.clone()))
     }
 
     /// The lanes that a placement adds to this slot, if it adds any.
@@ -215,8 +213,8 @@ impl Peers {
             all.extend(&coming);
             *version = placement.version;
         }
-        let life = self.membership.life(self.seed, placement.version);
-        Ok((!made.is_empty()).then_some((made, lanes, life)))
+        let id_space = self.membership.id_space(self.seed, placement.version);
+        Ok((!made.is_empty()).then_some((made, lanes, id_space)))
     }
 
     fn make(
@@ -234,10 +232,10 @@ impl Peers {
             Some(Step::Prepare) if prepared != AssignmentVersion::ZERO => &placement.other_side(),
             _ => placement,
         };
-        let (local, says) = (locals(&self.common.topology, after), self.common.says.clone());
+        let (local, events) = (locals(&self.common.topology, after), self.common.events.clone());
         let topology = self.common.topology.with_parallelism(&after.parallelism);
         let plan = Plan::for_slot(&topology, self.options.lane_cores(), executors, &local);
-        let making = Making { local: &local, bound: self.options.bound, says: &says, prepared, by_task: true };
+        let making = Making { local: &local, bound: self.options.bound, events: &events, prepared, by_task: true };
         lanes.add(&self.common.topology, &plan, &making)
     }
 
@@ -263,13 +261,13 @@ impl Peers {
         self.runs.iter().chain(coming).any(is_spout)
     }
 
-    /// Takes over what slots of the version before keep by key. See [`inherit`](inherit::inherit).
+    /// Takes over what slots of the version before keep by key. See [`inherit`](upgrade::inherit).
     pub fn inherit(
         &self,
         step: Revision,
-        givers: Vec<(SlotId, String)>,
+        sources: Vec<(SlotId, String)>,
     ) -> impl Future<Output = Result<(), Misread>> + use<> {
-        inherit::inherit(self.common.clone(), self.membership.clone(), step, givers)
+        upgrade::inherit(self.common.clone(), self.membership.clone(), step, sources)
     }
 
     /// Whether executors leave by the change that is switched to, or have left.
@@ -309,6 +307,6 @@ impl Peers {
     /// Ends: nobody waits for a peer any more.
     pub fn end(&mut self) {
         self.common.close();
-        self.hub.abort_all();
+        self.manager.abort_all();
     }
 }

@@ -1,4 +1,4 @@
-//! What a link to a peer has to lead to, and whether it does.
+//! Works out which channels a link to a peer needs, and whether they are all open.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use squall_types::cluster::{AssignmentVersion, Peer, Placement, SlotId, Step};
 use squall_types::topology::Kind;
 
 use super::common::Common;
-use super::hub::{Hub, Link};
+use super::state::{Link, PeerMap};
 use crate::transport::RemoteLane;
 
 /// The components of a peer whose tasks are sent to from here.
@@ -47,33 +47,29 @@ pub(super) fn covers(
         };
         link.lanes.iter().any(|it| it.lane.tasks.contains(&task) && counts(&it.lane))
     };
-    let ways = common.signpost.now();
+    let routing = common.shared_routes.now();
     let of = |task: TaskId, local: &dyn Fn(usize) -> bool| common.topology.component_of(task).is_some_and(local);
     let mut now = placement.slots.get(slot).into_iter().flat_map(Peer::tasks).filter(is_wanted);
     let coming = moves.arriving(slot);
     let mut coming = coming.iter().flat_map(|executor| executor.tasks()).filter(is_wanted);
     // What is chained to what sends to it has no lane of its own.
-    now.all(|task| of(task, &|it| ways.is_local(it)) || has(task, false))
+    now.all(|task| of(task, &|it| routing.is_local(it)) || has(task, false))
         && coming.all(|task| of(task, &|it| moves.is_local_after(it)) || has(task, true))
 }
 
-impl Hub {
-    /// Whether links lead to all that is sent to, or will be.
-    pub(super) fn reaches_all(&self) -> bool {
-        let (own, placement) = self.common.ask(|fence| (fence.own().slot.clone(), fence.placement().clone()));
-        let here = self.common.components_of(&own);
-        let ways = self.common.signpost.now();
-        self.neighbours.iter().all(|(slot, neighbour)| {
-            let stays = |component| ways.is_local(component) && self.moves.stays_local(component);
-            let wanted = wanted_of(&self.common, &here, &self.common.components_of(slot), &stays);
-            let acks = wants_acks(&self.common, &here, slot);
-            let state = self.moves.hands(&own, slot);
-            let reached = |link: &Link| {
-                (link.acks || !acks)
-                    && (link.state || !state)
-                    && covers(link, (slot, &placement), &wanted, (&self.common, &self.moves))
-            };
-            wanted.is_empty() && !acks && !state || neighbour.link.as_ref().is_some_and(reached)
-        })
-    }
+/// Whether links lead to all that is sent to, or will be.
+pub fn reaches_all(common: &Common, peers: &PeerMap, moves: &Moves) -> bool {
+    let (own, placement) = common.ask(|fence| (fence.own().slot.clone(), fence.placement().clone()));
+    let here = common.components_of(&own);
+    let routing = common.shared_routes.now();
+    peers.iter().all(|(slot, neighbour)| {
+        let stays = |component| routing.is_local(component) && moves.stays_local(component);
+        let wanted = wanted_of(common, &here, &common.components_of(slot), &stays);
+        let acks = wants_acks(common, &here, slot);
+        let state = moves.hands(&own, slot);
+        let reached = |link: &Link| {
+            (link.acks || !acks) && (link.state || !state) && covers(link, (slot, &placement), &wanted, (common, moves))
+        };
+        wanted.is_empty() && !acks && !state || neighbour.link.as_ref().is_some_and(reached)
+    })
 }

@@ -1,4 +1,4 @@
-//! The receiving end of a lane's channel. What comes from the network is held to what the lane takes for granted.
+//! The receiving end of a row channel. Validates batches before they reach the lane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use squall_types::cluster::Refusal;
 use squall_types::{Batch, KeyGroup, Mark, TaskId};
 
 use super::common::Common;
-use crate::inbox::{Inbox, Parcel, Size, WakeReceiver};
-use crate::lane::Phase;
+use crate::control::Phase;
+use crate::inbox::{Inbox, Message, Size, WakeReceiver};
 use crate::slot::lanes::{Inlet, LocalLane};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Introduction};
 
@@ -81,8 +81,8 @@ impl RowsIn {
         self.inbox.append(Batch { mark: Some(Mark::Ended(self.channel)), ..Batch::default() });
     }
 
-    async fn take(&mut self, parcel: Incoming) -> Result<(), Refusal> {
-        match parcel {
+    async fn take(&mut self, message: Incoming) -> Result<(), Refusal> {
+        match message {
             Incoming::Placement(placement) => {
                 self.look()?;
                 self.common.hear(placement).await;
@@ -263,9 +263,9 @@ impl Inbound for RowsIn {
         self.inbox.wake_receiver();
     }
 
-    fn deliver(&mut self, parcel: Incoming) -> BoxFuture<'_, Result<(), Refusal>> {
+    fn deliver(&mut self, message: Incoming) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            let taken = self.take(parcel).await;
+            let taken = self.take(message).await;
             taken.map_err(|refusal| self.common.refuse(refusal))
         }
         .boxed()

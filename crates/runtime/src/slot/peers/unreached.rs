@@ -1,4 +1,4 @@
-//! Peers that this slot has to send to and can't reach: rows for them wait here, which nobody else sees.
+//! Tracks peers that cannot be reached, so that the slot can report them.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! The end that calls: who reaches peers.
+//! The gRPC client transport.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Between the wire's types and the vocabulary. What comes from the network is checked here.
+//! Converts between protobuf and domain types, and validates incoming values.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! Reaching a peer: again and again, with pauses that grow, until it answers or the time is over.
+//! Connects to a peer, retrying with backoff until a deadline.
 
 use std::io;
 use std::time::Duration;

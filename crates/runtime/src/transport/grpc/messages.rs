@@ -1,4 +1,4 @@
-//! gRPC's messages out of the pieces that HTTP/2 brings: a message that came in one piece isn't copied.
+//! Reassembles gRPC messages from HTTP/2 chunks. A message in a single chunk is not copied.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};

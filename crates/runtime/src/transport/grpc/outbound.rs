@@ -1,4 +1,4 @@
-//! The sending end of a channel: parcels into frames, frames into gRPC's messages.
+//! The sending end of a channel: encodes frames and packs them into gRPC messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! Slots know each other by their certificates' fingerprints, which the leader tells: nobody signs for a slot.
+//! Certificate pinning. Slots trust the fingerprints that the leader distributes; no authority signs for a slot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};

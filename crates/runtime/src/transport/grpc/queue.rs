@@ -1,4 +1,4 @@
-//! What is to be sent on a channel, between who writes frames and the HTTP/2 stream that takes them when its window allows.
+//! The send queue between a channel's frame writer and its flow-controlled HTTP/2 stream.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

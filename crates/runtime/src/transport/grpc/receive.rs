@@ -1,4 +1,4 @@
-//! The receiving end of a channel: frames out of gRPC's messages, parcels out of frames.
+//! The receiving end of a channel: unpacks gRPC messages and decodes their frames.
 
 use std::future::poll_fn;
 

@@ -1,4 +1,4 @@
-//! The end that is called: a slot's port.
+//! The server on a slot's peer port.
 
 use std::sync::Arc;
 use std::time::Duration;

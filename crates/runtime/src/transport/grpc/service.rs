@@ -1,4 +1,4 @@
-//! What a slot answers to its peers.
+//! The gRPC service that a slot offers its peers.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

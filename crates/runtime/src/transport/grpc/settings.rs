@@ -1,4 +1,4 @@
-//! What can be set.
+//! Settings of the gRPC transport.
 
 use std::time::Duration;
 

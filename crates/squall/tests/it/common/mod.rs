@@ -371,3 +371,19 @@ pub fn counted<T: Ord + Debug>(items: impl IntoIterator<Item = T>) -> Vec<(T, us
     items.into_iter().for_each(|item| *counts.entry(item).or_insert(0) += 1);
     counts.into_iter().collect()
 }
+
+/// Options for a test with a paused clock.
+pub fn simulated() -> Options {
+    Options { one_thread: true, seed: Some(1), ..Options::default() }
+}
+
+/// Advances a paused clock without yielding, as a blocking call would.
+pub fn block_for(duration: Duration) {
+    let _ = std::pin::pin!(tokio::time::advance(duration))
+        .poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+}
+
+/// Sleeps for a number of seconds on a paused clock.
+pub async fn pass_seconds(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}

@@ -1,6 +1,8 @@
 //! The runtime over the public API: what a topology promises, held with real threads.
 
+mod admission;
 mod async_bolts;
+mod deadlines;
 mod direct;
 mod failures;
 mod figures;

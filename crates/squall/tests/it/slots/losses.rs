@@ -44,10 +44,10 @@ fn line(
 ) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("t");
     topology.delivery(delivery).message_timeout(TIMEOUT).max_spout_pending(1_000);
-    topology.spout("s", replays(told, 3_000));
+    topology.spout("s", replays_with_burst(told, 3_000, 1_000));
     topology.bolt("pass", || Pass).shuffle("s");
     topology.bolt("end", gated(open, log)).blocking().fields("pass", ["n"]);
-    topology.spout("t", replays(apart, 100));
+    topology.spout("t", replays_with_burst(apart, 100, 100));
     topology.bolt("own", gated(open, &Log::new())).blocking().shuffle("t");
     topology
 }

@@ -12,5 +12,7 @@ mod pressure;
 mod random;
 mod replayed;
 mod replays;
+mod slow;
 mod sockets;
+mod transfer;
 mod upgrades;

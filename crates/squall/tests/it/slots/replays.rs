@@ -34,6 +34,8 @@ pub struct Replays {
     told: Arc<Told>,
     next: i64,
     to: i64,
+    /// The number of rows to emit first, whatever the capacity.
+    burst: i64,
 }
 
 impl Spout for Replays {
@@ -50,7 +52,7 @@ impl Spout for Replays {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, i64>) -> Result<Next> {
-        while out.capacity() > 0 {
+        while out.capacity() > 0 || self.next < self.burst {
             let again = self.told.again.lock().expect("whole").pop_front();
             let n = match again {
                 Some(n) => n,
@@ -78,6 +80,11 @@ impl Spout for Replays {
 
 /// Makes spouts that emit `0..to`, and again what failed.
 pub fn replays(told: &Arc<Told>, to: i64) -> impl Fn() -> Replays + Send + Sync + 'static {
+    replays_with_burst(told, to, 0)
+}
+
+/// Like [`replays`], but the first `burst` rows ignore the admission limit, so they queue up before a blocked bolt.
+pub fn replays_with_burst(told: &Arc<Told>, to: i64, burst: i64) -> impl Fn() -> Replays + Send + Sync + 'static {
     let told = told.clone();
-    move || Replays { told: told.clone(), next: 0, to }
+    move || Replays { told: told.clone(), next: 0, to, burst }
 }

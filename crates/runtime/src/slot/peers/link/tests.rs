@@ -13,8 +13,9 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::clock::Clock;
+use crate::control::Control;
 use crate::inbox::{Bound, WakeReceiver};
-use crate::lane::{Control, Signpost};
+use crate::output::SharedRoutes;
 use crate::slot::lanes::{Lanes, Making};
 
 /// Spout `s`, whose lane is here, and bolt `b`, whose isn't.
@@ -27,11 +28,11 @@ fn common() -> Arc<Common> {
     }
     topology.components[1].inputs.push(Input::new("s".into(), StreamId::default_stream(), Grouping::Global));
     let topology = Arc::new(topology.validate().expect("it is valid"));
-    let (says, _) = mpsc::unbounded_channel();
+    let (events, _) = mpsc::unbounded_channel();
     let making = Making {
         local: &[false; 2],
         bound: Bound::DEFAULT,
-        says: &says,
+        events: &events,
         prepared: AssignmentVersion::ZERO,
         by_task: true,
     };
@@ -44,9 +45,9 @@ fn common() -> Arc<Common> {
         incarnation: SlotIncarnation::new(1),
     };
     let fence = Fence::new(own, Placement::new(AssignmentVersion::new(1), BTreeMap::new()));
-    let ways = lanes.ways(&topology, [false; 2].into(), Vec::new(), None, |_| true);
-    let shared = (Arc::new(Control::new(0)), Arc::new(Signpost::new(ways)));
-    Arc::new(Common::new(topology, Bound::DEFAULT, Clock::system(), shared, lanes, fence, says))
+    let routing = lanes.routing(&topology, [false; 2].into(), Vec::new(), None, |_| true);
+    let shared = (Arc::new(Control::new(0)), Arc::new(SharedRoutes::new(routing)));
+    Arc::new(Common::new(topology, Bound::DEFAULT, Clock::system(), shared, lanes, fence, events))
 }
 
 /// Takes so many parcels, and then nothing more.

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::soon;
-use crate::lane::Copied;
+use crate::transport::Copied;
 use crate::transport::grpc::{GrpcTransport, Security, Settings, serve, services};
 use crate::transport::{
     Acceptor, Ask, Channel, ConnectError, Connection, Dialled, Giving, Hello, Inbound, Incoming, LaneNumber, Outbound,

@@ -6,7 +6,7 @@ use squall_types::{KeyGroup, TaskId};
 
 use super::desk::{Slot, hello, transport};
 use super::soon;
-use crate::lane::Copied;
+use crate::transport::Copied;
 use crate::transport::{Ask, ConnectError, Handed, Lost, Part, Taking, Transport as _};
 
 fn ask() -> Ask {

@@ -1,0 +1,168 @@
+//! The encodings of keys and values in a snapshot.
+//!
+//! Postcard is compact and fast, but not self-describing. It cannot read `serde_json::Value` or types with serde's
+//! `flatten`, `tag` or `untagged`, and it can misread types with `skip_serializing_if`. Those use MessagePack.
+
+use std::io::{self, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// An error from an encoder or a decoder.
+pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// An encoding. The discriminants are stored in snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Encoding {
+    Postcard = 0,
+    /// MessagePack with field names.
+    MessagePack = 1,
+    /// The same with human-readable forms, which serde expects of an address or UUID inside a flattened or tagged type.
+    ReadableMessagePack = 2,
+}
+
+impl Encoding {
+    /// All encodings, in order of preference.
+    pub(super) const ALL: [Self; 3] = [Self::Postcard, Self::MessagePack, Self::ReadableMessagePack];
+
+    pub(super) fn write(self, value: &impl Serialize, to: &mut impl Write) -> Result<(), Error> {
+        let named = |to| rmp_serde::Serializer::new(to).with_struct_map();
+        match self {
+            Self::Postcard => _ = postcard::to_io(value, to)?,
+            Self::MessagePack => value.serialize(&mut named(to))?,
+            Self::ReadableMessagePack => value.serialize(&mut named(to).with_human_readable())?,
+        }
+        Ok(())
+    }
+
+    /// Decodes a value that takes up all of `bytes`.
+    pub(super) fn read<T: DeserializeOwned>(self, mut bytes: &[u8]) -> Result<T, Error> {
+        let value;
+        match self {
+            Self::Postcard => (value, bytes) = postcard::take_from_bytes(bytes)?,
+            Self::MessagePack => value = T::deserialize(&mut rmp_serde::Deserializer::new(&mut bytes))?,
+            Self::ReadableMessagePack => {
+                value = T::deserialize(&mut rmp_serde::Deserializer::new(&mut bytes).with_human_readable())?
+            }
+        }
+        if bytes.is_empty() { Ok(value) } else { Err("unread bytes follow the value".into()) }
+    }
+}
+
+/// Returns a checksum for comparing entries whose types need not implement `PartialEq`.
+///
+/// It covers field names and values but ignores their order, because equal hash maps iterate in different orders.
+pub(super) fn fingerprint(entries: impl Iterator<Item = impl Serialize>) -> Result<u64, Error> {
+    let mut sum = UnorderedSum(0);
+    for entry in entries {
+        Encoding::MessagePack.write(&entry, &mut sum)?;
+    }
+    Ok(sum.0)
+}
+
+struct UnorderedSum(u64);
+
+impl Write for UnorderedSum {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // The fifth power keeps different bytes with the same sum apart.
+        self.0 = bytes.iter().map(|byte| (u64::from(*byte) + 1).pow(5)).fold(self.0, u64::wrapping_add);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::fmt::Debug;
+    use std::net::IpAddr;
+
+    use serde::{Deserialize, Serialize};
+    use serde_json::json;
+    use squall_types::{KeyGroup, Value};
+
+    use crate::state::{StateStore, StateValue};
+
+    const GROUP: KeyGroup = KeyGroup::new(1);
+
+    fn store<V: StateValue>(value: V) -> StateStore {
+        let mut store = StateStore::new(4, 1);
+        let table = store.register::<i64, V>("t").unwrap();
+        store.group(&table, GROUP).insert(7, value);
+        store
+    }
+
+    /// Moves a value through a store that does not know its type. Returns the snapshot's format version.
+    #[track_caller]
+    fn round_trip<V: StateValue + Clone + PartialEq + Debug>(value: V) -> u8 {
+        let bytes = store(value.clone()).snapshot(GROUP).unwrap();
+        let mut target = StateStore::new(4, 2);
+        target.restore(GROUP, &bytes).unwrap();
+        assert_eq!(target.snapshot(GROUP).unwrap(), bytes);
+        let table = target.register::<i64, V>("t").unwrap();
+        assert_eq!(target.group(&table, GROUP).get(&7), Some(&value));
+        bytes[4]
+    }
+
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Plain<T> {
+        inner: T,
+    }
+
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Flattened<T> {
+        #[serde(flatten)]
+        rest: T,
+    }
+
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Tagged {
+        Empty,
+        Host { address: IpAddr },
+    }
+
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Sparse {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        first: Option<u8>,
+        pairs: Vec<(u8, u8)>,
+    }
+
+    #[test]
+    fn types_that_need_a_self_describing_format_survive() {
+        assert_eq!(round_trip(json!({"a": [1, -2, 0.5, null, "x"], "b": {"c": u64::MAX}})), 2);
+        assert_eq!(round_trip(Flattened { rest: Plain { inner: 3 } }), 2);
+        assert_eq!(round_trip(Tagged::Empty), 2);
+        assert_eq!(round_trip(Tagged::Host { address: [192, 0, 2, 1].into() }), 2);
+        assert_eq!(round_trip(Sparse { first: None, pairs: Vec::new() }), 2);
+        assert_eq!(round_trip((json!(1), Value::Bytes([1, 2].into()))), 2);
+    }
+
+    #[test]
+    fn a_value_that_postcard_misreads_without_an_error_survives() {
+        assert_eq!(round_trip(Sparse { first: None, pairs: vec![(5, 0)] }), 2);
+    }
+
+    #[test]
+    fn types_that_postcard_can_read_keep_format_1() {
+        let inner: HashMap<u32, Option<Option<u8>>> = (0..100).map(|key| (key, Some(None))).collect();
+        assert_eq!(round_trip(Plain { inner }), 1);
+        assert_eq!(round_trip("text".to_owned()), 1);
+    }
+
+    #[test]
+    fn a_value_that_no_encoding_can_read_back_fails_the_snapshot() {
+        #[derive(Serialize, Deserialize)]
+        struct NoDefault {
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            items: Vec<u8>,
+        }
+        let error = store(NoDefault { items: Vec::new() }).snapshot(GROUP).unwrap_err();
+        assert_eq!(error.code().number(), 2308);
+        assert!(std::error::Error::source(&error).unwrap().to_string().contains("items"));
+    }
+}

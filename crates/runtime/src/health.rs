@@ -1,0 +1,142 @@
+//! A slot's health: the problems it reports to its worker, and the `prepare` and `cleanup` calls in progress.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use squall_types::{Code, ComponentId};
+use tokio::time::Instant;
+
+/// An issue is shown for this long after it was last reported.
+const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// A `prepare` or `open` call has passed its deadline.
+const PREPARE_OVERDUE: Code = Code::new(2405);
+/// A `cleanup` or `close` call has passed its deadline.
+const CLEANUP_OVERDUE: Code = Code::new(2406);
+
+/// The time allowed for each [`Stage`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadlines {
+    pub prepare: Duration,
+    pub cleanup: Duration,
+}
+
+impl Default for Deadlines {
+    fn default() -> Self {
+        Self { prepare: Duration::from_secs(120), cleanup: Duration::from_secs(30) }
+    }
+}
+
+/// A problem that operators must see.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Issue {
+    /// The stable error code.
+    pub code: Code,
+    /// A description that names the component.
+    pub cause: String,
+    /// Advice for the operator.
+    pub next_step: &'static str,
+}
+
+/// The part of a component's lifecycle that a call belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// A bolt's `prepare` or a spout's `open`.
+    Prepare,
+    /// A bolt's `cleanup` or a spout's `close`.
+    Cleanup,
+}
+
+impl Stage {
+    /// Describes a call that has not returned after `limit`.
+    pub(crate) fn overdue(self, component: &ComponentId, limit: Duration) -> Issue {
+        let (code, verb, next_step) = match self {
+            Self::Prepare => {
+                (PREPARE_OVERDUE, "preparing", "speed up prepare or open, or raise squall.prepare_timeout")
+            }
+            Self::Cleanup => {
+                (CLEANUP_OVERDUE, "cleaning up", "speed up cleanup or close, or raise squall.cleanup_timeout")
+            }
+        };
+        Issue { code, cause: format!("component {component} did not finish {verb} within {limit:.1?}"), next_step }
+    }
+}
+
+/// A lifecycle call in progress.
+pub(crate) struct Call {
+    component: ComponentId,
+    stage: Stage,
+    since: Instant,
+}
+
+#[derive(Default)]
+struct Inner {
+    issues: BTreeMap<(u16, ComponentId), (Issue, Instant)>,
+    calls: Vec<Weak<Call>>,
+    deadlines: Deadlines,
+}
+
+/// A shared handle to a slot's health. It can be read while the slot is still starting.
+#[derive(Clone, Default)]
+pub struct Health(Arc<Mutex<Inner>>);
+
+impl Health {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the current issues.
+    pub fn issues(&self) -> Vec<Issue> {
+        let mut overdue = Vec::new();
+        for stage in [Stage::Prepare, Stage::Cleanup] {
+            let limit = self.deadline(stage);
+            let calls = self.in_stage(stage).into_iter().filter(|(_, age)| *age >= limit);
+            overdue.extend(calls.map(|(component, _)| stage.overdue(&component, limit)));
+        }
+        let mut inner = self.lock();
+        inner.issues.retain(|_, (_, reported)| reported.elapsed() < SHOWN_FOR);
+        inner.issues.values().map(|(issue, _)| issue.clone()).chain(overdue).collect()
+    }
+
+    pub(crate) fn set_deadlines(&self, deadlines: Deadlines) {
+        self.lock().deadlines = deadlines;
+    }
+
+    pub(crate) fn deadline(&self, stage: Stage) -> Duration {
+        let Deadlines { prepare, cleanup } = self.lock().deadlines;
+        match stage {
+            Stage::Prepare => prepare,
+            Stage::Cleanup => cleanup,
+        }
+    }
+
+    /// Logs an issue and shows it in place of the component's previous one with the same code.
+    pub(crate) fn report(&self, component: &ComponentId, issue: Issue) {
+        tracing::error!(code = %issue.code, "{}", issue.cause);
+        self.lock().issues.insert((issue.code.number(), component.clone()), (issue, Instant::now()));
+    }
+
+    /// Withdraws all issues with this code.
+    pub(crate) fn resolve(&self, code: Code) {
+        self.lock().issues.retain(|_, (issue, _)| issue.code != code);
+    }
+
+    /// Registers a lifecycle call until the returned guard is dropped.
+    #[must_use]
+    pub(crate) fn enter(&self, component: &ComponentId, stage: Stage) -> Arc<Call> {
+        let call = Arc::new(Call { component: component.clone(), stage, since: Instant::now() });
+        let mut inner = self.lock();
+        inner.calls.retain(|call| call.strong_count() > 0);
+        inner.calls.push(Arc::downgrade(&call));
+        call
+    }
+
+    /// Returns the components that are in this stage, each with the age of its oldest call.
+    pub(crate) fn in_stage(&self, stage: Stage) -> BTreeMap<ComponentId, Duration> {
+        let inner = self.lock();
+        let calls = inner.calls.iter().rev().filter_map(Weak::upgrade).filter(|call| call.stage == stage);
+        calls.map(|call| (call.component.clone(), call.since.elapsed())).collect()
+    }
+}

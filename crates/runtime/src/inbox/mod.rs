@@ -1,0 +1,485 @@
+//! A lane's inbox: a queue bounded in rows and bytes that returns used buffers to its senders.
+//!
+//! A message holds its credit until it is processed. A sender with nothing queued may always add one message, so a busy
+//! sender cannot starve it. An oversized message passes alone. [`Inbox::push`] ignores the bound and is served first. A
+//! refused message stays with its sender; only a closed inbox discards messages.
+//!
+//! A wake-up costs as much as a thousand cheap rows, so a busy sender wakes the receiver once per turn, and blocked
+//! senders wake together when half of the bound is free. No lock is held across an await or a wake-up.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use tokio::time::{Instant, sleep_until};
+
+/// What an inbox carries.
+pub trait Message: Default {
+    /// Rows, for the bound.
+    fn rows(&self) -> usize;
+    /// Bytes, for the bound.
+    fn bytes(&self) -> usize;
+    /// Who sends it: the receiver's input, and the sender's number there.
+    fn sender(&self) -> (u16, u16);
+    /// Empties it; its buffers are used again.
+    fn recycle(&mut self);
+}
+
+/// What the bound needs to know of a parcel.
+#[derive(Clone, Copy, Debug)]
+pub struct Size {
+    rows: usize,
+    bytes: usize,
+    sender: (u16, u16),
+}
+
+impl Size {
+    /// Of this parcel.
+    pub fn of(message: &impl Message) -> Self {
+        Self::sent_by(message, message.sender())
+    }
+
+    /// Of this parcel, were it sent by another sender.
+    pub fn sent_by(message: &impl Message, sender: (u16, u16)) -> Self {
+        Self { rows: message.rows(), bytes: message.bytes(), sender }
+    }
+}
+
+/// How much an inbox takes before its senders wait.
+#[derive(Clone, Copy, Debug)]
+pub struct Bound {
+    /// Rows, while rows are cheap: fewer if that many take more than `work_ns`.
+    pub rows: usize,
+    /// Bytes.
+    pub bytes: usize,
+    /// Nanoseconds of work to keep queued at the most, but never less than one batch.
+    pub work_ns: u64,
+}
+
+impl Bound {
+    /// The least that the bound in rows shrinks to.
+    const MIN_ROWS: usize = 64;
+    /// Recycled parcels kept: as many as full batches fit the default bound, or a sender that runs ahead would allocate.
+    const SPARE: usize = 20;
+    /// Bytes of recycled parcels that wait for their sender to be emptied.
+    const FULL: usize = 512 << 10;
+    /// 4,096 rows, 8 MiB, 2 ms of work.
+    pub const DEFAULT: Self = Self { rows: 4_096, bytes: 8 << 20, work_ns: 2_000_000 };
+
+    fn rows_at(&self, row_cost_ns: u32) -> usize {
+        match u64::from(row_cost_ns) {
+            0 => self.rows,
+            cost => usize::try_from(self.work_ns / cost).unwrap_or(usize::MAX).clamp(Self::MIN_ROWS, self.rows),
+        }
+    }
+}
+
+/// When a receiver that sleeps is woken for what it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WakeReceiver {
+    /// At once.
+    Now,
+    /// Once half of the bound is taken, or when the sender [says so](Inbox::wake_receiver), which it does at the end of its turn.
+    Later,
+}
+
+/// What an inbox does with what it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Gate {
+    /// Takes it, if there is room.
+    Open,
+    /// Takes nothing; senders wait.
+    Held,
+    /// Takes nothing; senders are let go, to send elsewhere.
+    Left,
+    /// Swallows it: the receiver has ended.
+    Closed,
+}
+
+struct State<T> {
+    queue: VecDeque<T>,
+    urgent: VecDeque<T>,
+    spare: Vec<T>,
+    /// Bytes that those hold which weren't emptied.
+    spare_bytes: usize,
+    /// Rows and bytes queued or being worked on.
+    rows: usize,
+    bytes: usize,
+    /// Parcels queued or being worked on, by input and sender.
+    by_sender: Vec<Vec<u32>>,
+    /// Parcels ever put in.
+    pushed: u64,
+    receiver: Option<Waker>,
+    waiting: Vec<Waker>,
+    notified: bool,
+    /// The receiver has nothing to do and has sent all that it had.
+    idle: bool,
+    gate: Gate,
+}
+
+impl<T> State<T> {
+    fn has_parcel_of(&self, (input, sender): (u16, u16)) -> bool {
+        let senders = self.by_sender.get(usize::from(input));
+        senders.and_then(|senders| senders.get(usize::from(sender))).is_some_and(|parcels| *parcels > 0)
+    }
+
+    fn parcels_of(&mut self, (input, sender): (u16, u16)) -> &mut u32 {
+        let (input, sender) = (usize::from(input), usize::from(sender));
+        if self.by_sender.len() <= input {
+            self.by_sender.resize_with(input + 1, Vec::new);
+        }
+        let senders = &mut self.by_sender[input];
+        if senders.len() <= sender {
+            senders.resize(sender + 1, 0);
+        }
+        &mut senders[sender]
+    }
+}
+
+/// A queue with one receiver and any number of senders.
+pub struct Inbox<T> {
+    state: Mutex<State<T>>,
+    bound: Bound,
+    /// Rows queued or being worked on, for senders that choose by load.
+    queued_rows: AtomicU32,
+    row_cost_ns: AtomicU32,
+    blocked_ns: AtomicU64,
+}
+
+/// What the coordinator sees of an inbox: whether its receiver rests, and how many parcels it was ever sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rest {
+    /// Nothing queued, nothing under way, everything sent.
+    pub idle: bool,
+    /// Parcels ever put in.
+    pub pushed: u64,
+}
+
+impl<T: Message> Inbox<T> {
+    /// An empty inbox.
+    pub fn new(bound: Bound) -> Self {
+        Self {
+            state: Mutex::new(State {
+                queue: VecDeque::new(),
+                urgent: VecDeque::new(),
+                spare: Vec::new(),
+                spare_bytes: 0,
+                rows: 0,
+                bytes: 0,
+                by_sender: Vec::new(),
+                pushed: 0,
+                receiver: None,
+                waiting: Vec::new(),
+                notified: false,
+                idle: false,
+                gate: Gate::Open,
+            }),
+            bound,
+            queued_rows: AtomicU32::new(0),
+            row_cost_ns: AtomicU32::new(0),
+            blocked_ns: AtomicU64::new(0),
+        }
+    }
+
+    /// An inbox that takes nothing: its senders wait until they are [let go](Self::leave).
+    pub fn held() -> Self {
+        let inbox = Self::new(Bound::DEFAULT);
+        let mut state = inbox.lock();
+        (state.gate, state.idle) = (Gate::Held, true);
+        drop(state);
+        inbox
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<T>> {
+        // A panic can't happen while the lock is held: nothing of the user's runs under it.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fits(&self, state: &State<T>, message: Size) -> bool {
+        match state.gate {
+            Gate::Open => {
+                let most = self.bound.rows_at(self.row_cost_ns.load(Relaxed));
+                let within = state.rows + message.rows <= most && state.bytes + message.bytes <= self.bound.bytes;
+                within || state.rows == 0 || !state.has_parcel_of(message.sender)
+            }
+            Gate::Closed => true,
+            Gate::Held | Gate::Left => false,
+        }
+    }
+
+    /// Puts a parcel in if there is room, and takes an empty one in exchange.
+    ///
+    /// # Errors
+    /// There is no room: the parcel comes back.
+    pub fn try_send(&self, message: T, wake: WakeReceiver) -> Result<T, T> {
+        let state = self.lock();
+        if !self.fits(&state, Size::of(&message)) {
+            return Err(message);
+        }
+        Ok(self.put(state, message, wake, false))
+    }
+
+    /// Puts a parcel in, whatever the bound; it is served before bounded ones. Returns an empty one in exchange.
+    ///
+    /// # Errors
+    /// The inbox takes nothing: the parcel comes back.
+    pub fn push(&self, message: T, wake: WakeReceiver) -> Result<T, T> {
+        let state = self.lock();
+        match state.gate {
+            Gate::Open | Gate::Closed => Ok(self.put(state, message, wake, true)),
+            Gate::Held | Gate::Left => Err(message),
+        }
+    }
+
+    /// Puts a parcel in behind all that is there, whatever the bound. One that takes nothing drops it.
+    pub fn append(&self, message: T) {
+        let state = self.lock();
+        if state.gate == Gate::Open {
+            self.put(state, message, WakeReceiver::Now, false);
+        }
+    }
+
+    /// A sender that has sent before never gets back what it was given.
+    #[cfg(feature = "planted")]
+    pub(crate) fn lose_credit(&self, sender: (u16, u16)) {
+        let mut state = self.lock();
+        let known = state.by_sender.get(usize::from(sender.0)).is_some_and(|it| it.len() > usize::from(sender.1));
+        if known {
+            state.rows += self.bound.rows;
+            *state.parcels_of(sender) += 1;
+        }
+    }
+
+    fn put(&self, mut state: MutexGuard<'_, State<T>>, message: T, wake: WakeReceiver, urgent: bool) -> T {
+        let mut spare = state.spare.pop().unwrap_or_default();
+        state.spare_bytes -= spare.bytes();
+        if state.gate == Gate::Closed {
+            drop(state);
+            spare.recycle();
+            return spare;
+        }
+        state.rows += message.rows();
+        state.bytes += message.bytes();
+        *state.parcels_of(message.sender()) += 1;
+        state.pushed += 1;
+        state.idle = false;
+        self.queued_rows.store(u32::try_from(state.rows).unwrap_or(u32::MAX), Relaxed);
+        if urgent {
+            state.urgent.push_back(message);
+        } else {
+            state.queue.push_back(message);
+        }
+        let half = self.bound.rows_at(self.row_cost_ns.load(Relaxed)) / 2;
+        let receiver = match wake {
+            WakeReceiver::Later if state.rows < half => None,
+            WakeReceiver::Later | WakeReceiver::Now => state.receiver.take(),
+        };
+        drop(state);
+        if let Some(waker) = receiver {
+            waker.wake();
+        }
+        spare.recycle();
+        spare
+    }
+
+    /// Wakes the receiver if it sleeps and there is something for it: for a sender that has put in what was to wake it later.
+    pub fn wake_receiver(&self) {
+        let mut state = self.lock();
+        if state.queue.is_empty() && state.urgent.is_empty() {
+            return;
+        }
+        let receiver = state.receiver.take();
+        drop(state);
+        if let Some(waker) = receiver {
+            waker.wake();
+        }
+    }
+
+    /// Waits until there may be room for such a parcel, or senders are let go.
+    pub async fn room_for(&self, message: Size) {
+        poll_fn(|cx| self.poll_room(cx, message)).await;
+    }
+
+    /// Ready when there may be room for such a parcel, or senders are let go; otherwise wakes the task then.
+    pub fn poll_room(&self, cx: &mut Context<'_>, message: Size) -> Poll<()> {
+        let mut state = self.lock();
+        if state.gate == Gate::Left || self.fits(&state, message) {
+            return Poll::Ready(());
+        }
+        if !state.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
+            state.waiting.push(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    /// Whether there is room for such a parcel now, and a receiver to take it.
+    pub fn has_room_for(&self, message: Size) -> bool {
+        let state = self.lock();
+        state.gate == Gate::Open && self.fits(&state, message)
+    }
+
+    /// Whether there is a receiver, and it takes what there is room for.
+    pub fn is_open(&self) -> bool {
+        self.lock().gate == Gate::Open
+    }
+
+    /// Gives back the credit of a parcel that is done, with its buffers.
+    pub fn done(&self, rows: usize, bytes: usize, mut message: T) {
+        let sender = message.sender();
+        message.recycle();
+        self.give_back(rows, bytes, sender, message);
+    }
+
+    /// Does the same for a parcel that was only read. It is its sender who empties it: what rows own is then freed, or its owners counted, by
+    /// the core that did the opposite before.
+    pub fn have_read(&self, rows: usize, bytes: usize, mut message: T) {
+        let sender = message.sender();
+        if bytes > Bound::FULL / 4 || self.lock().spare_bytes + bytes > Bound::FULL {
+            message.recycle();
+        }
+        self.give_back(rows, bytes, sender, message);
+    }
+
+    fn give_back(&self, rows: usize, bytes: usize, sender: (u16, u16), message: T) {
+        let mut state = self.lock();
+        *state.parcels_of(sender) -= 1;
+        state.rows -= rows;
+        state.bytes -= bytes;
+        self.queued_rows.store(u32::try_from(state.rows).unwrap_or(u32::MAX), Relaxed);
+        if state.spare.len() < Bound::SPARE {
+            state.spare_bytes += message.bytes();
+            state.spare.push(message);
+        }
+        let half = self.bound.rows_at(self.row_cost_ns.load(Relaxed)) / 2;
+        if !state.waiting.is_empty() && (state.rows <= half && state.bytes <= self.bound.bytes / 2) {
+            let waiting = std::mem::take(&mut state.waiting);
+            drop(state);
+            waiting.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// The next parcel, if there is one.
+    pub fn take(&self) -> Option<T> {
+        let mut state = self.lock();
+        state.urgent.pop_front().or_else(|| state.queue.pop_front())
+    }
+
+    /// Waits until there is a parcel, someone calls [`notify`](Self::notify), or the deadline passes. `resting` says that the
+    /// receiver has nothing under way.
+    pub async fn wait(&self, deadline: Option<Instant>, resting: bool) {
+        let ready = poll_fn(|cx| self.poll_ready(cx, resting));
+        match deadline {
+            None => ready.await,
+            Some(deadline) => tokio::select! {
+                biased;
+                () = ready => {}
+                () = sleep_until(deadline) => {}
+            },
+        }
+    }
+
+    /// Ready when there is a parcel or a notification; otherwise wakes the task then.
+    pub fn poll_ready(&self, cx: &mut Context<'_>, resting: bool) -> Poll<()> {
+        let mut state = self.lock();
+        if std::mem::take(&mut state.notified) || !state.queue.is_empty() || !state.urgent.is_empty() {
+            state.idle = false;
+            return Poll::Ready(());
+        }
+        if state.gate == Gate::Left {
+            return Poll::Ready(());
+        }
+        state.idle = resting;
+        match &mut state.receiver {
+            Some(waker) => waker.clone_from(cx.waker()),
+            none => *none = Some(cx.waker().clone()),
+        }
+        Poll::Pending
+    }
+
+    /// Wakes the receiver without a parcel.
+    pub fn notify(&self) {
+        let mut state = self.lock();
+        state.notified = true;
+        let receiver = state.receiver.take();
+        drop(state);
+        if let Some(waker) = receiver {
+            waker.wake();
+        }
+    }
+
+    /// Lets every sender pass and drops what it sends: the receiver is gone.
+    pub fn close(&self) {
+        self.end(Gate::Closed);
+    }
+
+    /// Takes nothing any more, and lets those go that wait for room, to send elsewhere. Returns how many queued rows are dropped.
+    pub fn leave(&self) -> usize {
+        self.end(Gate::Left)
+    }
+
+    fn end(&self, gate: Gate) -> usize {
+        let mut state = self.lock();
+        if state.gate == Gate::Closed {
+            return 0;
+        }
+        state.gate = gate;
+        state.idle = true;
+        let dropped = state.queue.drain(..).map(|message| message.rows()).sum::<usize>()
+            + state.urgent.drain(..).map(|message| message.rows()).sum::<usize>();
+        let waiting = std::mem::take(&mut state.waiting);
+        let receiver = state.receiver.take();
+        drop(state);
+        waiting.into_iter().chain(receiver).for_each(Waker::wake);
+        dropped
+    }
+
+    /// Whether senders were let go.
+    pub fn is_left(&self) -> bool {
+        self.lock().gate == Gate::Left
+    }
+
+    /// Whether the receiver rests.
+    pub fn rest(&self) -> Rest {
+        let state = self.lock();
+        Rest {
+            idle: state.gate == Gate::Closed
+                || state.idle && !state.notified && state.queue.is_empty() && state.urgent.is_empty(),
+            pushed: state.pushed,
+        }
+    }
+
+    /// Rows queued or being worked on.
+    pub fn queued_rows(&self) -> u32 {
+        self.queued_rows.load(Relaxed)
+    }
+
+    /// The bound in rows, as it is now.
+    pub fn bound_rows(&self) -> u32 {
+        u32::try_from(self.bound.rows_at(self.row_cost_ns.load(Relaxed))).unwrap_or(u32::MAX)
+    }
+
+    /// What a row costs the receiver, in nanoseconds; 0 while unknown.
+    pub fn row_cost_ns(&self) -> u32 {
+        self.row_cost_ns.load(Relaxed)
+    }
+
+    /// Says what a row costs.
+    pub fn set_row_cost_ns(&self, ns: u32) {
+        self.row_cost_ns.store(ns, Relaxed);
+    }
+
+    /// Adds to the time that senders have waited for this inbox.
+    pub fn add_blocked_ns(&self, ns: u64) {
+        self.blocked_ns.fetch_add(ns, Relaxed);
+    }
+
+    /// How long senders have waited for this inbox, in nanoseconds, all of them added up.
+    pub fn blocked_ns(&self) -> u64 {
+        self.blocked_ns.load(Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

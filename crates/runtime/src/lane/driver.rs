@@ -1,0 +1,335 @@
+//! The run loop that all lanes share: commands, marks, ticks, flushing and the release of tasks.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use squall_types::{Mark, TaskId, Timestamp};
+use tokio::time::sleep_until;
+
+use super::chain::{Chain, Step};
+use super::mailbox::LaneEvent;
+use super::transfer::Transfer;
+use crate::api::{Failure, TaskInfo};
+use crate::clock::Clock;
+use crate::control::{Control, Phase};
+use crate::health::Stage;
+use crate::output::target::FlushPolicy;
+
+/// A partial batch is sent once its first row is this old.
+pub const MAX_AGE_NS: u64 = 1_000_000;
+/// A lane yields its core after this much work.
+const TURN_NS: u64 = 100_000;
+/// A batch is interrupted after this much work to deliver acks, ticks and commands.
+const SLOW_BATCH_NS: u64 = 10_000_000;
+/// A blocked lane updates its metrics at least this often.
+const BLOCKED_NS: u64 = 500_000_000;
+
+/// The result of preparing a lane. The error names the first task that failed.
+pub type Prepared = Result<(), (TaskInfo, Failure)>;
+
+/// The tick schedule of one node.
+#[derive(Clone, Copy, Debug)]
+pub struct Tick {
+    pub node: usize,
+    pub every_ns: u64,
+    pub next_ns: u64,
+}
+
+impl Tick {
+    /// Returns `true` and schedules the next tick if one is due. Missed ticks are skipped.
+    fn fire(&mut self, now_ns: u64) -> bool {
+        let due = now_ns >= self.next_ns;
+        if due {
+            self.next_ns += self.every_ns * (1 + (now_ns - self.next_ns) / self.every_ns);
+        }
+        due
+    }
+}
+
+/// A call that goes to all tasks of a node.
+#[derive(Clone, Copy, Debug)]
+pub enum Callback {
+    Tick,
+    Watermark(Timestamp),
+}
+
+/// The first operator of a lane. The defaults suit a synchronous bolt, whose tasks the chain runs itself.
+pub trait Head: Sized {
+    /// Prepares the head's own tasks.
+    async fn prepare(_lane: &mut Lane<Self>) -> Prepared {
+        Ok(())
+    }
+
+    /// Does one unit of work. Returns `false` if there was none.
+    async fn work(lane: &mut Lane<Self>) -> bool;
+
+    /// Waits for work, a notification or the deadline.
+    async fn idle(lane: &mut Lane<Self>, deadline_ns: Option<u64>);
+
+    /// Delivers a callback to a node. Returns `false` if the slot stops first.
+    async fn call(lane: &mut Lane<Self>, node: usize, callback: Callback) -> bool {
+        lane.call_chain(node, callback).await
+    }
+
+    /// Waits while the lane is blocked, and returns when [`service`](Self::service) has something to do.
+    async fn blocked(&mut self, _clock: Clock) {
+        std::future::pending().await
+    }
+
+    /// Does the work that cannot wait for a blocked lane or a slow batch. The lane was just blocked for `waited_ns`.
+    fn service(&mut self, chain: &Chain, control: &Control, waited_ns: u64);
+
+    /// Winds down tasks that are leaving. Returns `true` once they have no work in flight.
+    fn quiesce(&mut self, _tasks: &BTreeSet<TaskId>, _now_ns: u64) -> bool {
+        true
+    }
+
+    /// Closes those of the head's own tasks that are leaving. Returns `true` if none remains.
+    async fn release(_lane: &mut Lane<Self>, _tasks: &BTreeSet<TaskId>) -> bool {
+        true
+    }
+
+    /// Closes the head's own tasks and its inbox.
+    async fn close(lane: &mut Lane<Self>);
+}
+
+/// Drives a head and the chain behind it.
+pub struct Lane<H> {
+    pub(super) head: H,
+    pub(super) chain: Chain,
+    pub(super) control: Arc<Control>,
+    pub(super) transfer: Transfer,
+    ticks: Vec<Tick>,
+    turn_began_ns: u64,
+    /// The lane was serviced in the middle of this iteration. That may have produced work, so it must not go idle.
+    serviced: bool,
+}
+
+impl<H: Head> Lane<H> {
+    /// Creates a lane whose tasks are not prepared yet.
+    pub fn new(head: H, chain: Chain, control: Arc<Control>, ticks: Vec<Tick>, transfer: Transfer) -> Self {
+        Self { head, chain, control, transfer, ticks, turn_began_ns: 0, serviced: false }
+    }
+
+    /// Prepares the chained bolts, then the head.
+    pub async fn prepare(&mut self) -> Prepared {
+        for node in &mut self.chain.nodes {
+            let _call = self.control.health.enter(&node.component, Stage::Prepare);
+            node.prepare(&self.chain.run.clock)?;
+        }
+        let _call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Prepare);
+        H::prepare(self).await
+    }
+
+    /// Runs until the slot stops, all tasks have left, or the migration that created the lane is cancelled.
+    pub async fn run(mut self) {
+        self.await_state().await;
+        loop {
+            self.service(0);
+            self.serviced = false;
+            if self.is_stopping() || self.transfer.is_cancelled() || self.release().await {
+                break;
+            }
+            self.chain.follow_kills(&self.control);
+            let busy = H::work(&mut self).await;
+            self.tick().await;
+            if busy { self.yield_if_due().await } else { self.idle().await }
+        }
+        let call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Cleanup);
+        H::close(&mut self).await;
+        drop(call);
+        for node in &mut self.chain.nodes {
+            let _call = self.control.health.enter(&node.component, Stage::Cleanup);
+            node.cleanup();
+        }
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.control.phase() == Phase::Stopping
+    }
+
+    fn begin_turn(&mut self) {
+        self.turn_began_ns = self.chain.wake();
+    }
+
+    /// Waits until incoming tasks have received their state. The inbox is not read meanwhile, so senders wait.
+    async fn await_state(&mut self) {
+        loop {
+            self.begin_turn();
+            self.chain.refresh_routes();
+            self.transfer.handle_commands(&mut self.chain, &self.control.health);
+            if !self.transfer.is_waiting() || self.is_stopping() {
+                return self.begin_turn();
+            }
+            self.transfer.mailbox.notified().await;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Handles everything that must not wait for rows: routes, tokens, commands, and a spout's acks and timeouts.
+    fn service(&mut self, waited_ns: u64) {
+        self.serviced = true;
+        self.chain.refresh_routes();
+        self.chain.take_returns();
+        self.transfer.handle_commands(&mut self.chain, &self.control.health);
+        self.head.service(&self.chain, &self.control, waited_ns);
+    }
+
+    /// Sends everything and waits for work.
+    async fn idle(&mut self) {
+        self.chain.request_more();
+        self.send(FlushPolicy::All).await;
+        if self.serviced {
+            return self.yield_if_due().await;
+        }
+        let ticks = self.ticks.iter().map(|tick| tick.next_ns);
+        let deadline_ns = ticks.chain(self.transfer.deadline_ns()).min();
+        H::idle(self, deadline_ns).await;
+        self.begin_turn();
+    }
+
+    /// Yields the core if the lane has used up its turn.
+    async fn yield_if_due(&mut self) {
+        if self.chain.now_ns().saturating_sub(self.turn_began_ns) >= TURN_NS {
+            self.send(FlushPolicy::Older(MAX_AGE_NS)).await;
+            tokio::task::yield_now().await;
+            self.begin_turn();
+        }
+    }
+
+    /// Sends the batches that `policy` selects. Waits while a receiver is full.
+    pub(super) async fn send(&mut self, policy: FlushPolicy) {
+        while self.chain.flush(policy).is_some() {
+            let Some(blocked) = self.chain.flush(FlushPolicy::All) else { continue };
+            let waited_ns = self.block_on(blocked.room(), u64::MAX).await;
+            blocked.inbox.add_blocked_ns(waited_ns);
+            self.chain.add_blocked_ns(waited_ns);
+        }
+    }
+
+    /// Waits out a task's restart delay. Returns `false` if the slot stops first.
+    pub(super) async fn back_off(&mut self, until_ns: u64) -> bool {
+        let control = self.control.clone();
+        while self.chain.now_ns() < until_ns && !self.is_stopping() {
+            self.send(FlushPolicy::All).await;
+            self.block_on(control.stopping(), until_ns).await;
+        }
+
+        !self.is_stopping()
+    }
+
+    /// Waits for `event`, `until_ns` or anything that needs service. Returns the time waited.
+    async fn block_on(&mut self, event: impl Future<Output = ()>, until_ns: u64) -> u64 {
+        let (clock, began_ns) = (self.chain.run.clock, self.chain.now_ns());
+        let until_ns = self.transfer.next_check_ns().into_iter().fold(until_ns.min(began_ns + BLOCKED_NS), u64::min);
+        tokio::select! {
+            biased;
+            () = event => {}
+            () = self.chain.routes_changed() => {}
+            () = self.transfer.mailbox.notified() => {}
+            () = self.head.blocked(clock) => {}
+            () = sleep_until(clock.instant(until_ns)) => {}
+        }
+        let waited_ns = self.chain.wake() - began_ns;
+        self.service(waited_ns);
+        waited_ns
+    }
+
+    /// Runs the chain until all its rows are done. Returns `false` if the slot stops first.
+    pub(super) async fn pump(&mut self) -> bool {
+        let mut interrupt_ns = self.chain.now_ns() + SLOW_BATCH_NS;
+        loop {
+            match self.chain.step() {
+                Step::Ran if self.chain.now_ns() >= interrupt_ns => interrupt_ns = self.interrupt().await,
+                Step::Ran => self.send(FlushPolicy::Busy(MAX_AGE_NS)).await,
+                Step::Restarting(until_ns) => _ = self.back_off(until_ns).await,
+                Step::Idle => return true,
+            }
+            self.yield_if_due().await;
+            if self.is_stopping() {
+                return false;
+            }
+        }
+    }
+
+    /// Interrupts a slow batch to ack its finished rows and deliver ticks. Returns the time of the next interruption.
+    async fn interrupt(&mut self) -> u64 {
+        let began_ns = self.chain.now_ns();
+        self.chain.settle_finished();
+        for tick in &mut self.ticks {
+            if self.chain.nodes[tick.node].can_tick_in_batch() && tick.fire(began_ns) && !self.control.is_frozen() {
+                self.chain.tick(tick.node);
+            }
+        }
+        self.service(0);
+        // Rows get at least half of the time, however slow the ticks are.
+        let spent_ns = self.chain.wake() - began_ns;
+        self.send(FlushPolicy::Older(0)).await;
+        self.chain.now_ns() + spent_ns.max(SLOW_BATCH_NS)
+    }
+
+    async fn tick(&mut self) {
+        for index in 0..self.ticks.len() {
+            let node = self.ticks[index].node;
+            if !self.is_stopping() && self.ticks[index].fire(self.chain.now_ns()) && !self.control.is_frozen() {
+                H::call(self, node, Callback::Tick).await;
+            }
+        }
+    }
+
+    /// Calls a node's synchronous bolts and processes their output. Returns `false` if the slot stops first.
+    async fn call_chain(&mut self, node: usize, callback: Callback) -> bool {
+        while let Some(until_ns) = self.chain.restart(node) {
+            if !self.back_off(until_ns).await {
+                return false;
+            }
+        }
+        match callback {
+            Callback::Tick => self.chain.tick(node),
+            Callback::Watermark(to) => self.chain.watermark(node, to),
+        }
+        let finished = self.pump().await;
+        if finished {
+            self.chain.end();
+        }
+        finished
+    }
+
+    /// Delivers a mark to every node, parents first, and forwards it behind their output.
+    pub(super) async fn pass_mark(&mut self, mark: Mark) {
+        if let Mark::Watermark(to) = mark {
+            for node in 0..self.chain.nodes.len() {
+                if !H::call(self, node, Callback::Watermark(to)).await {
+                    return;
+                }
+            }
+        }
+        self.send(FlushPolicy::All).await;
+        self.chain.mark(mark);
+        self.send(FlushPolicy::All).await;
+    }
+
+    /// Quiesces, snapshots and closes the tasks that are leaving. Returns `true` if the lane has no task left.
+    async fn release(&mut self) -> bool {
+        let now_ns = self.chain.now_ns();
+        let Some(tasks) = self.transfer.take_quiesced(&self.chain, |tasks| self.head.quiesce(tasks, now_ns)) else {
+            return false;
+        };
+        for &task in &tasks {
+            for group in self.chain.held_groups(task) {
+                self.transfer.move_out(&mut self.chain, task, group);
+                self.chain.wake();
+                self.yield_if_due().await;
+            }
+            self.chain.release(task, &self.control.health);
+        }
+        let call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Cleanup);
+        let head_is_gone = H::release(self, &tasks).await;
+        drop(call);
+        // The tasks' last acks must leave before their release is announced.
+        self.chain.take_returns();
+        self.send(FlushPolicy::All).await;
+        tasks.into_iter().for_each(|task| self.transfer.mailbox.report(LaneEvent::Released(task)));
+        head_is_gone && self.chain.is_deserted()
+    }
+}

@@ -1,0 +1,52 @@
+//! The input of a bolt's lane: takes batches from the inbox, returns their credit and merges their marks.
+
+use std::sync::Arc;
+
+use squall_types::{Batch, Mark};
+
+use super::chain::Chain;
+use super::mailbox::Mailbox;
+use super::marks::Marks;
+use crate::control::Control;
+use crate::inbox::{Inbox, Message};
+
+/// The inbox of a bolt's lane and the marks received through it.
+pub struct BatchInput {
+    pub inbox: Arc<Inbox<Batch>>,
+    marks: Marks,
+    /// For each input, whether it closes a cycle.
+    feedback: Vec<bool>,
+    /// The bytes of credit that the current batch holds.
+    bytes: usize,
+}
+
+impl BatchInput {
+    /// Creates the input. `feedback` tells for each of the bolt's inputs whether it closes a cycle.
+    pub fn new(inbox: Arc<Inbox<Batch>>, marks: Marks, feedback: Vec<bool>) -> Self {
+        Self { inbox, marks, feedback, bytes: 0 }
+    }
+
+    /// Takes the next batch. It must be [finished](Self::finish) before another is taken.
+    pub fn take(&mut self, chain: &mut Chain) -> Option<Batch> {
+        let batch = self.inbox.take()?;
+        self.bytes = batch.bytes();
+        if !matches!(batch.mark, Some(Mark::Ended(_))) {
+            chain.meet(&batch);
+        }
+        Some(batch)
+    }
+
+    /// Gives a processed batch back to the inbox. Returns the mark to pass on, once all senders have reached it.
+    pub fn finish(&mut self, batch: Batch, chain: &mut Chain, control: &Control, mailbox: &Mailbox) -> Option<Mark> {
+        let Batch { rows, input, sender, mark, .. } = batch;
+        self.inbox.done(batch.rows(), self.bytes, batch);
+        if let Some(Mark::Ended(channel)) = mark {
+            mailbox.ended(channel);
+            return None;
+        }
+        if self.feedback[usize::from(input)] {
+            control.add_feedback(-i64::from(rows));
+        }
+        self.marks.receive(chain, (input, sender), mark?)
+    }
+}

@@ -1,0 +1,552 @@
+//! One spout task: the user's spout, its ledger and its admission limit.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use squall_engine::admission::Admission;
+use squall_engine::backoff::RestartPolicy;
+use squall_engine::ledger::{FailureKind, Ledger, LedgerConfig, Outcome, Settled};
+use squall_types::{EdgeId, RootId, TaskId, Timestamp};
+
+use super::room::Room;
+use super::spout_cell::{Due, SpoutCell, SpoutEnv};
+use super::spout_run::SpoutRun;
+use crate::api::{Failure, LaneSink, Next, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
+use crate::clock::Clock;
+use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::output::AckBatch;
+use crate::slot::RootIdSpace;
+use crate::tap::Tap;
+
+/// Makes a spout, for each task and for each start.
+pub type MakeSpout<S> = Arc<dyn Fn() -> S + Send + Sync>;
+
+/// A spout task.
+pub struct SpoutTask<S: Spout> {
+    info: TaskInfo,
+    index: u16,
+    spout: S,
+    make: MakeSpout<S>,
+    ledger: Option<Ledger<Option<S::Id>>>,
+    admission: Admission,
+    /// The number of rows without an id that the last call emitted.
+    untracked: usize,
+    waker: SpoutWaker,
+    due: Due,
+    active: bool,
+    room: Room,
+    /// The instance is open. One that has panicked isn't, and is not called any more.
+    opened: bool,
+    restart: RestartPolicy,
+    metrics: Arc<NodeMetrics>,
+    user_metrics: UserMetrics,
+    tap: Option<Arc<dyn Tap>>,
+    pace_ns: u64,
+    run: SpoutRun,
+    /// Roots that failed or timed out since the instance was made.
+    failed: u64,
+    /// Of those, how many are booked as given up.
+    given_up: u64,
+    /// It is to go on elsewhere.
+    leaves: bool,
+    /// The topology ends.
+    drains: bool,
+}
+
+/// What a spout task is made of.
+pub struct SpoutParts<S: Spout> {
+    pub info: TaskInfo,
+    pub index: u16,
+    pub make: MakeSpout<S>,
+    /// Timeout in nanoseconds and the most roots pending, where roots are tracked.
+    pub tracking: Option<(u64, usize)>,
+    pub waker: SpoutWaker,
+    pub metrics: Arc<NodeMetrics>,
+    pub user_metrics: UserMetrics,
+    pub tap: Option<Arc<dyn Tap>>,
+    /// The least time between two calls of `next`, in nanoseconds: 0, but for simulated time, which moves while lanes wait.
+    pub pace_ns: u64,
+    /// Tells its roots from those of its earlier lives.
+    pub id_space: RootIdSpace,
+}
+
+impl<S: Spout> SpoutTask<S> {
+    /// A task that isn't open yet.
+    pub fn new(parts: SpoutParts<S>) -> Self {
+        let SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space } = parts;
+        let RootIdSpace { incarnation, first } = id_space;
+        let ledger = tracking.map(|(timeout_ns, max_pending)| {
+            Ledger::starting_at(LedgerConfig { task: info.task, incarnation, timeout_ns, max_pending }, first)
+        });
+        let (timeout_ns, max_pending) = tracking.unwrap_or((u64::MAX, usize::MAX));
+        Self {
+            spout: make(),
+            admission: Admission::new(timeout_ns, max_pending, info.tasks),
+            untracked: 0,
+            info,
+            index,
+            make,
+            ledger,
+            waker,
+            due: Due::Now,
+            active: false,
+            room: Room::default(),
+            opened: false,
+            restart: RestartPolicy::default(),
+            metrics,
+            user_metrics,
+            tap,
+            pace_ns,
+            run: SpoutRun::default(),
+            failed: 0,
+            given_up: 0,
+            leaves: false,
+            drains: false,
+        }
+    }
+
+    fn pending(&self) -> usize {
+        self.ledger.as_ref().map_or(0, Ledger::pending)
+    }
+
+    /// Returns the number of rows to ask the spout for.
+    fn capacity(&self) -> usize {
+        let Some(ledger) = &self.ledger else { return self.room.rows() };
+        // Rows without an id never complete, so the limit alone would keep their batches small forever.
+        let admitted = self.admission.capacity(ledger.pending()).saturating_add(2 * self.untracked);
+        admitted.min(ledger.room()).min(self.room.rows())
+    }
+
+    /// Calls the user's code, which may panic.
+    fn call<T>(&mut self, call: impl FnOnce(&mut S) -> T) -> Option<T> {
+        match catch_unwind(AssertUnwindSafe(|| call(&mut self.spout))) {
+            Ok(value) => Some(value),
+            Err(panic) => {
+                self.record_error(&crate::panics::take_failure(&*panic), true);
+                None
+            }
+        }
+    }
+
+    /// Has the spout emit nothing new. When it is called then, if it keeps what has failed.
+    fn only_again(&mut self) -> Due {
+        let emits_again = self.opened && self.call(S::drain).unwrap_or_default();
+        if emits_again { Due::Now } else { Due::Never }
+    }
+
+    /// Roots that failed in whatever way while this instance lives, and that it doesn't emit again.
+    fn abandoned(&self) -> u64 {
+        if !self.opened {
+            return 0;
+        }
+        let told = catch_unwind(AssertUnwindSafe(|| self.spout.abandoned())).unwrap_or_default();
+        told.unwrap_or(self.failed)
+    }
+
+    fn record_error(&mut self, failure: &Failure, panic: bool) {
+        let what = failure.said();
+        tracing::error!(component = %self.info.component, task = self.info.task.get(), error = what, "a spout failed");
+        let errors = &mut self.run.errors;
+        if panic {
+            errors.panics += 1;
+        } else {
+            errors.failures += 1;
+        }
+        errors.last = Some(what);
+        errors.backtrace = failure.backtrace();
+    }
+
+    /// The spout panicked or was killed: its rows are withdrawn, its roots lost, and a new one starts at once or later.
+    #[cold]
+    fn reset(&mut self, first: Option<squall_types::Sequence>, env: &mut SpoutEnv<'_>) {
+        env.outputs.withdraw_roots();
+        let mut lost = 0;
+        if let Some(ledger) = &mut self.ledger {
+            first.into_iter().for_each(|first| _ = ledger.withdraw_from(first));
+            // The ids were the old instance's: nobody is left to tell.
+            let (tap, task) = (&self.tap, self.info.task);
+            ledger.restart(&mut |settled| {
+                lost += 1;
+                self.admission.lost(settled.emitted_ns);
+                if let Some(tap) = tap {
+                    tap.settled(task, settled.outcome, settled.emitted_ns);
+                }
+            });
+        }
+        self.run.lost += lost;
+        self.run.restarts += 1;
+        self.record();
+        (self.failed, self.given_up) = (0, 0);
+        self.opened = false;
+        if self.leaves || self.drains {
+            // It goes on elsewhere, or not at all.
+            self.due = Due::Never;
+            return;
+        }
+        match self.restart.after_panic(env.now_ns) {
+            0 => self.reopen(env),
+            delay => self.due = Due::After(env.now_ns + delay),
+        }
+    }
+
+    /// Makes and opens a new instance, or says when to try again.
+    #[cold]
+    fn reopen(&mut self, env: &mut SpoutEnv<'_>) {
+        let make = self.make.clone();
+        // Dropping the broken instance may panic too.
+        let made = catch_unwind(AssertUnwindSafe(|| self.spout = make()));
+        let opened = made.map_err(|panic| crate::panics::take_failure(&*panic)).and_then(|()| self.open(env.clock));
+        if let Err(failure) = opened {
+            self.record_error(&failure, false);
+            let delay = self.restart.after_panic(env.now_ns).max(RestartPolicy::FIRST_NS);
+            self.due = Due::After(env.now_ns + delay);
+            return;
+        }
+        self.due = Due::Now;
+        if self.active {
+            self.call(S::activate);
+        }
+    }
+
+    /// Lets the ledger settle roots. A panic in `ack` or `fail` is kept, and the spout goes on: `work` is called again, to go
+    /// on behind the root whose word it was.
+    fn with_ledger(&mut self, now_ns: u64, mut work: impl FnMut(&mut Ledger<Option<S::Id>>, &mut Settle<'_, S>)) {
+        loop {
+            let Some(ledger) = &mut self.ledger else { return };
+            let (tap, task) = (self.tap.as_deref(), self.info.task);
+            let mut settle = Settle {
+                run: &mut self.run,
+                admission: &mut self.admission,
+                spout: &mut self.spout,
+                now_ns,
+                task,
+                tap,
+                error: None,
+            };
+            let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(ledger, &mut settle))) else { return };
+            self.record_error(&crate::panics::take_failure(&*panic), true);
+        }
+    }
+
+    fn after(&mut self, outcome: Result<Next, Failure>, first: Option<squall_types::Sequence>, env: &mut SpoutEnv<'_>) {
+        let outcome = match env.outputs.error.take() {
+            Some(error) => Err(Failure::from(*error)),
+            None => outcome,
+        };
+        match outcome {
+            Ok(next) => {
+                self.run.emitted += u64::from(env.outputs.emitted());
+                self.due = match next {
+                    Next::More if self.pace_ns > 0 => Due::At(env.now_ns + self.pace_ns),
+                    Next::More => Due::Now,
+                    Next::WaitFor(pause) => {
+                        Due::At(env.now_ns.saturating_add(u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX)))
+                    }
+                    Next::Wait => Due::OnCall,
+                    Next::Done => Due::Never,
+                };
+            }
+            Err(failure) => {
+                env.outputs.withdraw_roots();
+                if let Some((ledger, first)) = self.ledger.as_mut().zip(first) {
+                    ledger.withdraw_from(first);
+                }
+                self.record_error(&failure, false);
+                let delay = self.restart.after_panic(env.now_ns).max(RestartPolicy::FIRST_NS);
+                self.due = Due::After(env.now_ns + delay);
+            }
+        }
+    }
+}
+
+/// Books what the ledger settles, and tells the spout.
+struct Settle<'a, S> {
+    run: &'a mut SpoutRun,
+    admission: &'a mut Admission,
+    spout: &'a mut S,
+    now_ns: u64,
+    task: TaskId,
+    tap: Option<&'a dyn Tap>,
+    /// What the error said that fails the root.
+    error: Option<Arc<str>>,
+}
+
+impl<S: Spout> Settle<'_, S> {
+    #[inline]
+    fn on(&mut self, settled: Settled<Option<S::Id>>) {
+        let Some(id) = settled.id else { return };
+        if let Some(tap) = self.tap {
+            tap.settled(self.task, settled.outcome, settled.emitted_ns);
+        }
+        match settled.outcome {
+            Outcome::Acked => {
+                self.admission.completed(settled.emitted_ns);
+                self.run.acked(self.now_ns.saturating_sub(settled.emitted_ns));
+                self.spout.ack(id);
+            }
+            Outcome::Failed(kind) => {
+                match kind {
+                    FailureKind::Failed => {
+                        self.run.failed += 1;
+                        self.admission.completed(settled.emitted_ns);
+                    }
+                    FailureKind::TimedOut => {
+                        self.run.timed_out += 1;
+                        self.admission.timed_out(settled.emitted_ns, self.now_ns);
+                    }
+                    FailureKind::Lost => {
+                        self.run.lost_elsewhere += 1;
+                        self.admission.lost(settled.emitted_ns);
+                    }
+                }
+                self.spout.fail_with(id, kind, self.error.take());
+            }
+        }
+    }
+}
+
+impl<S: Spout> SpoutCell for SpoutTask<S> {
+    fn task(&self) -> TaskId {
+        self.info.task
+    }
+
+    fn info(&self) -> &TaskInfo {
+        &self.info
+    }
+
+    fn open(&mut self, clock: &Clock) -> Result<(), Failure> {
+        let mut context = SpoutContext { info: &self.info, clock, metrics: &self.user_metrics, waker: &self.waker };
+        let spout = &mut self.spout;
+        let opened = catch_unwind(AssertUnwindSafe(|| spout.open(&mut context)))
+            .unwrap_or_else(|panic: Box<dyn Any + Send>| Err(crate::panics::take_failure(&*panic)));
+        self.opened = opened.is_ok();
+        opened
+    }
+
+    fn activate(&mut self) {
+        if !self.leaves && !std::mem::replace(&mut self.active, true) && self.opened {
+            self.call(S::activate);
+        }
+    }
+
+    fn deactivate(&mut self) {
+        if std::mem::replace(&mut self.active, false) && self.opened {
+            self.call(S::deactivate);
+        }
+    }
+
+    fn due(&self) -> Due {
+        self.due
+    }
+
+    fn take_due(&mut self, now_ns: u64) -> bool {
+        self.due.is_reached(now_ns, self.waker.take_call())
+    }
+
+    fn is_done(&self) -> bool {
+        self.due == Due::Never
+    }
+
+    fn drain(&mut self) {
+        self.drains = true;
+        // Who leaves has been told so.
+        if !self.leaves {
+            self.due = self.only_again();
+        }
+    }
+
+    fn leave(&mut self) {
+        if !std::mem::replace(&mut self.leaves, true) {
+            self.deactivate();
+            self.due = self.only_again();
+        }
+    }
+
+    fn leaves(&self) -> bool {
+        self.leaves
+    }
+
+    fn resume(&mut self, active: bool) {
+        self.leaves = false;
+        self.due = if self.drains { Due::Never } else { Due::Now };
+        if self.opened {
+            if active {
+                self.activate();
+            }
+        } else {
+            // The next call makes and opens another instance.
+            self.active = active;
+            (self.failed, self.given_up) = (0, 0);
+        }
+    }
+
+    fn is_settled(&self) -> bool {
+        let emits_again = self.leaves && self.due != Due::Never;
+        !emits_again && self.ledger.as_ref().is_none_or(|ledger| ledger.pending() == 0)
+    }
+
+    fn is_gone(&self) -> bool {
+        self.leaves && !self.opened
+    }
+
+    fn add_busy_ns(&mut self, ns: u64) {
+        self.run.busy_ns += ns;
+    }
+
+    fn has_room(&self) -> bool {
+        self.admission.capacity(self.pending()) > 0
+    }
+
+    fn next(&mut self, env: &mut SpoutEnv<'_>) -> Option<Timestamp> {
+        if !self.opened {
+            env.outputs.begin();
+            self.reopen(env);
+            return None;
+        }
+        let mut watermark = None;
+        let first = self.ledger.as_ref().map(Ledger::next_sequence);
+        let (room, pending) = (self.capacity(), self.pending());
+        env.outputs.begin();
+        let (before, bytes) = (env.outputs.appended, env.outputs.held_bytes());
+        let heads = env.heads.anchors.len();
+        let sink = Sink::Lane(LaneSink {
+            outputs: env.outputs,
+            heads: env.heads,
+            ledger: self.ledger.as_mut(),
+            now_ns: env.now_ns,
+            source: self.index,
+            task: self.info.task,
+        });
+        let mut out = SpoutCollector { sink, clock: env.clock, room, watermark: &mut watermark };
+        let spout = &mut self.spout;
+        self.run.calls += 1;
+        match catch_unwind(AssertUnwindSafe(|| spout.next(&mut out))) {
+            Ok(outcome) => {
+                self.room.learn(env.outputs.appended - before, env.outputs.held_bytes() - bytes);
+                let failed = outcome.is_err() || env.outputs.error.is_some();
+                if failed {
+                    env.heads.anchors.truncate(heads);
+                }
+                self.after(outcome, first, env);
+                let opened = self.pending() - pending;
+                if opened > 0 {
+                    self.admission.opened(pending + opened, env.now_ns);
+                }
+                if env.outputs.appended > before {
+                    self.untracked = (env.outputs.appended - before).saturating_sub(opened);
+                }
+                watermark.filter(|_| !failed)
+            }
+            Err(panic) => {
+                env.heads.anchors.truncate(heads);
+                self.record_error(&crate::panics::take_failure(&*panic), true);
+                self.reset(first, env);
+                None
+            }
+        }
+    }
+
+    fn ack(&mut self, records: &[(RootId, EdgeId)], now_ns: u64) {
+        let mut left = records.iter();
+        self.with_ledger(now_ns, |ledger, settle| {
+            let late = ledger.stats().late;
+            left.by_ref().for_each(|&(root, edge)| ledger.ack(root, edge, &mut |settled| settle.on(settled)));
+            settle.admission.late_acks(ledger.stats().late - late, now_ns);
+        });
+    }
+
+    fn fail(&mut self, root: RootId, mut error: Option<Arc<str>>, now_ns: u64) {
+        self.with_ledger(now_ns, |ledger, settle| {
+            settle.error = error.take();
+            ledger.fail(root, &mut |settled| settle.on(settled));
+        });
+    }
+
+    fn extend(&mut self, root: RootId, now_ns: u64) {
+        if root == AckBatch::demand_marker(self.info.task) {
+            self.admission.demand();
+        } else if let Some(ledger) = &mut self.ledger {
+            ledger.extend(root, now_ns);
+        }
+    }
+
+    fn expire(&mut self, now_ns: u64) {
+        let Some(ledger) = &self.ledger else { return };
+        self.admission.update(ledger.pending(), now_ns);
+        let up_to_ns = self.admission.expired_up_to(now_ns);
+        if ledger.next_deadline().is_some_and(|deadline_ns| deadline_ns <= up_to_ns) {
+            self.with_ledger(now_ns, |ledger, settle| ledger.expire(up_to_ns, &mut |settled| settle.on(settled)));
+        }
+    }
+
+    fn lose(&mut self, now_ns: u64) {
+        self.with_ledger(now_ns, |ledger, settle| ledger.lose_all(&mut |settled| settle.on(settled)));
+        self.record_counts();
+    }
+
+    fn abandon(&mut self, now_ns: u64) {
+        self.due = Due::Never;
+        self.lose(now_ns);
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        let ledger = self.ledger.as_ref()?;
+        let timeout_ns = ledger.next_deadline().map(|deadline_ns| self.admission.expires_at(deadline_ns));
+        timeout_ns.into_iter().chain(self.admission.next_probe(ledger.pending())).min()
+    }
+
+    fn record_counts(&mut self) {
+        let mut metrics = self.metrics.tasks();
+        let task = &mut metrics[usize::from(self.index)];
+        task.executed += std::mem::take(&mut self.run.calls);
+        task.emitted += std::mem::take(&mut self.run.emitted);
+        task.acked += std::mem::take(&mut self.run.acked);
+        self.failed += self.run.failed + self.run.timed_out + self.run.lost_elsewhere;
+        task.given_up += self.run.lost;
+        task.failed += std::mem::take(&mut self.run.failed);
+        task.timed_out += std::mem::take(&mut self.run.timed_out);
+        task.lost += std::mem::take(&mut self.run.lost) + std::mem::take(&mut self.run.lost_elsewhere);
+        let pending = self.ledger.as_ref().map_or(0, |ledger| ledger.pending() as u64);
+        // What it still has to emit again keeps the topology from its end.
+        task.pending = pending.max(u64::from((self.drains || self.leaves) && self.due != Due::Never));
+    }
+
+    fn record(&mut self) {
+        self.record_counts();
+        let given_up = self.abandoned();
+        let more_given_up = given_up.saturating_sub(std::mem::replace(&mut self.given_up, given_up));
+        self.run.record_same();
+        let run = std::mem::take(&mut self.run);
+        let mut metrics = self.metrics.tasks();
+        let task = &mut metrics[usize::from(self.index)];
+        task.given_up += more_given_up;
+        task.restarts += run.restarts;
+        task.busy_ns += run.busy_ns;
+        task.complete.merge(&run.complete);
+        task.oldest_pending_ns = self.ledger.as_ref().and_then(Ledger::oldest_pending_ns);
+        task.errors.failures += run.errors.failures;
+        task.errors.panics += run.errors.panics;
+        if run.errors.last.is_some() {
+            task.errors.last = run.errors.last;
+            task.errors.backtrace = run.errors.backtrace;
+        }
+    }
+
+    fn kill(&mut self, env: &mut SpoutEnv<'_>) {
+        env.outputs.begin();
+        self.reset(None, env);
+    }
+
+    fn close(&mut self) {
+        self.due = Due::Never;
+        if self.opened {
+            self.call(S::close);
+        }
+        if self.leaves {
+            // What it has counted is kept: nobody asks the instance any more.
+            self.record();
+            self.opened = false;
+        }
+    }
+}

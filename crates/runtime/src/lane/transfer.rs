@@ -1,0 +1,207 @@
+//! State transfer inside a lane: the one snapshot and restore path for migrations and upgrades.
+//!
+//! A migration cannot be undone after its switch, so state is verified while the migration is prepared. If a snapshot
+//! fails all the same, its error travels in place of the key group and fails the restore. That rolls an upgrade back.
+//! After a migration the destination reports the loss, because the source slot may be about to exit.
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use squall_engine::state::{StateError, StateStore};
+use squall_types::cluster::AssignmentVersion;
+use squall_types::{Code, KeyGroup, TaskId};
+
+use super::chain::Chain;
+use super::mailbox::{LaneCommand, LaneEvent, Mailbox, SnapshotRequest};
+use crate::api::Failure;
+use crate::health::{Health, Issue};
+use crate::transport::Copied;
+
+/// Keyed state failed verification, so its task stays where it is.
+pub const STATE_NOT_MOVABLE: Code = Code::new(2312);
+/// A key group could not be restored after its task had moved.
+const STATE_NOT_RESTORED: Code = Code::new(2313);
+/// A leaving task has this long to return its tokens. The remaining tuples then fail.
+const TOKENS_NS: u64 = 1_000_000_000;
+/// Verification alternates with rows in slices of this length.
+const SLICE_NS: u64 = 5_000_000;
+/// Prefixes the error message that is sent in place of a snapshot.
+const FAILED_SNAPSHOT: &[u8] = b"SQER";
+
+/// A verification in progress.
+struct Verification {
+    version: AssignmentVersion,
+    groups: Vec<(TaskId, KeyGroup)>,
+    next_ns: u64,
+}
+
+/// The tasks that are moving into or out of a lane.
+pub struct Transfer {
+    pub mailbox: Arc<Mailbox>,
+    /// Incoming tasks whose state has not fully arrived.
+    waiting: BTreeSet<TaskId>,
+    leaving: BTreeSet<TaskId>,
+    /// The end of the wait for the leaving tasks' tokens, until it has passed.
+    tokens_by_ns: Option<u64>,
+    verification: Option<Verification>,
+    cancelled: bool,
+}
+
+impl Transfer {
+    /// Creates the transfer state of a lane in which the tasks in `waiting` expect state.
+    pub fn new(mailbox: Arc<Mailbox>, waiting: BTreeSet<TaskId>) -> Self {
+        Self { mailbox, waiting, leaving: BTreeSet::new(), tokens_by_ns: None, verification: None, cancelled: false }
+    }
+
+    /// Returns `true` while an incoming task waits for its state.
+    pub fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty() && !self.cancelled
+    }
+
+    /// Returns `true` if the migration that created the lane was cancelled.
+    pub fn is_cancelled(&self) -> bool {
+        self.cancelled
+    }
+
+    /// Returns `true` while tasks are waiting to leave.
+    pub fn is_releasing(&self) -> bool {
+        !self.leaving.is_empty()
+    }
+
+    /// Returns when verification continues.
+    pub fn next_check_ns(&self) -> Option<u64> {
+        self.verification.as_ref().map(|verification| verification.next_ns)
+    }
+
+    /// Returns when an idle lane must wake up.
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.tokens_by_ns.into_iter().chain(self.next_check_ns()).min()
+    }
+
+    /// Executes the queued commands and continues a verification.
+    #[inline]
+    pub fn handle_commands(&mut self, chain: &mut Chain, health: &Health) {
+        for command in self.mailbox.take() {
+            self.execute(command, chain, health);
+        }
+        if let Some(verification) = self.verification.take_if(|it| it.next_ns <= chain.now_ns()) {
+            self.verify(verification, chain, health);
+        }
+    }
+
+    #[cold]
+    fn execute(&mut self, command: LaneCommand, chain: &mut Chain, health: &Health) {
+        match command {
+            LaneCommand::Verify(tasks, version) => {
+                let groups = |task| chain.held_groups(task).into_iter().map(move |group| (task, group));
+                let groups = tasks.into_iter().flat_map(groups).collect();
+                self.verification = Some(Verification { version, groups, next_ns: 0 });
+            }
+            LaneCommand::Release(tasks) => {
+                self.leaving.extend(tasks);
+                self.tokens_by_ns = Some(chain.now_ns().saturating_add(TOKENS_NS));
+            }
+            LaneCommand::Snapshot(SnapshotRequest { task, groups, unkeyed, to }) => {
+                let wanted = |group: &KeyGroup| if group.is_some() { groups.contains(&group.get()) } else { unkeyed };
+                // A requester that has disconnected asks again.
+                for group in chain.held_groups(task).into_iter().filter(wanted) {
+                    let _ = to.send(Copied::Group(task, group, snapshot(chain, task, group)));
+                }
+                let _ = to.send(Copied::End(task));
+            }
+            LaneCommand::Restore(task, group, bytes, Some(reply)) => {
+                _ = reply.send(restore(chain, task, group, &bytes))
+            }
+            LaneCommand::Restore(task, group, bytes, None) => {
+                if let Err(error) = restore(chain, task, group, &bytes) {
+                    let cause = format!("keyed state was lost when task {task} moved: {error}");
+                    let next_step =
+                        "fix the state type's Serialize and Deserialize, then rebuild the state from its source";
+                    report(chain, health, task, Issue { code: STATE_NOT_RESTORED, cause, next_step });
+                }
+            }
+            LaneCommand::Open(task) => _ = self.waiting.remove(&task),
+            LaneCommand::Cancel => self.cancelled = true,
+        }
+    }
+
+    /// Verifies key groups for one time slice. After a failure the lane never confirms, which blocks the switch.
+    #[cold]
+    fn verify(&mut self, mut verification: Verification, chain: &mut Chain, health: &Health) {
+        let until_ns = chain.wake() + SLICE_NS;
+        while let Some((task, group)) = verification.groups.pop() {
+            if let Err(error) = with_state(chain, task, |state| state.verify(group)) {
+                let cause = format!("task {task} cannot move without losing keyed state: {error}");
+                let next_step = "fix the state type's Serialize and Deserialize; the task keeps running where it is";
+                return report(chain, health, task, Issue { code: STATE_NOT_MOVABLE, cause, next_step });
+            }
+            if chain.wake() >= until_ns {
+                self.verification = Some(Verification { next_ns: chain.now_ns() + SLICE_NS, ..verification });
+                return;
+            }
+        }
+        self.mailbox.report(LaneEvent::Verified(self.mailbox.lane, verification.version));
+    }
+
+    /// Takes the leaving tasks once `quiesce` succeeds and their tokens are back or overdue.
+    pub fn take_quiesced(
+        &mut self,
+        chain: &Chain,
+        quiesce: impl FnOnce(&BTreeSet<TaskId>) -> bool,
+    ) -> Option<BTreeSet<TaskId>> {
+        if self.leaving.is_empty() {
+            return None;
+        }
+        self.tokens_by_ns.take_if(|by_ns| *by_ns <= chain.now_ns());
+        if !quiesce(&self.leaving) || self.tokens_by_ns.is_some() && chain.keeps(&self.leaving) {
+            return None;
+        }
+        self.tokens_by_ns = None;
+        Some(std::mem::take(&mut self.leaving))
+    }
+
+    /// Sends a key group of a leaving task to its destination and drops it here.
+    pub fn move_out(&self, chain: &mut Chain, task: TaskId, group: KeyGroup) {
+        self.mailbox.report(LaneEvent::Group(task, group, snapshot(chain, task, group)));
+        if let Some((node, index)) = chain.find(task) {
+            node.tasks[index].state_mut().drop_group(group);
+        }
+    }
+}
+
+/// Returns the snapshot of a key group, or its error in a form that makes [`restore`] fail.
+fn snapshot(chain: &mut Chain, task: TaskId, group: KeyGroup) -> Bytes {
+    let snapshot = with_state(chain, task, |state| state.snapshot(group));
+    snapshot.unwrap_or_else(|error| [FAILED_SNAPSHOT, error.as_bytes()].concat()).into()
+}
+
+fn restore(chain: &mut Chain, task: TaskId, group: KeyGroup, bytes: &[u8]) -> Result<(), String> {
+    match bytes.strip_prefix(FAILED_SNAPSHOT) {
+        Some(error) => Err(String::from_utf8_lossy(error).into_owned()),
+        None => with_state(chain, task, |state| state.restore(group, bytes)),
+    }
+}
+
+/// Runs `action` on a task's state, if it has any. A panic in the user's serde code becomes an error.
+fn with_state<T: Default>(
+    chain: &mut Chain,
+    task: TaskId,
+    action: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
+) -> Result<T, String> {
+    let Some((node, index)) = chain.find(task) else { return Ok(T::default()) };
+    let error = match catch_unwind(AssertUnwindSafe(|| action(node.tasks[index].state_mut()))) {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) => format!("{}: {}", error.code(), Failure::from(error).chain()),
+        Err(panic) => format!("the state type's serde code {}", crate::panics::take(&*panic)),
+    };
+    Err(format!("{error} (component {})", node.component))
+}
+
+/// Reports an issue in the slot's health and in the task's metrics.
+fn report(chain: &mut Chain, health: &Health, task: TaskId, issue: Issue) {
+    let Some((node, index)) = chain.find(task) else { return };
+    node.metrics.tasks()[index].errors.last = Some(format!("{}: {}", issue.code, issue.cause));
+    health.report(&node.component, issue);
+}

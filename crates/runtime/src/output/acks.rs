@@ -1,0 +1,241 @@
+//! Batches ack records and sends them to the spouts' ledgers.
+
+use std::sync::Arc;
+
+use squall_types::{Anchor, EdgeId, Incarnation, RootId, Sequence, TaskId};
+
+use crate::inbox::{Inbox, Message, WakeReceiver};
+
+/// What a lane tells a spout lane's ledgers: edges that are done, roots that failed, and roots that take longer.
+#[derive(Clone, Debug, Default)]
+pub struct AckBatch {
+    /// A root and the XOR of edges that are done or new.
+    pub acked: Vec<(RootId, EdgeId)>,
+    /// Roots that will not be done, with what the error said where it is known. That isn't sent to other slots.
+    pub failed: Vec<(RootId, Option<Arc<str>>)>,
+    /// Roots whose timeout restarts, and demand markers.
+    pub extended: Vec<RootId>,
+}
+
+impl Message for AckBatch {
+    fn rows(&self) -> usize {
+        self.acked.len() + self.failed.len() + self.extended.len()
+    }
+
+    fn bytes(&self) -> usize {
+        size_of_val(&*self.acked) + size_of_val(&*self.failed) + size_of_val(&*self.extended)
+    }
+
+    /// All the same: ack lanes have no bound.
+    fn sender(&self) -> (u16, u16) {
+        (0, 0)
+    }
+
+    fn recycle(&mut self) {
+        self.acked.clear();
+        self.failed.clear();
+        self.extended.clear();
+    }
+}
+
+impl AckBatch {
+    /// Returns the entry of `extended` that tells a spout task that a bolt holds its tuples and is waiting for more.
+    ///
+    /// The marker is the task's highest root id, so it needs no frame of its own. If a real root has that id, it cannot
+    /// be extended.
+    pub(crate) const fn demand_marker(spout: TaskId) -> RootId {
+        RootId::new(spout, Incarnation::new(u16::MAX), Sequence::new(u64::MAX))
+    }
+
+    #[inline]
+    fn ack(&mut self, anchor: Anchor) {
+        match self.acked.last_mut() {
+            Some(last) if last.0 == anchor.root => last.1 ^= anchor.edge,
+            _ => self.acked.push((anchor.root, anchor.edge)),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.acked.is_empty() && self.failed.is_empty() && self.extended.is_empty()
+    }
+}
+
+/// Where each spout task's ledger is: an index into the ack lanes, by task number.
+#[derive(Clone)]
+pub struct AckRoutes {
+    lane_of: Arc<[u16]>,
+    /// Where a second ledger of a task is, while a spout moves: the old one waits for its last roots. Each knows its own by their incarnation.
+    also: Arc<[(u16, u16)]>,
+    lanes: Arc<[Arc<Inbox<AckBatch>>]>,
+}
+
+impl AckRoutes {
+    const NOWHERE: u16 = u16::MAX;
+
+    /// Routes to spout lanes, each with the numbers of its tasks.
+    pub fn new(lanes: Vec<(Arc<Inbox<AckBatch>>, Vec<u16>)>, tasks: usize) -> Self {
+        let mut lane_of = vec![Self::NOWHERE; tasks + 1];
+        let mut also = Vec::new();
+        for (index, (_, numbers)) in lanes.iter().enumerate() {
+            let index = u16::try_from(index).expect("lanes are no more than twice the tasks");
+            for &number in numbers {
+                let before = std::mem::replace(&mut lane_of[usize::from(number)], index);
+                if before != Self::NOWHERE {
+                    also.push((number, before));
+                }
+            }
+        }
+        let lanes = lanes.into_iter().map(|(inbox, _)| inbox).collect();
+        Self { lane_of: lane_of.into(), also: also.into(), lanes }
+    }
+}
+
+/// A lane's ack records, gathered per spout lane until the lane flushes.
+pub struct AckOut {
+    routes: AckRoutes,
+    pending: Vec<AckBatch>,
+    since_ns: u64,
+    /// A ledger's lane may sleep although something was sent.
+    unwoken: bool,
+    /// Records that name no spout task of this topology.
+    foreign: u64,
+}
+
+impl AckOut {
+    /// Records that make a batch full.
+    const FULL: usize = 1_024;
+
+    /// Nothing gathered.
+    pub fn new(routes: AckRoutes) -> Self {
+        let pending = routes.lanes.iter().map(|_| AckBatch::default()).collect();
+        Self { routes, pending, since_ns: u64::MAX, unwoken: false, foreign: 0 }
+    }
+
+    #[inline]
+    fn batch(&mut self, root: RootId) -> Option<&mut AckBatch> {
+        let lane = self.routes.lane_of.get(root.task().index()).copied().unwrap_or(AckRoutes::NOWHERE);
+        if lane == AckRoutes::NOWHERE {
+            self.foreign += 1;
+        }
+        self.pending.get_mut(usize::from(lane))
+    }
+
+    /// Edges are done. Neighbours of one root are merged before their ledger is looked for.
+    pub fn ack_all(&mut self, anchors: &[Anchor]) {
+        let mut run = Anchor::NONE;
+        for anchor in anchors {
+            if anchor.root == run.root {
+                run.edge ^= anchor.edge;
+            } else {
+                self.ack(run);
+                run = *anchor;
+            }
+        }
+        self.ack(run);
+    }
+
+    /// An edge is done. Neighbours of one root are merged.
+    #[inline]
+    pub fn ack(&mut self, anchor: Anchor) {
+        if !anchor.root.is_some() {
+            return;
+        }
+        if !self.routes.also.is_empty() {
+            self.each_other(anchor.root, |batch| batch.ack(anchor));
+        }
+        if let Some(batch) = self.batch(anchor.root) {
+            batch.ack(anchor);
+        }
+    }
+
+    /// Tells the second ledgers of a root's task.
+    #[cold]
+    fn each_other(&mut self, root: RootId, tell: impl Fn(&mut AckBatch)) {
+        let task = root.task().get();
+        let lanes = self.routes.also.iter().filter(|(of, _)| *of == task).map(|(_, lane)| usize::from(*lane));
+        lanes.for_each(|lane| tell(&mut self.pending[lane]));
+    }
+
+    /// A root failed, and this is what the error said.
+    #[cold]
+    pub fn fail(&mut self, root: RootId, error: Option<Arc<str>>) {
+        self.each_other(root, |batch| batch.failed.push((root, error.clone())));
+        if root.is_some()
+            && let Some(batch) = self.batch(root)
+        {
+            batch.failed.push((root, error));
+        }
+    }
+
+    /// A root gets its whole timeout again.
+    #[cold]
+    pub fn extend(&mut self, root: RootId) {
+        self.each_other(root, |batch| batch.extended.push(root));
+        if root.is_some()
+            && let Some(batch) = self.batch(root)
+        {
+            batch.extended.push(root);
+        }
+    }
+
+    /// Tells a spout task that the lane holds its tuples and is waiting for more.
+    pub fn demand(&mut self, spout: TaskId) {
+        self.extend(AckBatch::demand_marker(spout));
+    }
+
+    /// Ledgers are elsewhere from now on: what is gathered goes where it was to go, or, where nobody is left, there.
+    #[cold]
+    pub fn reroute(&mut self, routes: AckRoutes) {
+        let fresh = routes.lanes.iter().map(|_| AckBatch::default()).collect();
+        let gathered = std::mem::replace(&mut self.pending, fresh);
+        if std::mem::take(&mut self.unwoken) {
+            self.routes.lanes.iter().for_each(|inbox| inbox.wake_receiver());
+        }
+        let before = std::mem::replace(&mut self.routes, routes);
+        for (batch, inbox) in gathered.into_iter().zip(&*before.lanes) {
+            if batch.is_empty() {
+                continue;
+            }
+            // Whoever it was gathered for has opened these roots. Only where that ledger is gone it is somebody else's, but never what two
+            // were told: an edge that is acked twice isn't acked.
+            let Err(batch) = inbox.push(batch, WakeReceiver::Now) else { continue };
+            let twice = |root: &RootId| before.also.iter().any(|(task, _)| *task == root.task().get());
+            let once = batch.acked.into_iter().filter(|(root, _)| !twice(root));
+            once.for_each(|(root, edge)| self.ack(Anchor { root, edge }));
+            let once = batch.failed.into_iter().filter(|(root, _)| !twice(root));
+            once.for_each(|(root, error)| self.fail(root, error));
+            batch.extended.into_iter().filter(|root| !twice(root)).for_each(|root| self.extend(root));
+        }
+        // They have waited.
+        self.since_ns = 0;
+    }
+
+    /// Says that records may have come in at this time; their age counts from the first such call after a flush.
+    pub fn touch(&mut self, now_ns: u64) {
+        if self.since_ns == u64::MAX && self.pending.iter().any(|batch| !batch.is_empty()) {
+            self.since_ns = now_ns;
+        }
+    }
+
+    /// Sends what is full, or everything if the first record is older than `max_age_ns` or there is no such limit. Ledgers' lanes that
+    /// sleep are woken now or later.
+    pub fn flush(&mut self, now_ns: u64, max_age_ns: Option<u64>, wake: WakeReceiver) {
+        let old = |age| self.since_ns != u64::MAX && now_ns.saturating_sub(self.since_ns) >= age;
+        let everything = max_age_ns.is_none_or(old);
+        for (batch, inbox) in self.pending.iter_mut().zip(&*self.routes.lanes) {
+            if batch.acked.len() >= Self::FULL || everything && !batch.is_empty() {
+                // Rows in flight bound the records, so their lane has no bound of its own.
+                let full = std::mem::take(batch);
+                // One that is left keeps nothing back: the ledger is elsewhere, as the lane is about to learn.
+                *batch = inbox.push(full, wake).unwrap_or_else(|full| full);
+                self.unwoken |= wake == WakeReceiver::Later;
+            }
+        }
+        if everything {
+            self.since_ns = u64::MAX;
+        }
+        if wake == WakeReceiver::Now && std::mem::take(&mut self.unwoken) {
+            self.routes.lanes.iter().for_each(|inbox| inbox.wake_receiver());
+        }
+    }
+}

@@ -1,0 +1,321 @@
+//! An edge that leaves a chain: maps the consumer's tasks to targets and follows routing changes.
+
+use std::sync::Arc;
+
+use squall_engine::nearness::dealt_to;
+use squall_engine::shuffle::{Dealer, Load};
+use squall_types::cluster::AssignmentVersion;
+use squall_types::topology::Grouping;
+use squall_types::{Batch, KeyGroup, Mark, Route, TaskId, Timestamp, Value};
+
+use super::buffers::Chosen;
+use super::router::Router;
+use super::routing::{Names, RoutingTable};
+use super::target::{Blocked, FlushPolicy, Target};
+use crate::control::Control;
+use crate::inbox::{Inbox, WakeReceiver};
+use crate::transport::LaneNumber;
+
+/// A task of the consumer: in which of the edge's targets, and which task there.
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    pub target: u16,
+    pub task: u16,
+}
+
+/// What of a subscription doesn't change while the sending lane lives.
+pub struct Subscribed {
+    /// The consumer, and which of its inputs.
+    pub component: usize,
+    pub input: u16,
+    pub grouping: Grouping,
+    /// Values a row.
+    pub width: u16,
+    /// The consumer's tasks.
+    pub tasks: Arc<[TaskId]>,
+    /// The sending lane, and the tasks there that emit.
+    pub lane: LaneNumber,
+    /// The version that has prepared the lane.
+    pub prepared: AssignmentVersion,
+    pub sources: Arc<[TaskId]>,
+    /// For an edge that closes a cycle: whom to tell how full it is. Such an edge is unbounded, and marks don't cross it.
+    pub feedback: Option<Arc<Control>>,
+}
+
+impl Subscribed {
+    /// A target, to which marks go in the name of the tasks that haven't left the lane.
+    fn target(&self, inbox: Arc<Inbox<Batch>>, names: Names, routing: &RoutingTable) -> Target {
+        let Self { input, lane, sources, width, feedback, .. } = self;
+        let sender = names.sender(*input, *lane, sources);
+        let speaker = self.speaker(&names, routing);
+        Target { speaker, names, ..Target::new(inbox, *input, sender, *width, feedback.clone()) }
+    }
+
+    fn speaker(&self, names: &Names, routing: &RoutingTable) -> Option<u16> {
+        names.speaker(self.input, self.lane, &self.sources, routing.gone.get(&self.lane))
+    }
+}
+
+/// A subscription, seen from the sending lane.
+pub struct Edge {
+    pub router: Router,
+    pub targets: Vec<Target>,
+    /// By the consumer's tasks; where the grouping leaves the task open, by those that rows are dealt to.
+    pub places: Vec<Place>,
+    /// By key group, where the edge is keyed: the place of the task that owns it, as rows are dealt there.
+    pub by_group: Box<[Chosen]>,
+    /// The consumer's tasks.
+    pub tasks: Arc<[TaskId]>,
+    /// The edge closes a cycle.
+    pub feedback: bool,
+    /// Rows carry a route: a receiving lane has several tasks, the edge is keyed, or the sending lane has several tasks.
+    pub routed: bool,
+    subscribed: Subscribed,
+}
+
+impl Edge {
+    /// An edge with its targets, as the ways are now.
+    pub fn new(router: Router, subscribed: Subscribed, routing: &RoutingTable) -> Self {
+        let mut edge = Self {
+            router,
+            targets: Vec::new(),
+            places: Vec::new(),
+            by_group: Box::default(),
+            tasks: subscribed.tasks.clone(),
+            feedback: subscribed.feedback.is_some(),
+            routed: false,
+            subscribed,
+        };
+        edge.lay(routing);
+        edge
+    }
+
+    /// All rows go to one task, and carry no route.
+    pub fn takes_all(&self) -> bool {
+        self.places.len() == 1 && !self.routed && !matches!(self.router, Router::Direct | Router::Custom(_))
+    }
+
+    /// The load of a consumer's task, for shuffles.
+    pub fn load(targets: &[Target], place: Place) -> Load {
+        let target = &targets[usize::from(place.target)];
+        let queued_rows = target.inbox.queued_rows().saturating_add(target.batch.rows);
+        Load { queued_rows, row_cost_ns: target.inbox.row_cost_ns(), full: queued_rows >= target.inbox.bound_rows() }
+    }
+
+    /// Sends what the policy asks for. Says whom it couldn't send to.
+    #[inline]
+    pub fn flush(&mut self, now_ns: u64, policy: FlushPolicy, wake: WakeReceiver) -> Option<Blocked> {
+        let mut passes_on = false;
+        if let (FlushPolicy::All, Router::Shuffle(dealer)) = (policy, &mut self.router) {
+            dealer.end_run();
+            passes_on = self.places.len() > 1;
+        }
+        let mut blocked = None;
+        for target in &mut self.targets {
+            blocked = target.flush(now_ns, policy, wake).or(blocked);
+        }
+        if passes_on && blocked.is_some() { self.pass_on(now_ns, wake) } else { blocked }
+    }
+
+    /// Sends what full inboxes don't take to other tasks of a shuffle that have room: one that hangs must not stop its senders. Marks
+    /// stay with their targets. Says whom to wait for, if something is left.
+    #[cold]
+    fn pass_on(&mut self, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
+        let mut blocked: Option<Blocked> = None;
+        for from in 0..self.targets.len() {
+            if self.targets[from].batch.rows > 0
+                && let Some(to) = self.place_with_room(from)
+            {
+                self.pass(from, to);
+                blocked = self.targets[to].flush(now_ns, FlushPolicy::All, wake).or(blocked);
+            }
+            blocked = self.targets[from].flush(now_ns, FlushPolicy::All, wake).or(blocked);
+        }
+        // Rows can go to any that has none of its own, and a mark can't.
+        let rows = self.targets.iter().find(|target| target.batch.rows > 0);
+        if let Some((blocked, batch)) = blocked.as_mut().zip(rows.map(|target| &target.batch)) {
+            let open = self.receiving().map(|to| &self.targets[to]).filter(|target| target.inbox.is_open());
+            // Who waits for room that lets nothing leave would look again and again, and keep its core from who makes room.
+            let leaves = |target: &Target| {
+                if target.batch.is_empty() { target.size_of(batch) } else { target.size_of(&target.batch) }
+            };
+            blocked.others = open.map(|target| (target.inbox.clone(), leaves(target))).collect();
+        }
+        blocked
+    }
+
+    /// Targets that rows are dealt to; some more than once.
+    fn receiving(&self) -> impl Iterator<Item = usize> {
+        self.places.iter().map(|place| usize::from(place.target))
+    }
+
+    /// The target with the least to do of those that have sent all and have room for what is filled for another.
+    fn place_with_room(&self, from: usize) -> Option<usize> {
+        let batch = &self.targets[from].batch;
+        let takes = |to: &usize| {
+            let target = &self.targets[*to];
+            *to != from && target.batch.is_empty() && target.inbox.has_room_for(target.size_of(batch))
+        };
+        self.receiving().filter(takes).min_by_key(|to| self.targets[*to].inbox.queued_rows())
+    }
+
+    /// Makes rows that are filled for a target those of another, which has none.
+    fn pass(&mut self, from: usize, to: usize) {
+        let (mut batch, since_ns) = (std::mem::take(&mut self.targets[from].batch), self.targets[from].since_ns);
+        let mark = batch.mark.take();
+        let tasks = self.places.iter().filter(|place| usize::from(place.target) == to).map(|place| place.task);
+        batch.routes.iter_mut().zip(tasks.cycle()).for_each(|(route, task)| route.task = task);
+        let empty = std::mem::replace(&mut self.targets[to].batch, batch);
+        self.targets[to].since_ns = since_ns;
+        self.targets[from].batch = Batch { mark, ..empty };
+    }
+
+    /// The consumer's tasks that rows go to, as places among them.
+    fn receivers(&self, routing: &RoutingTable) -> Vec<u16> {
+        let Subscribed { component, grouping, tasks, .. } = &self.subscribed;
+        if !matches!(self.router, Router::Shuffle(_)) {
+            return (0..number(tasks.len())).collect();
+        }
+        let near: Vec<_> = tasks.iter().map(|task| routing.to(*task).map(|way| way.nearness)).collect();
+        let among = dealt_to(grouping, routing.is_local(*component), &near);
+        // Nobody is to be found: rows wait until somebody is.
+        if among.is_empty() { vec![0] } else { among }
+    }
+
+    fn keeps(&self, routing: &RoutingTable) -> bool {
+        routing.keeps(self.subscribed.component, self.subscribed.prepared)
+    }
+
+    /// Lays all targets anew, empty, along these ways. None of them leads there from a lane that keeps to those that it had.
+    fn lay(&mut self, routing: &RoutingTable) {
+        let keeps = self.keeps(routing);
+        let receivers = if keeps { (0..number(self.tasks.len())).collect() } else { self.receivers(routing) };
+        self.targets.clear();
+        self.places.clear();
+        let mut shared = false;
+        for &receiver in &receivers {
+            let way = routing.to(self.tasks[usize::from(receiver)]).filter(|_| !keeps);
+            let inbox = way.map_or(if keeps { &routing.lost } else { &routing.nowhere }, |way| &way.inbox);
+            let known = self.targets.iter().position(|target| Arc::ptr_eq(&target.inbox, inbox));
+            let target = known.unwrap_or_else(|| {
+                let held = way.is_none() && !keeps;
+                let names = way.map_or_else(Names::default, |way| way.names.clone());
+                self.targets.push(Target { held, ..self.subscribed.target(inbox.clone(), names, routing) });
+                self.targets.len() - 1
+            });
+            shared |= way.map_or(receivers.len() > 1, |way| way.shared);
+            self.places.push(Place { target: number(target), task: way.map_or(receiver, |way| way.at) });
+        }
+        self.lay_silent(routing);
+        // What is filled already may have no routes; that there are some is never wrong.
+        self.routed |= self.router.is_keyed() || self.subscribed.sources.len() > 1 || shared;
+        if let Router::Shuffle(dealer) = &mut self.router {
+            *dealer = Dealer::starting_at(receivers.len(), usize::from(self.subscribed.lane.0) % receivers.len());
+        }
+        self.by_group = self.router.groups().map_or_else(Box::default, |groups| {
+            let chosen = |group| {
+                let Place { target, task } = self.places[usize::from(groups.task_of(group))];
+                Chosen { target, route: Route { task, group, source: 0 } }
+            };
+            (0..groups.groups()).map(|group| chosen(KeyGroup::new(group))).collect()
+        });
+    }
+
+    /// Lays targets that get no rows, as others are nearer: they wait for this lane's marks all the same.
+    fn lay_silent(&mut self, routing: &RoutingTable) {
+        if routing.is_local(self.subscribed.component) || self.keeps(routing) {
+            return;
+        }
+        for way in self.tasks.iter().filter_map(|task| routing.to(*task)) {
+            if !self.targets.iter().any(|target| Arc::ptr_eq(&target.inbox, &way.inbox)) {
+                self.targets.push(self.subscribed.target(way.inbox.clone(), way.names.clone(), routing));
+            }
+        }
+    }
+
+    /// Takes other ways. What is filled for targets that stay, stays; what is filled for others is dealt to where its tasks are now. Targets
+    /// that are new are told the watermark.
+    pub fn reroute(&mut self, routing: &RoutingTable, width: usize, watermark: Option<Timestamp>, now_ns: u64) {
+        let is_lost = |target: &Target| target.held || target.inbox.is_left();
+        for target in &mut self.targets {
+            target.speaker = self.subscribed.speaker(&target.names, routing);
+        }
+        if self.keeps(routing) && !self.targets.iter().any(is_lost) {
+            return;
+        }
+        self.targets.iter_mut().for_each(Target::wake_receiver);
+        let (before, places) = (std::mem::take(&mut self.targets), self.places.clone());
+        let was_routed = self.routed;
+        self.lay(routing);
+        let mut fresh = vec![true; self.targets.len()];
+        let mut left = Vec::new();
+        for (index, target) in before.into_iter().enumerate() {
+            let stays = self.targets.iter().position(|to| Arc::ptr_eq(&to.inbox, &target.inbox));
+            match stays {
+                Some(to) if self.has_lost_tasks(index, to, &places) => {
+                    // Its mark is for those of its tasks that stay.
+                    fresh[to] = false;
+                    self.targets[to].batch.mark = target.batch.mark;
+                    left.push((number(index), target));
+                }
+                Some(to) => {
+                    let Target { batch, since_ns, .. } = target;
+                    fresh[to] = false;
+                    (self.targets[to].batch, self.targets[to].since_ns) = (batch, since_ns);
+                    if self.routed && !was_routed {
+                        let rows = self.targets[to].batch.rows as usize;
+                        self.targets[to].batch.routes.resize(rows, Route::FIRST);
+                    }
+                }
+                None => left.push((number(index), target)),
+            }
+        }
+        for (index, target) in left {
+            self.redistribute(index, target.batch, &places, width, now_ns);
+        }
+        let marked = watermark.filter(|_| !self.feedback).map(Mark::Watermark);
+        for (target, _) in self.targets.iter_mut().zip(&fresh).filter(|(target, fresh)| **fresh && !target.held) {
+            target.batch.mark = marked;
+        }
+    }
+
+    /// Whether a task that was reached by a target isn't any more, though the target stays.
+    fn has_lost_tasks(&self, index: usize, to: usize, before: &[Place]) -> bool {
+        let reached = |was: &&Place| self.places.iter().any(|is| usize::from(is.target) == to && is.task == was.task);
+        before.iter().filter(|was| usize::from(was.target) == index).any(|was| !reached(&was))
+    }
+
+    /// Deals what was filled for a target that is no more, or not for all of its tasks. Its mark goes: who is new is told it, and who isn't knows it or gets it from
+    /// the target that it has now.
+    fn redistribute(&mut self, index: u16, mut batch: Batch, places: &[Place], width: usize, now_ns: u64) {
+        let mut values = std::mem::take(&mut batch.values).into_iter();
+        batch.more_anchors.sort_by_key(|(row, _)| *row);
+        let mut further = std::mem::take(&mut batch.more_anchors).into_iter().peekable();
+        for row in 0..batch.rows {
+            let route = batch.route(row as usize);
+            let to = match &mut self.router {
+                Router::Shuffle(_) => row as usize % self.places.len(),
+                _ => {
+                    let was = |place: &Place| place.target == index && place.task == route.task;
+                    places.iter().position(was).expect("a row was filled for a task of the consumer")
+                }
+            };
+            let place = self.places[to];
+            let target = &mut self.targets[usize::from(place.target)];
+            target.open(now_ns);
+            let row_values: Vec<Value> = values.by_ref().take(width).collect();
+            target.batch.heap_bytes += row_values.iter().map(Value::heap_bytes).sum::<usize>();
+            target.batch.values.extend(row_values);
+            let at = target.batch.rows;
+            let anchor = batch.anchors.get(row as usize).copied();
+            target.push(anchor, self.routed.then_some(Route { task: place.task, ..route }));
+            while let Some((_, anchor)) = further.next_if(|(of, _)| *of == row) {
+                target.batch.more_anchors.push((at, anchor));
+            }
+        }
+    }
+}
+
+fn number(n: usize) -> u16 {
+    u16::try_from(n).expect("validation bounds tasks, and so lanes, to 65,535")
+}

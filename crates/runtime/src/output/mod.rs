@@ -1,0 +1,24 @@
+//! The output side of a lane: buffers emitted rows and ack records, and routes them to their receivers.
+
+pub mod acks;
+mod buffers;
+pub mod edge;
+pub mod emits;
+pub mod heads;
+pub mod outputs;
+pub mod router;
+pub mod routing;
+pub mod run;
+mod scatter;
+pub mod senders;
+pub mod target;
+
+pub use acks::{AckBatch, AckOut, AckRoutes};
+pub use edge::{Edge, Subscribed};
+pub use emits::{Emits, Emitted};
+pub use heads::{Heads, NO_HEAD};
+pub use outputs::{BATCH_BYTES, Origin, OutStream, Outputs};
+pub use router::{CustomGrouping, Router};
+pub use routing::{Destination, Moving, Names, RouteSubscriber, RoutingTable, SharedRoutes};
+pub use run::Run;
+pub use senders::Senders;

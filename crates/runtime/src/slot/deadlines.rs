@@ -1,0 +1,32 @@
+//! Deadlines on the user code that starts and stops components.
+
+use std::time::Duration;
+
+use squall_types::topology::Checked;
+use squall_types::{TaskId, duration};
+
+use super::StartError;
+use crate::health::Deadlines;
+
+impl Deadlines {
+    /// Reads the deadlines from a topology's settings.
+    ///
+    /// # Errors
+    /// A setting is not a duration. The error names the first component, since the settings apply to all.
+    pub(super) fn of(topology: &Checked) -> Result<Self, StartError> {
+        let read = |key: &str, default: Duration| {
+            let Some(value) = topology.topology().config.get(key) else { return Ok(default) };
+            duration::deserialize(value).map_err(|error| StartError::Prepare {
+                component: topology.component(0).id.clone(),
+                task: TaskId::new(1),
+                what: format!("setting {key:?} must be a duration such as \"90s\": {error}"),
+                code: None,
+            })
+        };
+        let Self { prepare, cleanup } = Self::default();
+        Ok(Self {
+            prepare: read("squall.prepare_timeout", prepare)?,
+            cleanup: read("squall.cleanup_timeout", cleanup)?,
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! Derives seeds and root id ranges that differ between slots and between incarnations of a slot.
+
+use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation};
+use squall_types::{Incarnation, Sequence, TaskId};
+
+use super::assemble::mix;
+use crate::transport::LaneNumber;
+
+/// How a spout task's roots are told from those of its earlier lives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RootIdSpace {
+    /// Its first incarnation.
+    pub incarnation: Incarnation,
+    /// The first root's number.
+    pub first: Sequence,
+}
+
+/// A slot's life.
+///
+/// A root id has 12 bits for the life of its spout task. The slot's incarnation and the assignment's version make 8 of them: a slot that is
+/// started again by its daemon, and one that a later version starts, each get others than before, for the next 255 starts. The lower 4 are
+/// for restarts within the process. A task that moves to another slot may meet bits that it had, once in 256 moves; so its numbers begin at
+/// a place among the 2³⁶ that is drawn from all of it, and roots of two lives don't meet. Nor do those of two lanes that one version has brought
+/// here: a slot that begins while executors are to move has a lane for what a task is now, and one for what it will be.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct IdSpace {
+    /// What edge ids and hash maps are seeded with.
+    pub seed: u64,
+    /// Incarnation, version, and a mix of these with the slot's name; none in a slot that is alone.
+    of: Option<(u64, u64, u64)>,
+}
+
+impl IdSpace {
+    /// Of a slot that is alone.
+    pub fn alone(seed: u64) -> Self {
+        Self { seed, of: None }
+    }
+
+    /// Of a slot among others, each of which may have been given the same seed.
+    pub fn among_others(seed: u64, slot: &SlotId, incarnation: SlotIncarnation, version: AssignmentVersion) -> Self {
+        let worker = slot.worker.as_str().bytes().fold(u64::from(slot.number), |hash, byte| mix(hash, u64::from(byte)));
+        let own = mix(mix(worker, incarnation.get()), version.get());
+        Self { seed: mix(seed, own), of: Some((incarnation.get(), version.get(), own)) }
+    }
+
+    /// Of a spout task in one of the slot's lanes.
+    pub fn of(&self, lane: LaneNumber, task: TaskId) -> RootIdSpace {
+        self.of.map_or_else(RootIdSpace::default, |(incarnation, version, own)| {
+            // Odd factors: each goes round all 256 before it repeats.
+            let start = incarnation.wrapping_mul(37).wrapping_add(version.wrapping_mul(101)) as u8;
+            RootIdSpace {
+                incarnation: Incarnation::new(u16::from(start) << 4),
+                first: Sequence::new(mix(own, u64::from(lane.0) << 32 | u64::from(task.get()))),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn id_space(worker: &str, incarnation: u64, version: u64) -> RootIdSpace {
+        let slot = SlotId { worker: worker.parse().unwrap(), number: 1 };
+        let (incarnation, version) = (SlotIncarnation::new(incarnation), AssignmentVersion::new(version));
+        IdSpace::among_others(7, &slot, incarnation, version).of(LaneNumber(0), TaskId::new(3))
+    }
+
+    #[test]
+    fn a_slot_alone_counts_from_the_beginning() {
+        assert_eq!(IdSpace::alone(5).of(LaneNumber(1), TaskId::new(3)), RootIdSpace::default());
+    }
+
+    #[test]
+    fn consecutive_starts_of_a_slot_have_other_incarnations_whoever_starts_them() {
+        let by_daemon: BTreeSet<u16> = (0..256).map(|n| id_space("a", n, 4).incarnation.get()).collect();
+        let by_masters: BTreeSet<u16> = (0..256).map(|n| id_space("a", 4, n).incarnation.get()).collect();
+        assert_eq!((by_daemon.len(), by_masters.len()), (256, 256));
+        assert!(
+            by_daemon.iter().all(|incarnation| incarnation % 16 == 0),
+            "16 restarts within the process fit between"
+        );
+        assert_ne!(id_space("a", 4, 5).incarnation, id_space("a", 5, 4).incarnation);
+    }
+
+    #[test]
+    fn roots_are_numbered_from_another_place_wherever_the_task_is_started() {
+        let starts: BTreeSet<u64> = ["a", "b", "c"]
+            .iter()
+            .flat_map(|worker| {
+                (0..10).flat_map(move |n| (0..10).map(move |version| id_space(worker, n, version).first.get()))
+            })
+            .collect();
+        assert_eq!(starts.len(), 300);
+    }
+
+    #[test]
+    fn a_task_that_one_version_starts_in_two_lanes_numbers_its_roots_apart() {
+        let (slot, version) = (SlotId { worker: "a".parse().unwrap(), number: 1 }, AssignmentVersion::new(4));
+        let id_space = IdSpace::among_others(7, &slot, SlotIncarnation::new(1), version);
+        let [now, later] = [0, 1].map(|lane| id_space.of(LaneNumber(lane), TaskId::new(3)).first);
+        assert_ne!(now, later);
+    }
+}

@@ -1,0 +1,332 @@
+//! Dials a peer and runs the tasks that send it rows, acks and state.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation};
+use squall_types::{Batch, Mark, TaskId};
+
+use tokio::sync::Notify;
+
+use super::common::{Common, Counts};
+use crate::AckBatch;
+use crate::inbox::{Inbox, Message};
+use crate::transport::{
+    Channel, ConnectError, Connection, Ended, Ending, Handed, Hello, Introduction, LaneNumber, Left, Lost, Outbound,
+    Outgoing, Part, RemoteLane, Sent, Transport,
+};
+
+/// What waits to be said to a peer. It outlives the connection: what is said while there is none is said later.
+pub struct ForSpouts {
+    /// Records for its ledgers.
+    pub acks: Arc<Inbox<AckBatch>>,
+    words: Mutex<Vec<Word>>,
+}
+
+/// A word to a slot with spouts.
+pub enum Word {
+    /// A slot was left.
+    Left(Left),
+    /// Nothing comes any more of lanes that leave.
+    Ended(Ended),
+}
+
+impl ForSpouts {
+    /// Nothing yet.
+    pub fn new(common: &Common) -> Self {
+        Self { acks: Arc::new(Inbox::new(common.bound)), words: Mutex::default() }
+    }
+
+    /// Says something behind all acks that wait now.
+    pub fn say(&self, word: Word) {
+        self.words.lock().unwrap_or_else(PoisonError::into_inner).push(word);
+        self.acks.notify();
+    }
+
+    fn take_words(&self) -> Vec<Word> {
+        std::mem::take(&mut self.words.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Whom to dial, and what for.
+pub struct Dial {
+    pub slot: SlotId,
+    pub address: String,
+    pub hello: Hello,
+    /// What is sent to it may be compressed.
+    pub compress: bool,
+    /// Components whose tasks there are sent to.
+    pub components: BTreeSet<usize>,
+    /// Its ack channel is to be opened.
+    pub acks: bool,
+    /// Its state channel is to be opened.
+    pub state: bool,
+    /// A connection that there is: it is only asked for more lanes.
+    pub connection: Option<Arc<dyn Connection>>,
+    /// Lanes there that have a channel.
+    pub open: BTreeSet<LaneNumber>,
+}
+
+/// What came of an errand.
+pub struct Reached {
+    /// The peer was dialled, not only greeted again.
+    pub fresh: bool,
+    pub address: String,
+    pub incarnation: SlotIncarnation,
+    /// The newest assignment that the peer knows.
+    pub version: AssignmentVersion,
+    pub connection: Arc<dyn Connection>,
+    pub lanes: Vec<(RemoteLane, Box<dyn Outbound>)>,
+    pub acks: Option<Box<dyn Outbound>>,
+    pub state: Option<Box<dyn Outbound>>,
+}
+
+/// Key groups that wait to be handed to a peer. They outlive the connection.
+#[derive(Default)]
+pub struct ForState {
+    waiting: Mutex<VecDeque<Handed>>,
+    bell: Notify,
+}
+
+impl ForState {
+    /// Hands over something, behind what waits.
+    pub fn push(&self, handed: Handed) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push_back(handed);
+        self.bell.notify_one();
+    }
+
+    /// Forgets what waits: it is all to be handed over again.
+    pub fn clear(&self) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    fn pop(&self) -> Option<Handed> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+    }
+}
+
+/// Carries key groups until the channel is lost.
+pub async fn carry_state(mut channel: Channelled, waiting: Arc<ForState>) {
+    /// Bytes of a part: others of the connection are not to wait for long.
+    const PART: usize = 64 << 10;
+    loop {
+        while let Some(handed) = waiting.pop() {
+            let Handed { bytes, part: last, .. } = handed.clone();
+            let mut left = bytes;
+            loop {
+                let bytes = left.split_to(left.len().min(PART));
+                let part = if left.is_empty() { last } else { Part::Some };
+                if channel.send(Outgoing::State(&Handed { bytes, part, ..handed.clone() })).await.is_err() {
+                    return;
+                }
+                channel.common.counts.hands();
+                if left.is_empty() {
+                    break;
+                }
+            }
+        }
+        waiting.bell.notified().await;
+    }
+}
+
+/// Dials a peer, or greets it again, and opens the channels that are missing.
+///
+/// # Errors
+/// The peer doesn't answer, or refuses.
+pub async fn run(dial: Dial, transport: Arc<dyn Transport>) -> (SlotId, Result<Reached, ConnectError>) {
+    let slot = dial.slot.clone();
+    (slot, reach(dial, transport).await)
+}
+
+async fn reach(dial: Dial, transport: Arc<dyn Transport>) -> Result<Reached, ConnectError> {
+    let fresh = dial.connection.is_none();
+    let (connection, welcome) = match dial.connection {
+        Some(connection) => {
+            let welcome = connection.greet(&dial.hello).await?;
+            (connection, welcome)
+        }
+        None => transport.connect(&dial.address, &dial.hello, dial.compress).await?,
+    };
+    let mut lanes = Vec::new();
+    for lane in welcome.lanes {
+        let wanted = dial.components.contains(&usize::from(lane.component)) && !lane.tasks.is_empty();
+        // What a change prepares that isn't known here is no way to anybody yet.
+        let known = lane.prepared <= dial.hello.version;
+        if wanted && known && !dial.open.contains(&lane.number) {
+            let outbound = connection.open(Channel::Lane(lane.number)).await?;
+            lanes.push((lane, outbound));
+        }
+    }
+    let acks = if dial.acks { Some(connection.open(Channel::Acks).await?) } else { None };
+    let state = if dial.state { Some(connection.open(Channel::State).await?) } else { None };
+    Ok(Reached {
+        fresh,
+        address: dial.address,
+        incarnation: welcome.incarnation,
+        version: welcome.version,
+        connection,
+        lanes,
+        acks,
+        state,
+    })
+}
+
+/// The sending end of a channel, and what the peer knows that it leads to.
+pub struct Channelled {
+    outbound: Box<dyn Outbound>,
+    common: Arc<Common>,
+    told: AssignmentVersion,
+}
+
+impl Channelled {
+    /// A channel to a peer that knows this version.
+    pub fn new(outbound: Box<dyn Outbound>, common: Arc<Common>, told: AssignmentVersion) -> Self {
+        Self { outbound, common, told }
+    }
+
+    /// Sends a parcel, behind the placement that it may rest on.
+    async fn send(&mut self, message: Outgoing<'_>) -> Result<Sent, Lost> {
+        if self.common.ask(|fence| fence.placement().version) > self.told {
+            let placement = self.common.ask(|fence| fence.placement().clone());
+            self.told = placement.version;
+            self.common.counts.sends();
+            self.outbound.send(Outgoing::Placement(&placement)).await?;
+        }
+        self.common.counts.sends();
+        let sent = self.outbound.send(message).await?;
+        self.common.counts.sent_as(sent.parcels);
+        Ok(sent)
+    }
+}
+
+/// Rows that a carrier has taken from the inbox. If it ends with them, the peer or the way to it is lost, and they are with it.
+struct InHand<'a> {
+    counts: &'a Counts,
+    rows: usize,
+}
+
+impl InHand<'_> {
+    /// Flow control has taken so many of them; the others were left out.
+    fn have_left(mut self, rows: usize) {
+        self.counts.rows_sent(rows);
+        self.rows = 0;
+    }
+}
+
+impl Drop for InHand<'_> {
+    fn drop(&mut self) {
+        self.counts.rows_lost(self.rows);
+    }
+}
+
+/// Carries batches for one lane there until the channel is lost or the inbox is left.
+pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<Inbox<Batch>>) {
+    let common = channel.common.clone();
+    let component = usize::from(lane.component);
+    let mut introduced = BTreeMap::new();
+    let mut cost = RowCost::default();
+    while !inbox.is_left() {
+        inbox.wait(None, true).await;
+        while let Some(batch) = inbox.take() {
+            let (rows, bytes) = (batch.rows(), batch.bytes());
+            if let Some(Mark::Ended(which)) = batch.mark {
+                let ended = ended(&common, which);
+                inbox.done(rows, bytes, batch);
+                if channel.send(Outgoing::Ended(ended)).await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let in_hand = InHand { counts: &common.counts, rows };
+            let began = common.clock.now_ns();
+            let sender = LaneNumber(batch.sender);
+            let gone = if sender.is_for_marks() { common.gone().get(&sender.lane()).cloned() } else { None };
+            let gone = gone.unwrap_or_default();
+            // A lane that has let more tasks go speaks for fewer under the same name.
+            if introduced.insert((batch.input, batch.sender), gone.len()) != Some(gone.len()) {
+                let Some(introduction) = introduce(&common, component, &batch, &gone) else { return };
+                if introduction.tasks.is_empty() {
+                    inbox.done(rows, bytes, batch);
+                    continue;
+                }
+                if channel.send(Outgoing::Introduction(&introduction)).await.is_err() {
+                    return;
+                }
+            }
+            let Ok(sent) = channel.send(Outgoing::Rows(&batch)).await else { return };
+            in_hand.have_left(rows - sent.left_out.len());
+            if !sent.left_out.is_empty() {
+                common.lose(&batch, sent.left_out.iter().map(|(row, why)| (*row, why.to_string().into())));
+            }
+            if common.topology.closes_cycle(component, usize::from(batch.input)) {
+                common.control.add_feedback(-i64::try_from(rows).unwrap_or(i64::MAX));
+            }
+            if let Some(ns) = cost.learn(common.clock.now_ns() - began, rows) {
+                inbox.set_row_cost_ns(ns.max(channel.outbound.row_cost_ns()));
+            }
+            inbox.have_read(rows, bytes, batch);
+        }
+    }
+}
+
+/// A batch without rows that says behind others on the way to a peer what has ended there.
+pub fn end_of(what: Ending) -> Batch {
+    Batch { mark: Some(Mark::Ended(what as u64)), ..Batch::default() }
+}
+
+/// What such a batch says.
+fn ended(common: &Common, which: u64) -> Ended {
+    let what = if which == Ending::Routes as u64 { Ending::Routes } else { Ending::Lanes };
+    Ended { version: common.ask(|fence| fence.placement().version), what }
+}
+
+/// What a row costs on the way to the lane, flow control included: so shuffles see how busy it is with others' rows, too.
+#[derive(Default)]
+struct RowCost(u64);
+
+impl RowCost {
+    /// A batch took so long. `None` without rows, and under simulated time.
+    fn learn(&mut self, ns: u64, rows: usize) -> Option<u32> {
+        if rows == 0 || ns == 0 {
+            return None;
+        }
+        let now = (ns / rows as u64).max(1);
+        self.0 = if self.0 == 0 { now } else { (7 * self.0 + now).div_ceil(8) };
+        Some(u32::try_from(self.0).unwrap_or(u32::MAX))
+    }
+}
+
+/// Whose rows a batch has, or in whose name its mark is: in that of those who haven't left the lane.
+fn introduce(common: &Common, component: usize, batch: &Batch, gone: &BTreeSet<TaskId>) -> Option<Introduction> {
+    let source = common.topology.source(component, usize::from(batch.input)).component;
+    let lane = LaneNumber(batch.sender);
+    let tasks = common.lanes().ever(lane.lane())?.node_of(source)?.tasks.clone();
+    let tasks = tasks.into_iter().filter(|task| !gone.contains(task)).collect();
+    Some(Introduction { input: batch.input, lane, tasks })
+}
+
+/// Carries acks and words until the channel is lost.
+pub async fn carry_acks(mut channel: Channelled, waiting: Arc<ForSpouts>) {
+    loop {
+        while let Some(batch) = waiting.acks.take() {
+            let (rows, bytes) = (batch.rows(), batch.bytes());
+            if channel.send(Outgoing::Acks(&batch)).await.is_err() {
+                return;
+            }
+            waiting.acks.done(rows, bytes, batch);
+        }
+        for word in waiting.take_words() {
+            let message = match &word {
+                Word::Left(left) => Outgoing::Left(left),
+                Word::Ended(ended) => Outgoing::Ended(*ended),
+            };
+            if channel.send(message).await.is_err() {
+                return;
+            }
+        }
+        waiting.acks.wait(None, true).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;
