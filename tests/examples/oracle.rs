@@ -186,6 +186,10 @@ struct Counter {
 }
 
 impl Bolt for Counter {
+    fn cleanup(&mut self) {
+        wait_while_held("Cleanup");
+    }
+
     fn declare(&self, streams: &mut Declarer) {
         streams.keyed_state::<i64, Count>("counts");
     }

@@ -15,8 +15,10 @@ pub enum Point {
     Prepare,
     /// Sinks do not ack, so spouts cannot drain.
     Ack,
-    /// Keyed state does not finish serialising.
+    /// Keyed state does not finish serialising. A migration gets here while it is prepared, to verify the state.
     Snapshot,
+    /// Counters do not return from `cleanup`, so a migration cannot finish their release.
+    Cleanup,
 }
 
 /// An active hold. Dropping it releases the topology.

@@ -1559,7 +1559,7 @@ pub struct Stop {
     pub drain_ms: u64,
 }
 /// A heartbeat, sent several times a second regardless of the topology's activity.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Beat {
     #[prost(enumeration = "Phase", tag = "1")]
     pub phase: i32,
@@ -1587,6 +1587,23 @@ pub struct Beat {
     /// Downstream slots that have been unreachable for several seconds, each with its address and error.
     #[prost(string, repeated, tag = "9")]
     pub unreached: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A component is in prepare, open, cleanup or close and has not passed its deadline.
+    #[prost(bool, tag = "10")]
+    pub lifecycle_busy: bool,
+    /// Problems to show in the cluster's status.
+    #[prost(message, repeated, tag = "11")]
+    pub issues: ::prost::alloc::vec::Vec<SlotIssue>,
+}
+/// A problem that a slot has detected.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlotIssue {
+    /// The number of the error code.
+    #[prost(uint32, tag = "1")]
+    pub code: u32,
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub next_step: ::prost::alloc::string::String,
 }
 /// The steps of a live migration. A slot that does not support them prepares nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -4499,6 +4499,9 @@ pub struct SlotReport {
     /// Transfer progress. Increases as the slot sends or receives state during a migration.
     #[prost(uint64, tag = "15")]
     pub handed: u64,
+    /// A component is in prepare, open, cleanup or close and has not passed its deadline.
+    #[prost(bool, tag = "16")]
+    pub lifecycle_busy: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Goodbye {}

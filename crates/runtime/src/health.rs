@@ -10,7 +10,9 @@ use tokio::time::Instant;
 /// An issue is shown for this long after it was last reported.
 const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
 
-/// A `prepare` or `open` call has passed its deadline.
+/// A `prepare` or `open` call is shown once it has run this long.
+const SLOW_PREPARE: Duration = Duration::from_secs(10);
+/// A `prepare` or `open` call is slow or has passed its deadline.
 const PREPARE_OVERDUE: Code = Code::new(2405);
 /// A `cleanup` or `close` call has passed its deadline.
 const CLEANUP_OVERDUE: Code = Code::new(2406);
@@ -92,12 +94,29 @@ impl Health {
         let mut overdue = Vec::new();
         for stage in [Stage::Prepare, Stage::Cleanup] {
             let limit = self.deadline(stage);
-            let calls = self.in_stage(stage).into_iter().filter(|(_, age)| *age >= limit);
-            overdue.extend(calls.map(|(component, _)| stage.overdue(&component, limit)));
+            for (component, age) in self.in_stage(stage) {
+                let issue = stage.overdue(&component, limit);
+                if age >= limit {
+                    overdue.push(issue);
+                } else if stage == Stage::Prepare && age >= SLOW_PREPARE {
+                    let cause = format!("component {component} is still preparing; its deadline is {limit:.1?}");
+                    overdue.push(Issue {
+                        cause,
+                        next_step: "wait, or check what prepare or open is waiting for",
+                        ..issue
+                    });
+                }
+            }
         }
         let mut inner = self.lock();
         inner.issues.retain(|_, (_, reported)| reported.elapsed() < SHOWN_FOR);
         inner.issues.values().map(|(issue, _)| issue.clone()).chain(overdue).collect()
+    }
+
+    /// Returns `true` if lifecycle calls are running and none has passed its deadline.
+    pub(crate) fn is_busy(&self) -> bool {
+        let in_time = |stage| self.in_stage(stage).into_values().map(move |age| age < self.deadline(stage));
+        in_time(Stage::Prepare).chain(in_time(Stage::Cleanup)).min().unwrap_or(false)
     }
 
     pub(crate) fn set_deadlines(&self, deadlines: Deadlines) {
@@ -138,5 +157,23 @@ impl Health {
         let inner = self.lock();
         let calls = inner.calls.iter().rev().filter_map(Weak::upgrade).filter(|call| call.stage == stage);
         calls.map(|call| (call.component.clone(), call.since.elapsed())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_prepare_is_named_and_counts_as_busy_until_its_deadline() {
+        let health = Health::default();
+        let call = health.enter(&"lookup".into(), Stage::Prepare);
+        assert_eq!((health.is_busy(), health.issues()), (true, Vec::new()));
+        tokio::time::advance(Duration::from_secs(35)).await;
+        assert!(health.is_busy() && health.issues()[0].cause.contains("lookup is still preparing"));
+        tokio::time::advance(Duration::from_secs(85)).await;
+        assert!(!health.is_busy() && health.issues()[0].cause.contains("lookup did not finish preparing"));
+        drop(call);
+        assert_eq!((health.is_busy(), health.issues()), (false, Vec::new()));
     }
 }

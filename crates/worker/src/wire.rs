@@ -185,6 +185,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         failures: report.failures,
         done_version: report.done.get(),
         handed: report.handed,
+        lifecycle_busy: report.lifecycle_busy,
         certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
         upgraded: report.upgraded.get(),
         misread: report.misread.clone(),
@@ -316,9 +317,25 @@ pub fn beat(beat: internal::Beat) -> Beat {
         upgraded: Revision::new(beat.upgraded),
         misread: beat.misread,
         handed: beat.handed,
-        unreached: beat.unreached,
         text: beat.text,
+        unreached: beat.unreached,
+        lifecycle_busy: beat.lifecycle_busy,
+        issues: beat.issues.into_iter().filter_map(issue).take(MAX_SLOT_ISSUES).collect(),
     }
+}
+
+/// Limits on a slot's issues, which come from the user's process and travel in every heartbeat.
+const MAX_SLOT_ISSUES: usize = 8;
+const MAX_ISSUE_BYTES: usize = 512;
+
+fn issue(issue: internal::SlotIssue) -> Option<HealthIssue> {
+    let number = u16::try_from(issue.code).ok().filter(|number| (1_000..10_000).contains(number))?;
+    let short = |text: &str| text[..text.floor_char_boundary(MAX_ISSUE_BYTES)].to_owned();
+    Some(HealthIssue {
+        code: squall_types::Code::new(number),
+        cause: short(&issue.cause),
+        next_step: short(&issue.next_step),
+    })
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ const MIN_LIMIT: usize = 2;
 const INITIAL_PER_TASK: usize = 16;
 const INITIAL_PER_SPOUT: usize = 64;
 /// The usual time without a completion before a probe, and the factor by which a probe raises the limit.
-const PROBE_NS: u64 = 200_000_000;
-const PROBE_FACTOR: usize = 4;
+const PROBE_NS: u64 = 100_000_000;
+const PROBE_FACTOR: usize = 2;
 /// This many simultaneous completions indicate a flushed batch rather than a slow bolt.
 const BURST: usize = 8;
 
@@ -35,11 +35,13 @@ struct Round {
     oldest_ns: u64,
     /// The most roots pending at once during the round.
     peak: usize,
+    /// A bolt asked for more tuples during the round.
+    demand: bool,
 }
 
 impl Round {
     const fn new(start_ns: u64, roots: usize) -> Self {
-        Self { start_ns, roots, completed: 0, oldest_ns: u64::MAX, peak: roots }
+        Self { start_ns, roots, completed: 0, oldest_ns: u64::MAX, peak: roots, demand: false }
     }
 }
 
@@ -157,6 +159,7 @@ impl Admission {
     /// Records that a bolt holds tuples of this task and is waiting for more.
     pub fn demand(&mut self) {
         self.demand = true;
+        self.round.demand = true;
     }
 
     /// Adapts the limit. Call it after a batch of completions, and at [`next_probe`](Self::next_probe).
@@ -185,7 +188,7 @@ impl Admission {
 
     /// Returns when the limit grows unless a root completes first.
     pub fn next_probe(&self, pending: usize) -> Option<u64> {
-        let wait_ns = PROBE_NS.min(self.timeout_ns / 64).max(self.gap_ns.saturating_mul(2).min(self.timeout_ns / 16));
+        let wait_ns = PROBE_NS.min(self.timeout_ns / 128).max(self.gap_ns.saturating_mul(2).min(self.timeout_ns / 16));
         (self.demand && (self.limit..self.ceiling).contains(&pending)).then(|| self.active_ns.saturating_add(wait_ns))
     }
 
@@ -202,22 +205,24 @@ impl Admission {
     }
 
     fn end_round(&mut self, now_ns: u64) {
-        let Round { start_ns, completed, oldest_ns, peak, .. } = self.round;
+        let Round { start_ns, completed, oldest_ns, peak, demand, .. } = self.round;
         let latency_ns = now_ns.saturating_sub(oldest_ns);
         let elapsed_ns = now_ns.saturating_sub(start_ns).max(1);
         // Little's law: this many pending roots give the target latency at the measured rate.
         let fitting = (completed as f64 * self.target_ns as f64 / elapsed_ns as f64) as usize;
-        let too_slow = latency_ns > (self.target_ns / 2).saturating_mul(3).min(self.timeout_ns) && fitting < peak;
+        let too_slow = latency_ns > (self.target_ns / 2).saturating_mul(3).min(self.timeout_ns)
+            && (fitting < peak || self.cut.is_some());
         match self.cut.take() {
             // These roots were admitted before the cut, so they do not show its effect.
-            Some(cut) if too_slow && oldest_ns < cut.at_ns => {
+            Some(cut) if oldest_ns < cut.at_ns => {
                 self.cut = Some(Cut { latency_ns: cut.latency_ns.max(latency_ns), ..cut });
                 if latency_ns > self.timeout_ns {
-                    self.set_limit(self.limit.min(fitting));
+                    let scaled = (peak as f64 * self.target_ns as f64 / latency_ns as f64) as usize;
+                    self.set_limit(self.limit.min(fitting.max(scaled)));
                 }
             }
             Some(cut) if too_slow && (cut.latency_ns / 4 * 3..self.timeout_ns).contains(&latency_ns) => {
-                self.target_ns = latency_ns.saturating_mul(2).min(self.timeout_ns / 10 * 9);
+                self.target_ns = latency_ns.saturating_add(latency_ns / 4).min(self.timeout_ns / 10 * 9);
                 self.set_limit(self.limit.max(cut.previous_limit));
             }
             _ if too_slow => {
@@ -225,9 +230,14 @@ impl Admission {
                 self.set_limit(self.limit.min(peak) / 2);
             }
             _ => {
-                self.set_limit(fitting.min(peak.saturating_mul(2)).max(self.limit));
+                if latency_ns < self.target_ns {
+                    self.set_limit(fitting.min(peak.saturating_mul(2)).max(self.limit));
+                }
+                if demand && latency_ns < self.timeout_ns / 4 * 3 {
+                    self.set_limit(self.limit.max(peak + peak / 4));
+                }
                 if latency_ns < default_target(self.timeout_ns) {
-                    self.target_ns = default_target(self.timeout_ns);
+                    self.target_ns = default_target(self.timeout_ns).max(self.target_ns / 8 * 7);
                 }
             }
         }

@@ -26,7 +26,7 @@ fn silence_raises_the_limit_only_on_demand() {
     admission.demand();
     assert_eq!((admission.next_probe(15), admission.next_probe(16)), (None, Some(PROBE_NS)));
     admission.update(16, SECOND);
-    assert_eq!((admission.capacity(16), admission.next_probe(64)), (48, None));
+    assert_eq!((admission.capacity(16), admission.next_probe(64)), (16, None));
 }
 
 #[test]

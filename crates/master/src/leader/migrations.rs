@@ -59,6 +59,8 @@ struct SlotProgress {
     done: AssignmentVersion,
     /// Grows with all that it hands over, or is handed.
     handed: u64,
+    /// A component is being prepared or cleaned up, within its deadline.
+    lifecycle_busy: bool,
 }
 
 impl SlotProgress {
@@ -66,8 +68,16 @@ impl SlotProgress {
         let v1::SlotReport { incarnation, assignment_version, done_version, handed, .. } = *report;
         let knows = if report.state() == v1::SlotState::Stopping { 0 } else { assignment_version };
         let (knows, done) = (AssignmentVersion::new(knows), AssignmentVersion::new(done_version));
-        Self { life: incarnation, knows, done, handed }
+        Self { life: incarnation, knows, done, handed, lifecycle_busy: report.lifecycle_busy }
     }
+}
+
+/// Moves the start of a step forward, so that its `limit` does not pass while a slot is busy at `at`.
+///
+/// Slots apply the topology's deadlines to user code. The margin lets peers connect once that code has returned.
+pub(super) fn extend(since: Duration, limit: Duration, at: Duration) -> Duration {
+    const MARGIN: Duration = Duration::from_secs(5);
+    since.max((at + MARGIN).saturating_sub(limit))
 }
 
 impl Migrations {
@@ -91,6 +101,9 @@ impl Migrations {
                         |said: SlotProgress| *watched.lives.entry(slot.clone()).or_insert(said.life) != said.life;
                     lost |= gone(slot) || knowing.is_some_and(is_another);
                     ready &= done(slot);
+                    if knowing.is_some_and(|said| said.lifecycle_busy) {
+                        watched.since = extend(watched.since, PREPARED_IN, at);
+                    }
                 }
                 if lost || *killed || at.saturating_sub(watched.since) >= PREPARED_IN {
                     return Some(Advance::Undo);
@@ -206,6 +219,7 @@ mod tests {
         gone: Vec<u16>,
         /// Slots whose process knows nothing of the step.
         unaware: Vec<u16>,
+        busy: bool,
         killed: bool,
     }
 
@@ -217,6 +231,7 @@ mod tests {
                 said: [(0, (1, 4, 0)), (1, (1, 4, 0))].into(),
                 gone: Vec::new(),
                 unaware: Vec::new(),
+                busy: false,
                 killed: false,
             }
         }
@@ -232,7 +247,7 @@ mod tests {
                 let (life, done, handed) = *self.said.get(&slot.number)?;
                 let knows = if self.unaware.contains(&slot.number) { 4 } else { 5 };
                 let (knows, done) = (AssignmentVersion::new(knows), AssignmentVersion::new(done));
-                Some(SlotProgress { life, knows, done, handed })
+                Some(SlotProgress { life, knows, done, handed, lifecycle_busy: self.busy })
             };
             let gone = |slot: &SlotId| self.gone.contains(&slot.number);
             let seeing = MigrationView { change: &change, now: &now, killed: self.killed, said: &said, gone: &gone };
@@ -244,6 +259,15 @@ mod tests {
                 self.said.entry(*number).or_insert((1, 0, 0)).1 = 5;
             }
         }
+    }
+
+    #[test]
+    fn preparation_is_not_undone_while_a_component_is_within_its_deadline() {
+        let mut world = World::at(Step::Prepare);
+        world.busy = true;
+        assert_eq!([0, 35, 100].map(|at| world.next(at)), [None, None, None]);
+        world.busy = false;
+        assert_eq!([104, 105].map(|at| world.next(at)), [None, Some(Advance::Undo)]);
     }
 
     #[test]
@@ -325,7 +349,9 @@ mod tests {
         let gone = |slot: &SlotId| slot.number == 0;
         let mut next = |handed: bool, seconds| {
             let done = |slot: &SlotId| AssignmentVersion::new(if handed && slot.number == 1 { 5 } else { 4 });
-            let said = |slot: &SlotId| Some(SlotProgress { life: 1, knows: now.version, done: done(slot), handed: 0 });
+            let said = |slot: &SlotId| {
+                Some(SlotProgress { life: 1, knows: now.version, done: done(slot), handed: 0, lifecycle_busy: false })
+            };
             let seeing = MigrationView { change: &change, now: &now, killed: false, said: &said, gone: &gone };
             moves.next(&"t".parse().unwrap(), &seeing, Duration::from_secs(seconds))
         };

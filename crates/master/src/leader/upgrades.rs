@@ -43,6 +43,8 @@ struct SlotProgress {
     failing: bool,
     /// It doesn't, and isn't up now.
     down: bool,
+    /// A component is being prepared or cleaned up, within its deadline.
+    lifecycle_busy: bool,
     misread: String,
     text: String,
 }
@@ -66,6 +68,16 @@ struct UpgradeView<'a> {
 }
 
 impl UpgradeView<'_> {
+    /// Returns `true` if the current stage waits for user code that is within its deadline.
+    fn is_busy(&self) -> bool {
+        let version = match self.beside.stage() {
+            Stage::Prepare => self.newer(),
+            Stage::Drain => self.older(),
+            Stage::Hand | Stage::Wait | Stage::Return => return false,
+        };
+        version.slots().filter_map(|slot| (self.told)(slot, version)).any(|told| told.lifecycle_busy && !told.failing)
+    }
+
     /// The new version.
     fn newer(&self) -> &Deployed {
         if self.beside.is_new() { self.beside.other() } else { self.topology }
@@ -123,6 +135,9 @@ impl Upgrades {
         let entry = self.0.entry(name.clone()).or_insert((beside.since(), at));
         if entry.0 != beside.since() {
             *entry = (beside.since(), at);
+        }
+        if seeing.is_busy() {
+            entry.1 = super::migrations::extend(entry.1, patience(beside.stage()), at);
         }
         let late = at.saturating_sub(entry.1) >= patience(beside.stage());
         let (old, new, since) = (seeing.older(), seeing.newer(), beside.since());
@@ -246,6 +261,7 @@ fn told(report: &v1::SlotReport) -> SlotProgress {
         upgraded: Revision::new(report.upgraded),
         failing: is_failing(report),
         down: is_down(report),
+        lifecycle_busy: report.lifecycle_busy,
         misread: report.misread.clone(),
         text: report.text.clone(),
     }

@@ -238,7 +238,7 @@ macro_rules! common {
 
         /// Returns the component's gauge with this name, creating it if needed.
         pub fn gauge(&self, name: &str) -> Gauge {
-            self.metrics.gauge(name)
+            self.metrics.task_gauge(name, self.info.task)
         }
 
         /// Returns the component's histogram with this name, creating it if needed.

@@ -155,6 +155,9 @@ impl<'a> Control<'a> {
                     }
                 }
                 Some(Turn::Ended(ended)) => {
+                    if ended == Ended::Hung {
+                        self.tell();
+                    }
                     self.tell_stats();
                     self.last_words().await;
                     return Ok(Some(ended));
@@ -198,7 +201,7 @@ impl<'a> Control<'a> {
         let isolated = self.controller.runs() && limit.is_some_and(|limit| self.heard.elapsed() > limit);
         if isolated {
             let code = squall_types::codes::SLOT_ISOLATED;
-            tracing::warn!(%code, "no master has been heard of for {:.1} s: the topology stops here", self.heard.elapsed().as_secs_f64());
+            tracing::warn!(%code, "no contact with a master for {:.1} s; stopping the slot", self.heard.elapsed().as_secs_f64());
         }
         isolated
     }
@@ -213,7 +216,7 @@ impl<'a> Control<'a> {
         let homeless = since.elapsed() > HOMELESS && !self.controller.ends();
         if homeless {
             let code = squall_types::codes::SLOT_HOMELESS;
-            tracing::warn!(%code, socket = %self.socket.display(), "the slot's folder has been taken away, so no worker can find it: it ends");
+            tracing::warn!(%code, socket = %self.socket.display(), "the slot's directory was deleted, so its worker cannot reach it; stopping");
         }
         homeless
     }
@@ -264,7 +267,8 @@ impl<'a> Control<'a> {
         self.port = Some(port);
         // Whether it is to be active is known from the latest orders once it runs: spouts of one that isn't are never asked.
         let options = Options { active: false, ..Options::default() };
-        let work = async move { Slot::join(&program, &options, membership).await };
+        let health = self.controller.health.clone();
+        let work = async move { Slot::join_with_health(&program, &options, membership, health).await };
         self.controller.begin(orders.wanted.placement.clone(), work);
         Ok(())
     }

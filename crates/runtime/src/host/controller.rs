@@ -12,6 +12,7 @@ use squall_proto::internal;
 use squall_types::cluster::{AssignmentVersion, Placement, Revision, SlotId};
 
 use super::Ended;
+use crate::health::{Health, Issue, Stage};
 use crate::transport::Acceptor;
 use crate::{Applied, DeliveryStats, Misread, Monitor, Slot, StartError};
 
@@ -104,7 +105,7 @@ impl Upgrade {
             (Ok(()), Some(part)) => self.upgraded = part.step(),
             (Ok(()), None) => {}
             (Err(Misread(why)), _) => {
-                tracing::error!(code = %squall_types::codes::STATE_UNREADABLE, "what the version before keeps by key can't be read: {why}");
+                tracing::error!(code = %squall_types::codes::STATE_UNREADABLE, "cannot restore the previous version's keyed state: {why}");
                 self.misread = why;
             }
         }
@@ -183,13 +184,15 @@ pub struct SlotController {
     handed: u64,
     /// Asked to end while something else was under way.
     stop: Option<Duration>,
+    /// The health of the slot, readable while it starts and stops.
+    pub(super) health: Health,
 }
 
 impl Default for SlotController {
     /// It waits to be told what to run.
     fn default() -> Self {
         let (done, upgrade) = (AssignmentVersion::ZERO, Upgrade::default());
-        Self { wanted: None, state: State::Waiting, done, upgrade, handed: 0, stop: None }
+        Self { wanted: None, state: State::Waiting, done, upgrade, handed: 0, stop: None, health: Health::default() }
     }
 }
 
@@ -317,7 +320,7 @@ impl SlotController {
             self.state = State::Running { slot, spouts, placement, done: self.done };
         }
         if applied == Applied::StartAnew {
-            tracing::info!("executors have moved off this slot: it ends, and is started with those that it keeps");
+            tracing::info!("executors were reassigned; the slot restarts with the remaining ones");
             return self.stop(Duration::ZERO);
         }
         match self.stop.take() {
@@ -354,7 +357,7 @@ impl SlotController {
             State::Stopping(_) => internal::Phase::Stopping,
         };
         let text = match (&self.state, phase) {
-            (State::Held, _) => "its version rests while the topology is upgraded: it begins if that one goes on",
+            (State::Held, _) => "paused during an upgrade; starts if the upgrade is rolled back",
             (_, internal::Phase::Finished) => "all its spouts are done",
             _ => "",
         };
@@ -376,10 +379,16 @@ impl SlotController {
             done_version: self.done.get(),
             upgraded: self.upgrade.upgraded.get(),
             misread: match self.state {
-                State::Held => "its process was started anew, and what it kept by key is lost".to_owned(),
+                State::Held => "the slot process restarted and lost its keyed state".to_owned(),
                 _ => self.upgrade.misread.clone(),
             },
             handed: self.handed,
+            lifecycle_busy: match self.state {
+                // A stopping slot enforces the deadline itself, and must live long enough to report an overrun.
+                State::Stopping(_) => !self.health.in_stage(Stage::Cleanup).is_empty(),
+                _ => self.health.is_busy(),
+            },
+            issues: self.health.issues().into_iter().map(issue).collect(),
             unreached,
         }
     }
@@ -418,4 +427,8 @@ fn apply(mut slot: Box<Slot>, placement: Placement) -> State {
 
 fn set_active(slot: &Slot, active: bool) {
     if active { slot.activate() } else { slot.deactivate() }
+}
+
+fn issue(Issue { code, cause, next_step }: Issue) -> internal::SlotIssue {
+    internal::SlotIssue { code: code.number().into(), cause, next_step: next_step.to_owned() }
 }

@@ -12,7 +12,7 @@ use crate::StartError;
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// Its folder, or the system, refuses what it needs.
-    #[error("the slot's folder {} is no use: it has no {what}", folder.display())]
+    #[error("cannot set up the {what} of the slot in {}", folder.display())]
     Folder {
         /// Which folder.
         folder: PathBuf,
@@ -22,19 +22,19 @@ pub enum HostError {
         source: std::io::Error,
     },
     /// Another process is this slot.
-    #[error("another process is the slot of {}", folder.display())]
+    #[error("another slot process has locked {}", folder.display())]
     Taken {
         /// Which folder.
         folder: PathBuf,
     },
     /// Nobody has said what to run.
-    #[error("no daemon has said what to run")]
+    #[error("the slot received no orders from its worker")]
     Forgotten,
     /// It can't listen.
-    #[error("other slots can't be listened to")]
+    #[error("cannot listen for connections from other slots")]
     Port(#[source] std::io::Error),
     /// Its certificate is no use.
-    #[error("other slots can't be shown a certificate")]
+    #[error("the slot's TLS certificate is unusable")]
     Certificate(#[source] rustls::Error),
     /// A bolt's call doesn't return.
     #[error("a call of {component} (tasks {}) has not returned for {:.1} s", listed(tasks), held.as_secs_f64())]
@@ -47,7 +47,7 @@ pub enum HostError {
         held: Duration,
     },
     /// The topology isn't this program's.
-    #[error("the program can't run the topology that its worker wants")]
+    #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
     /// The topology doesn't start.
     #[error(transparent)]
@@ -73,12 +73,14 @@ impl HostError {
     /// What to do about it.
     pub fn next_step(&self) -> &'static str {
         match self {
-            Self::Folder { .. } => "look at who may use the worker's data directory, and at the limits of its user",
-            Self::Port(_) => "look at the address that the worker listens on, and at the limits of its user",
-            Self::Taken { .. } | Self::Forgotten => {
-                "leave SQUALL_SLOT to the worker's daemon: it starts its slots, and ends them"
+            Self::Folder { .. } => {
+                "check the permissions of the worker's data directory and its user's resource limits"
             }
-            Self::Stuck { .. } => "see what the component waits for without a limit, or raise stuck_after",
+            Self::Port(_) => "check the worker's listen address and its user's resource limits",
+            Self::Taken { .. } | Self::Forgotten => {
+                "do not set SQUALL_SLOT yourself; the worker starts and stops slot processes"
+            }
+            Self::Stuck { .. } => "add a timeout to the call that the component is waiting for, or raise stuck_after",
             Self::Certificate(_) => {
                 "remove the slot's file under keys in the worker's data directory, and kill the slot"
             }

@@ -32,7 +32,7 @@ pub(super) struct Orders {
 impl Part {
     /// Reads it. One that isn't known is none: nothing is done then.
     fn read(part: internal::UpgradePart) -> Result<Option<Self>, Misfit> {
-        let misfit = |error: &dyn std::fmt::Display| Misfit(format!("its orders name a slot that is none: {error}"));
+        let misfit = |error: &dyn std::fmt::Display| Misfit(format!("invalid slot in the worker's orders: {error}"));
         let step = Revision::new(part.step);
         Ok(match part.kind() {
             internal::upgrade_part::Kind::Unspecified => None,
@@ -55,7 +55,9 @@ impl TryFrom<internal::Orders> for Orders {
     type Error = Misfit;
 
     fn try_from(orders: internal::Orders) -> Result<Self, Misfit> {
-        let misfit = |what: &str, error: &dyn std::fmt::Display| Misfit(format!("its orders have no {what}: {error}"));
+        let misfit = |what: &str, error: &dyn std::fmt::Display| {
+            Misfit(format!("invalid {what} in the worker's orders: {error}"))
+        };
         let topology = serde_json::from_str(&orders.description).map_err(|error| misfit("topology", &error))?;
         let placement = orders.placement.unwrap_or_default();
         let identity = orders.identity.ok_or_else(|| misfit("identity", &"it is missing"))?;

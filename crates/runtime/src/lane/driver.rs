@@ -141,6 +141,9 @@ impl<H: Head> Lane<H> {
         for node in &mut self.chain.nodes {
             let _call = self.control.health.enter(&node.component, Stage::Cleanup);
             node.cleanup();
+            if self.transfer.is_cancelled() {
+                node.outputs.task_ids.iter().for_each(|task| node.user_metrics.retire(*task));
+            }
         }
     }
 
@@ -326,6 +329,9 @@ impl<H: Head> Lane<H> {
         let call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Cleanup);
         let head_is_gone = H::release(self, &tasks).await;
         drop(call);
+        for node in &self.chain.nodes {
+            tasks.iter().for_each(|task| node.user_metrics.retire(*task));
+        }
         // The tasks' last acks must leave before their release is announced.
         self.chain.take_returns();
         self.send(FlushPolicy::All).await;

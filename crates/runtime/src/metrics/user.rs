@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use squall_types::Spread;
+use squall_types::{Spread, TaskId};
 
 use super::{Latency, LatencySnapshot};
 
@@ -31,17 +31,30 @@ impl Counter {
 
 /// A number that goes up and down.
 #[derive(Clone, Debug, Default)]
-pub struct Gauge(Arc<AtomicI64>);
+pub struct Gauge {
+    /// The value that any of the component's tasks in this slot set last.
+    shared: Arc<AtomicI64>,
+    /// The value that this task set last.
+    own: Arc<AtomicI64>,
+}
+
+/// A gauge and the last value of each task that uses it, by lane and task.
+#[derive(Debug, Default)]
+struct GaugeEntry {
+    shared: Arc<AtomicI64>,
+    tasks: BTreeMap<(u16, TaskId), Arc<AtomicI64>>,
+}
 
 impl Gauge {
     /// Sets the value.
     pub fn set(&self, value: i64) {
-        self.0.store(value, Relaxed);
+        self.own.store(value, Relaxed);
+        self.shared.store(value, Relaxed);
     }
 
     /// Returns the current value.
     pub fn get(&self) -> i64 {
-        self.0.load(Relaxed)
+        self.shared.load(Relaxed)
     }
 }
 
@@ -93,14 +106,17 @@ impl Text {
 #[derive(Debug, Default)]
 struct Registry {
     counters: BTreeMap<String, Counter>,
-    gauges: BTreeMap<String, Gauge>,
+    gauges: BTreeMap<String, GaugeEntry>,
     histograms: BTreeMap<String, Histogram>,
     texts: BTreeMap<String, Text>,
 }
 
 /// A component's user-defined metrics, shared by its tasks and identified by name.
 #[derive(Clone, Debug, Default)]
-pub struct UserMetrics(Arc<Mutex<Registry>>);
+pub struct UserMetrics {
+    registry: Arc<Mutex<Registry>>,
+    lane: u16,
+}
 
 /// The values of user-defined metrics at one point in time.
 #[derive(Clone, Debug, Default)]
@@ -119,7 +135,7 @@ pub struct UserSnapshot {
 
 impl UserMetrics {
     fn with<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns the named counter, creating it if needed.
@@ -129,7 +145,34 @@ impl UserMetrics {
 
     /// Returns the named gauge, creating it if needed.
     pub fn gauge(&self, name: &str) -> Gauge {
-        self.with(|r| r.gauges.entry(name.to_owned()).or_default().clone())
+        self.task_gauge(name, TaskId::new(0))
+    }
+
+    /// Returns a handle to the same metrics for the tasks of one lane.
+    pub(crate) fn for_lane(&self, lane: u16) -> Self {
+        Self { registry: self.registry.clone(), lane }
+    }
+
+    /// Returns a task's handle to the gauge with this name.
+    pub(crate) fn task_gauge(&self, name: &str, task: TaskId) -> Gauge {
+        self.with(|r| {
+            let entry = r.gauges.entry(name.to_owned()).or_default();
+            Gauge { shared: entry.shared.clone(), own: entry.tasks.entry((self.lane, task)).or_default().clone() }
+        })
+    }
+
+    /// Withdraws the gauge values of a task that has left this lane, because its new slot reports them.
+    pub(crate) fn retire(&self, task: TaskId) {
+        self.with(|r| {
+            r.gauges.retain(|_, entry| {
+                if let Some(own) = entry.tasks.remove(&(self.lane, task)) {
+                    let other = entry.tasks.values().map(|value| value.load(Relaxed)).find(|value| *value != 0);
+                    // A value that another task has set since then stays.
+                    let _ = entry.shared.compare_exchange(own.load(Relaxed), other.unwrap_or(0), Relaxed, Relaxed);
+                }
+                !entry.tasks.is_empty()
+            });
+        });
     }
 
     /// Returns the named histogram, creating it if needed.
@@ -146,7 +189,7 @@ impl UserMetrics {
     pub fn snapshot(&self) -> UserSnapshot {
         self.with(|r| UserSnapshot {
             counters: r.counters.iter().map(|(name, counter)| (name.clone(), counter.get())).collect(),
-            gauges: r.gauges.iter().map(|(name, gauge)| (name.clone(), gauge.get())).collect(),
+            gauges: r.gauges.iter().map(|(name, gauge)| (name.clone(), gauge.shared.load(Relaxed))).collect(),
             histograms: r.histograms.iter().map(|(name, h)| (name.clone(), h.snapshot())).collect(),
             spreads: r.histograms.iter().map(|(name, h)| (name.clone(), h.spread())).collect(),
             texts: r

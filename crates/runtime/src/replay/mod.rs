@@ -307,7 +307,7 @@ fn log(letter: &DeadLetter) {
         why = ?letter.why,
         error = letter.error,
         row = ?row.values(),
-        "a row is given up"
+        "abandoned a row"
     );
 }
 

@@ -190,7 +190,7 @@ impl Assembler {
         let part = &lane.plan.nodes[at];
         let inputs = if at == 0 { self.program.topology.component(part.component).inputs.len() } else { 0 };
         let metrics = NodeMetrics::with_inputs(part.tasks.len(), inputs);
-        let user = self.user_metrics[part.component].clone();
+        let user = self.user_metrics[part.component].for_lane(lane.number.0);
         let outputs = self.outputs(lane, at, routing, id_space)?;
         let factory = match &self.program.codes[part.component] {
             Code(CodeKind::Bolt(factory)) => Some(factory.clone()),
@@ -355,7 +355,7 @@ impl Assembler {
                 tracking,
                 waker: SpoutWaker::new(inbox.clone()),
                 metrics: metrics.clone(),
-                user_metrics: self.user_metrics[part.component].clone(),
+                user_metrics: self.user_metrics[part.component].for_lane(lane.number.0),
                 tap: self.options.tap.clone(),
                 pace_ns: if self.options.one_thread { SIMULATED_PACE_NS } else { 0 },
                 id_space: starting.id_space.of(lane.number, *task),

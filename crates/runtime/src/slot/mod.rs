@@ -261,7 +261,7 @@ impl Slot {
                         }
                         // Those that run are not to suffer: the change is undone.
                         peers.never_ready(version);
-                        tracing::error!(code = %error.code(), "executors that are to move here can't be prepared: {error}");
+                        tracing::error!(code = %error.code(), "cannot prepare incoming executors: {error}");
                         return Ok(Applied::Now);
                     }
                 } else {

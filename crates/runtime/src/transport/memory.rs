@@ -23,7 +23,7 @@ const WINDOW: usize = 2;
 
 /// Nobody listens there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("nobody can be reached at {0}")]
+#[error("cannot connect to {0}")]
 struct Nobody(String);
 
 /// A line between two addresses; it is whole as long as this is `true`.

@@ -313,7 +313,7 @@ pub enum ConnectError {
     #[error("the peer doesn't answer")]
     Unreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// It answers that it won't.
-    #[error("the peer refuses")]
+    #[error("the peer refused the request")]
     Refused(#[source] Refusal),
 }
 

@@ -6,22 +6,22 @@ use squall_types::{Code, codes};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// They end too early.
-    #[error("the frame ends before what it announces")]
+    #[error("the frame is truncated")]
     Truncated,
     /// More of them follow than were announced.
-    #[error("the frame goes on after what it announces")]
+    #[error("the frame has trailing bytes")]
     Trailing,
     /// They are of a later format.
     #[error("the frame is of format {0}, and this release reads format 1")]
     Version(u8),
     /// They are of no kind that is known, or of one that has no place here.
-    #[error("a frame of kind {0} has no place here")]
+    #[error("unexpected frame kind {0}")]
     Kind(u8),
     /// The header says what has no meaning.
-    #[error("the frame's header has bits that mean nothing")]
+    #[error("the frame's header has unknown bits set")]
     Header,
     /// More of something than a frame may hold.
-    #[error("the frame has more {0} than a frame may")]
+    #[error("the frame has too many {0}")]
     Over(&'static str),
     /// A value of no type.
     #[error("a value in the frame is of type {0}, which doesn't exist")]
@@ -36,10 +36,10 @@ pub enum FrameError {
     #[error("the frame's {0} are not in order")]
     Order(&'static str),
     /// An ack record says no known kind of failure.
-    #[error("a root in the frame failed in a way that doesn't exist ({0})")]
+    #[error("the frame has an unknown failure kind ({0})")]
     Failure(u8),
     /// A name that is none.
-    #[error("the frame names a worker as none can be called")]
+    #[error("the frame has an invalid worker name")]
     Name,
     /// What was compressed can't be read.
     #[error("the frame can't be decompressed")]

@@ -183,8 +183,8 @@ fn a_delay_is_simulated_time_that_the_bolt_is_busy() {
     assert!(about(p50, 2.0), "the tick after each slow row acks its tuple: {p50}");
     let roots = delayed.metrics().component("numbers").expect("there");
     let LatencySnapshot { p50, max, .. } = LatencySnapshot::of(&roots.total.complete);
-    // Roots time out after 5 s, at the next turn of a wheel that has a few.
-    assert!(p50 > 1_980_000_000 && max < 8_000_000_000, "{p50}, {max}");
+    // Roots time out after 5 s, or a little later while those ahead of them complete.
+    assert!(p50 > 1_980_000_000 && max < 10_000_000_000, "{p50}, {max}");
 }
 
 #[test]

@@ -31,8 +31,8 @@ pub use liveness::{Liveness, Neighbours, neighbours};
 pub use persisted::PersistedState;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
-pub use process::{Activity, Beat, Exit, Identity};
-pub use report::{HealthIssue, Report, State};
+pub use process::{Activity, Beat, Exit, HealthIssue, Identity};
+pub use report::{Report, State};
 
 use failures::Failures;
 use packages::Packages;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use squall_types::Code;
 use squall_types::cluster::{AssignmentVersion, ClusterId, Epoch, Revision, SlotIncarnation};
 
 use super::desired::{DesiredSlot, Program};
@@ -53,8 +54,23 @@ pub struct Beat {
     pub handed: u64,
     /// Other slots that it has to send to and doesn't reach, each with where and why.
     pub unreached: Vec<String>,
+    /// A component is being prepared or cleaned up, within its deadline.
+    pub lifecycle_busy: bool,
+    /// Problems that the slot has detected.
+    pub issues: Vec<HealthIssue>,
     /// What there is to say.
     pub text: String,
+}
+
+/// A health issue on this worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HealthIssue {
+    /// The stable error code.
+    pub code: Code,
+    /// A description of the problem.
+    pub cause: String,
+    /// Advice for the operator.
+    pub next_step: String,
 }
 
 /// How a process ended.

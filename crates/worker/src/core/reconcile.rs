@@ -224,8 +224,11 @@ fn supervise(
         // Another is to take its place by now, and can't before it is gone: it has as long as one that is replaced.
         *kill_at = (*kill_at).min(now + timeouts.replaced + AGAIN);
     }
+    // The slot enforces the cleanup deadline itself, so the worker waits while it keeps sending heartbeats.
+    let cleaning_up = process.beat.as_ref().is_some_and(|beat| beat.doing == Activity::Stopping && beat.lifecycle_busy)
+        && now.saturating_sub(process.heard) <= timeouts.silence;
     match process.phase {
-        Phase::Stopping { kill_at } if now >= kill_at => {
+        Phase::Stopping { kill_at } if now >= kill_at && !cleaning_up => {
             process.phase = Phase::Stopping { kill_at: now + AGAIN };
             return vec![Effect::Kill { number }];
         }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use squall_types::cluster::{AssignmentVersion, Revision, SlotIncarnation};
-use squall_types::{Code, codes};
+use squall_types::codes;
 
 use super::desired::{DesiredSlot, Program};
-use super::process::{Activity, Phase, Process, ProcessState};
+use super::process::{Activity, HealthIssue, Phase, Process, ProcessState};
 use super::{Core, Slot};
 
 /// A slot's reported state.
@@ -41,6 +41,8 @@ pub struct Report {
     pub misread: String,
     /// Grows with all that is handed over there, or from there, while executors move.
     pub handed: u64,
+    /// A component is being prepared or cleaned up, within its deadline.
+    pub lifecycle_busy: bool,
     /// Which of its lives; none: no process was started yet.
     pub incarnation: Option<SlotIncarnation>,
     /// How it does.
@@ -53,17 +55,6 @@ pub struct Report {
     pub failures: u32,
     /// What there is to say.
     pub text: String,
-}
-
-/// A health issue on this worker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthIssue {
-    /// Its code.
-    pub code: Code,
-    /// What is wrong.
-    pub cause: String,
-    /// What mends it.
-    pub next_step: String,
 }
 
 impl Core {
@@ -125,6 +116,7 @@ impl Core {
             done: beat.map(|beat| beat.done).unwrap_or_default(),
             upgraded: beat.map(|beat| beat.upgraded).unwrap_or_default(),
             misread: beat.map(|beat| beat.misread.clone()).unwrap_or_default(),
+            lifecycle_busy: beat.is_some_and(|beat| beat.lifecycle_busy),
             handed: beat.map(|beat| beat.handed).unwrap_or_default(),
             incarnation: Some(process.identity.incarnation),
             state,
@@ -149,7 +141,20 @@ impl Core {
             cause: why.to_owned(),
             next_step: "free disk space on the worker, or check that it can reach the masters".to_owned(),
         });
-        refused.chain(packages).chain(self.cuts()).chain(self.kept()).collect()
+        refused.chain(packages).chain(self.cuts()).chain(self.kept()).chain(self.slot_issues()).collect()
+    }
+
+    /// Returns the problems that slots have reported themselves.
+    fn slot_issues(&self) -> Vec<HealthIssue> {
+        let mut issues = Vec::new();
+        for (number, slot) in &self.slots {
+            let ProcessState::Alive(process) = &slot.life else { continue };
+            for issue in process.beat.iter().flat_map(|beat| &beat.issues) {
+                let cause = format!("slot {number} of {}: {}", process.identity.program.topology, issue.cause);
+                issues.push(HealthIssue { cause, ..issue.clone() });
+            }
+        }
+        issues
     }
 
     /// Whether a process is none that the masters know of, nor one that they may end.
@@ -200,6 +205,7 @@ fn bare(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
         upgraded: Revision::ZERO,
         misread: String::new(),
         handed: 0,
+        lifecycle_busy: false,
         incarnation: None,
         state: State::Waiting,
         address: String::new(),

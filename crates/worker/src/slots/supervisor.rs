@@ -342,7 +342,14 @@ impl Supervisor {
     }
 
     fn beat(&self, beat: internal::Beat) -> Event {
-        Event::Beat { number: self.place.number, incarnation: self.incarnation, beat: wire::beat(beat) }
+        let beat = wire::beat(beat);
+        if beat.doing == crate::core::Activity::Stopping {
+            // The slot's issues leave the cluster's status when it exits.
+            for issue in &beat.issues {
+                tracing::warn!(code = %issue.code, slot = self.place.number, "{}", issue.cause);
+            }
+        }
+        Event::Beat { number: self.place.number, incarnation: self.incarnation, beat }
     }
 
     /// It is gone: reads what it said last, and ends what it has left behind.

@@ -157,7 +157,7 @@ async fn executors_may_be_split_though_nobody_knows_yet_that_some_of_them_are_de
 /// Starts a migration and holds it in the step that begins with the event `step`.
 async fn hold_in(cluster: &Whole, oracle: &Oracle, step: &str, start: impl FnOnce()) -> Hold {
     let (point, next) =
-        if step == "move-prepared" { (Point::Prepare, "move-switched") } else { (Point::Snapshot, "move-finished") };
+        if step == "move-prepared" { (Point::Prepare, "move-switched") } else { (Point::Cleanup, "move-finished") };
     oracle.makes_progress().await;
     let hold = oracle.hold(point);
     start();
@@ -327,4 +327,20 @@ async fn a_daemon_dies(cluster: &Whole, (): ()) -> Started {
 fn leader(cluster: &Whole) -> String {
     let status = cluster.json(&["status"]).expect("masters say");
     status["leader"].as_str().expect("one leads").to_owned()
+}
+
+#[tokio::test]
+async fn a_migration_waits_for_a_slow_prepare_and_status_names_the_component() {
+    let cluster = Whole::start(1, 2);
+    let oracle = Oracle::submit(&cluster);
+    cluster.running("oracle").await;
+    let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
+    // Longer than the leader's own limit on the step.
+    tokio::time::sleep(std::time::Duration::from_secs(35)).await;
+    let status = String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
+    assert!(status.contains("component sink is still preparing") && !status.contains("SQ8021"), "{status}");
+    drop(hold);
+    reaches(&cluster, "move-finished", 1).await;
+    assert_eq!(steps(&cluster, "move-undone"), 0);
+    oracle.makes_progress().await;
 }

@@ -480,7 +480,7 @@ impl Migration {
             if had && topology.component_of(task).is_some_and(is_keyed) {
                 tracing::warn!(
                     task = task.get(),
-                    "whoever had this task's keyed state is gone: what has not come of it is lost"
+                    "the source slot died during the migration; keyed state that had not arrived is lost"
                 );
             }
             self.open(task);

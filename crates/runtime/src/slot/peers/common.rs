@@ -276,7 +276,7 @@ impl Common {
 
     /// Loses all that lanes have for others that are lost, and that nobody takes in their stead.
     pub fn lose_all(&self) {
-        let why: Arc<str> = "whom it was sent to is lost, and nobody takes it in its stead".into();
+        let why: Arc<str> = "the receiving task was lost and has no replacement".into();
         while let Some(batch) = self.lost.take() {
             let (rows, bytes) = (batch.rows(), batch.bytes());
             self.lose(&batch, (0..rows).map(|row| (row, why.clone())));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
-use squall_types::cluster::SlotId;
+use squall_types::cluster::{Refusal, SlotId};
 use tokio::time::Instant;
 
 use crate::transport::ConnectError;
@@ -19,6 +19,10 @@ pub struct Unreached(BTreeMap<SlotId, (Instant, String)>);
 impl Unreached {
     /// A peer couldn't be dialled at this address.
     pub fn fails(&mut self, now: Instant, slot: &SlotId, address: &str, error: &ConnectError) {
+        if let ConnectError::Refused(Refusal::NoSuchLane) = error {
+            // The peer answered but is still preparing its components, which it reports itself.
+            return self.forget(slot);
+        }
         let mut cause: &dyn Error = error;
         while let Some(source) = cause.source() {
             cause = source;
@@ -41,7 +45,7 @@ impl Unreached {
 
 #[cfg(test)]
 mod tests {
-    use squall_types::cluster::{AssignmentVersion, Refusal};
+    use squall_types::cluster::AssignmentVersion;
 
     use super::*;
 
@@ -56,6 +60,7 @@ mod tests {
         assert_eq!(unreached.said(began + PATIENCE / 2), [""; 0]);
         assert_eq!(unreached.said(began + PATIENCE), [format!("{slot} at h:2 (timed out)")]);
         unreached.forget(&slot);
+        unreached.fails(began, &slot, "h:2", &ConnectError::Refused(Refusal::NoSuchLane));
         assert_eq!(unreached.said(began + PATIENCE), [""; 0]);
     }
 }

@@ -12,7 +12,7 @@ use crate::transport::{Ask, Channel, Hello, LaneNumber, RemoteLane, Welcome};
 
 /// A message from the network says what makes no sense.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the {0} makes no sense")]
+#[error("invalid {0}")]
 pub(super) struct Nonsense(&'static str);
 
 fn narrow(number: u32, what: &'static str) -> Result<u16, Nonsense> {

@@ -140,3 +140,32 @@ async fn a_failed_snapshot_fails_the_upgrade() {
     old.slots[&1].reopen();
     assert_eq!(store.keys().await, 100);
 }
+
+/// Sets a gauge in its first task only.
+struct Gauged;
+
+impl Bolt for Gauged {
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let gauge = context.gauge("level");
+        if context.task_index() == 0 {
+            gauge.set(7);
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gauge_is_counted_once_after_its_task_moves() {
+    let mut topology = TopologyBuilder::new("t");
+    topology.spout("s", count(&Fates::new(), 1));
+    topology.bolt("b", || Gauged).parallelism(2).fields("s", ["n"]);
+    let mut cluster = Cluster::start(topology, &simulated(), 1, &spread(1)).await;
+    let place: Place = Arc::new(|component, executor| Some(usize::from((component, executor) == ("b", 0))));
+    cluster.change(&place, None).await;
+    let level = |slot| cluster.slots[&slot].metrics().component("b").unwrap().user.gauges["level"];
+    assert_eq!([level(0), level(1)], [0, 7]);
+}

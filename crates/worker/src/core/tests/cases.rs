@@ -426,3 +426,30 @@ fn a_process_that_ends_in_order_by_itself_has_not_failed_unless_it_does_so_at_on
         assert_eq!(report(&core, at + 1).failures, failures);
     }
 }
+
+#[test]
+fn a_slot_that_is_cleaning_up_is_killed_only_when_it_goes_silent() {
+    let mut core = running();
+    assert!(matches!(core.handle(ms(100), 0, Event::Leave).as_slice(), [Effect::Stop { .. }]));
+    for at in (200..20_000).step_by(100) {
+        let beat = Beat { lifecycle_busy: true, ..beat(Activity::Stopping) };
+        assert_eq!(core.handle(ms(at), 0, Event::Beat { number: 0, incarnation: life(1_000), beat }), []);
+        assert_eq!(core.handle(ms(at), 0, Event::Tick), []);
+    }
+    let effects: Vec<_> = (20_000..23_500).step_by(100).flat_map(|at| core.handle(ms(at), 0, Event::Tick)).collect();
+    assert_eq!(effects, [Effect::Kill { number: 0 }]);
+}
+
+#[test]
+fn a_slots_issues_become_the_workers() {
+    let mut core = running();
+    let issue =
+        squall_proto::internal::SlotIssue { code: 2313, cause: "state was lost".into(), next_step: String::new() };
+    let beat = crate::wire::beat(squall_proto::internal::Beat { issues: vec![issue], ..Default::default() });
+    core.handle(ms(20), 0, Event::Beat { number: 0, incarnation: life(1_000), beat });
+    let issues = core.concerns();
+    assert!(
+        matches!(&*issues, [it] if it.code.number() == 2313 && it.cause.ends_with(": state was lost")),
+        "{issues:?}"
+    );
+}

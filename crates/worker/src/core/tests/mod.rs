@@ -67,6 +67,8 @@ pub fn beat(doing: Activity) -> Beat {
         upgraded: Revision::ZERO,
         misread: String::new(),
         handed: 0,
+        lifecycle_busy: false,
+        issues: Vec::new(),
         unreached: Vec::new(),
         text: String::new(),
     }

@@ -132,7 +132,7 @@ async fn what_is_no_frame_ends_the_stream_with_a_code_and_other_streams_go_on() 
     let acks = || vec![1, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let packed = || vec![1, 5, 0, 0, 200, 0, 0, 0, 0x1f, 7, 1, 0, 0xae, 0x60, 7, 7, 7, 7, 7, 7];
     let cases = [
-        ("0", vec![], "SQ2501: the frame ends before what it announces"),
+        ("0", vec![], "SQ2501: the frame is truncated"),
         ("0", vec![7; 100], "SQ2502: the frame is of format 7, and this release reads format 1"),
         ("0", acks(), "SQ2501: a frame of kind 2 has no place here"),
         ("0", packed(), "SQ2501: a frame of kind 5 has no place here"),
