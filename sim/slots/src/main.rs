@@ -18,6 +18,7 @@ mod operator;
 mod oracle;
 mod plant;
 mod process;
+mod slow;
 #[path = "../../src/stillness.rs"]
 mod stillness;
 mod topology;
@@ -54,11 +55,17 @@ fn one(seed: u64, trace: bool, plant: Plant) -> bool {
 }
 
 fn simulate(seed: u64, plant: Plant) -> Outcome {
+    let mut outcome = with_simulated_time(seed, async move {
+        let began = Instant::now();
+        World::new(seed, plant, began).run(began).await
+    });
+    outcome.violation = outcome.violation.or_else(|| with_simulated_time(seed, slow::run(seed)));
+    outcome
+}
+
+fn with_simulated_time<T>(seed: u64, scenario: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let dice = tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes());
     let runtime = runtime.enable_time().start_paused(true).rng_seed(dice).build().expect("a runtime needs nothing");
-    LocalSet::new().block_on(&runtime, async move {
-        let began = Instant::now();
-        World::new(seed, plant, began).run(began).await
-    })
+    LocalSet::new().block_on(&runtime, scenario)
 }
