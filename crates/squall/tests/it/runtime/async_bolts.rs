@@ -131,13 +131,11 @@ async fn a_row_leaves_while_another_call_is_under_way() {
         let (fates, told, log) = (Fates::new(), Arc::new(Told::default()), Log::new());
         let mut topology = TopologyBuilder::new("t");
         topology.spout("s", count(&fates, 2));
-        let behave: Behave = |n| (ms(if n == 1 { 3_000 } else { 1 }), None);
+        let behave: Behave = |n| (ms(if n == 1 { 3_600_000 } else { 1 }), None);
         topology.async_bolt("a", awaits(&told, behave)).in_flight(limit).ordered().shuffle("s");
         topology.bolt("b", sink(&log)).global("a");
-        let began = Instant::now();
         let slot = start(topology, &two_cores()).await;
         until("the first row is done", || log.len() == 2 && fates.acked.all() == [0]).await;
-        assert!(began.elapsed() < Duration::from_millis(1_500), "it waited for the second call");
         let books = slot.kill().await;
         assert_eq!((books.acked, books.left, &*books.hung), (1, 1, &[][..]));
         assert_eq!(told.cleaned.load(SeqCst), 1, "a call given up doesn't cost the cleanup");

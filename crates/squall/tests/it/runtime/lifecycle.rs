@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use squall::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Collector, Declarer, Delivery, Next, OwnedTuple, Result, Slot, Spout,
@@ -175,9 +175,9 @@ async fn a_deadline_passes_by_a_bolt_that_hangs_and_names_it() {
     topology.bolt("hangs", hang).blocking().shuffle("s");
     let slot = start(topology, &two_cores()).await;
     until("rows wait", || slot.delivery_stats().left > 0).await;
-    let began = Instant::now();
-    let books = slot.drain(Duration::from_millis(100)).await;
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    let books = tokio::time::timeout(LONG, slot.drain(Duration::from_millis(100)))
+        .await
+        .expect("the drain returns while the bolt hangs");
     assert_eq!(books.hung.iter().map(squall::ComponentId::as_str).collect::<Vec<_>>(), ["hangs"]);
     assert!(books.left > 0);
     assert_eq!(books.emitted, books.acked + books.left);

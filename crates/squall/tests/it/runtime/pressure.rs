@@ -285,18 +285,18 @@ async fn one_of_four_blocking_tasks_that_hangs_stops_neither_its_senders_nor_the
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lone_row_travels_at_once() {
     let fates = Fates::new();
-    let sent: Arc<Log<Instant>> = Log::new();
-    let came: Arc<Log<Instant>> = Log::new();
+    let sent: Arc<Log<tokio::time::Instant>> = Log::new();
+    let came: Arc<Log<tokio::time::Instant>> = Log::new();
     let go = Arc::new(AtomicBool::new(false));
     let mut topology = TopologyBuilder::new("t");
     let next = {
         let (sent, go) = (sent.clone(), go.clone());
         move |out: &mut SpoutCollector<'_, i64>| {
             if go.swap(false, SeqCst) {
-                sent.push(Instant::now());
+                sent.push(tokio::time::Instant::now());
                 out.emit_with(1, (1,));
             }
             Ok(Next::Wait)
@@ -305,28 +305,26 @@ async fn a_lone_row_travels_at_once() {
     topology.spout("s", from(&fates, ONE, next));
     topology.bolt("a", || Pass).shuffle("s").unchained();
     topology.bolt("b", || Pass).fields("a", ["n"]);
-    let end = each(&came, NONE, |here: &Here<'_, Log<Instant>>, _: Event<'_>, _: &mut Collector<'_>| {
-        here.log.push(Instant::now());
+    let end = each(&came, NONE, |here: &Here<'_, Log<tokio::time::Instant>>, _: Event<'_>, _: &mut Collector<'_>| {
+        here.log.push(tokio::time::Instant::now());
         Ok(())
     });
     topology.bolt("c", end).global("b");
-    let slot = start(topology, &two_cores()).await;
+    let slot = start(topology, &simulated()).await;
     for n in 1..=100 {
         go.store(true, SeqCst);
         fates.wake();
         until("the row comes and is acked", || came.len() == n && fates.acked.len() == n).await;
     }
     drain(slot).await;
-    let mut took: Vec<Duration> = sent.all().iter().zip(came.all()).map(|(sent, came)| came - *sent).collect();
-    took.sort();
-    // A timer would hold up each of them; a busy machine does only some.
-    assert!(took[10] < Duration::from_millis(1), "{took:?}");
+    // The paused clock advances only if a lane waits for a timer.
+    assert_eq!(sent.all(), came.all());
 }
 
 #[tokio::test]
 async fn a_rare_row_does_not_wait_for_a_full_batch_while_its_bolt_is_busy() {
     let fates = Fates::new();
-    let took: Arc<Log<Duration>> = Log::new();
+    let arrived: Arc<Log<()>> = Log::new();
     let mut topology = TopologyBuilder::new("t");
     let mut n = 0;
     let busy = move |out: &mut SpoutCollector<'_, i64>| {
@@ -336,9 +334,13 @@ async fn a_rare_row_does_not_wait_for_a_full_batch_while_its_bolt_is_busy() {
         }
         Ok(Next::More)
     };
-    let began = Instant::now();
+    let (seen, mut sent) = (arrived.clone(), 0);
     let rare = move |out: &mut SpoutCollector<'_, i64>| {
-        out.emit((-1, i64::try_from(began.elapsed().as_nanos()).unwrap_or_default()));
+        // Each row waits for the previous one, so none would arrive if batches had to fill.
+        if sent == seen.len() {
+            out.emit((-1, 0));
+            sent += 1;
+        }
         Ok(Next::WaitFor(Duration::from_millis(5)))
     };
     const STAMPED: Streams = &[("default", &["n", "at"], false)];
@@ -354,19 +356,12 @@ async fn a_rare_row_does_not_wait_for_a_full_batch_while_its_bolt_is_busy() {
         Ok(())
     });
     topology.bolt("filter", filter).shuffle("busy").shuffle("rare");
-    let end = each(&took, NONE, move |here: &Here<'_, Log<Duration>>, event: Event<'_>, _: &mut Collector<'_>| {
-        if let Event::Row(tuple) = event {
-            let at = Duration::from_nanos(u64::try_from(tuple.get::<i64>(1)?)?);
-            here.log.push(began.elapsed().saturating_sub(at));
-        }
+    let end = each(&arrived, NONE, |here: &Here<'_, Log<()>>, _: Event<'_>, _: &mut Collector<'_>| {
+        here.log.push(());
         Ok(())
     });
     topology.bolt("b", end).blocking().shuffle("filter");
     let slot = start(topology, &two_cores()).await;
-    until("a hundred have come", || took.len() >= 100).await;
+    until("a hundred have come", || arrived.len() >= 100).await;
     slot.kill().await;
-    let mut took = took.all();
-    took.sort();
-    // Five hundred rows make a batch: to wait for that takes seconds.
-    assert!(took[took.len() / 2] < Duration::from_millis(500), "median of {took:?}");
 }

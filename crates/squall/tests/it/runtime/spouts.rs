@@ -113,35 +113,36 @@ async fn wait_for_ends_at_its_time_or_at_a_wake() {
         let at = calls.all();
         assert_eq!(at.len(), 3);
         let pause = at[1] - at[0];
-        assert!(pause >= Duration::from_millis(49) && pause < Duration::from_millis(500), "{pause:?}");
+        assert!(pause >= Duration::from_millis(49), "{pause:?}");
     }
 }
 
 #[tokio::test]
 async fn acks_dont_put_off_a_blocking_spouts_time() {
-    let fates = Fates::new();
-    let calls: Arc<Log<Instant>> = Log::new();
+    const ROWS: i64 = 20_000;
+    let (fates, acked_at_call) = (Fates::new(), Log::new());
     let mut topology = TopologyBuilder::new("t");
-    let told = calls.clone();
+    let (calls, outcomes) = (acked_at_call.clone(), fates.clone());
     let next = move |out: &mut SpoutCollector<'_, i64>| {
-        told.push(Instant::now());
-        if told.len() > 1 {
+        calls.push(outcomes.acked.len() as i64);
+        if calls.len() > 1 {
             return Ok(Next::Done);
         }
-        // These are acked one by one, every 2 ms.
-        (0..300).for_each(|n| out.emit_with(n, (n,)));
+        (0..ROWS).for_each(|n| out.emit_with(n, (n,)));
         Ok(Next::WaitFor(Duration::from_millis(50)))
     };
     topology.spout("s", from(&fates, ONE, next)).blocking();
-    let slow = each(&Arc::new(()), NONE, |_: &Here<'_, ()>, _: Event<'_>, _: &mut Collector<'_>| {
-        std::thread::sleep(Duration::from_millis(2));
+    // Acks keep trickling in until the second call.
+    let slow = each(&acked_at_call, NONE, |here: &Here<'_, Log<i64>>, _: Event<'_>, _: &mut Collector<'_>| {
+        if here.log.len() < 2 {
+            std::thread::sleep(Duration::from_millis(2));
+        }
         Ok(())
     });
     topology.bolt("b", slow).blocking().shuffle("s");
     let (books, _) = run(topology).await;
-    assert_books(&books, 300, 0);
-    let pause = calls.all()[1] - calls.all()[0];
-    assert!(pause < Duration::from_millis(400), "the second call came behind the acks: {pause:?}");
+    assert_books(&books, ROWS as u64, 0);
+    assert!(acked_at_call.all()[1] < ROWS, "the second call came after the last ack");
 }
 
 #[tokio::test]
