@@ -50,6 +50,8 @@ struct Shared<Id> {
     made: VecDeque<CallOutput<Id>>,
     /// What the spout said last of the rows it has given up.
     given_up: Option<u64>,
+    /// The lane's capacity at its last call. It keeps the thread from reading far ahead of a slow bolt.
+    capacity: usize,
 }
 
 struct Link<Id> {
@@ -111,7 +113,7 @@ const LOOK: Duration = Duration::from_millis(50);
 impl<S: Spout> ThreadedSpout<S> {
     /// A stand-in for the spout that `make` makes.
     pub fn new(make: MakeSpout<S>, owner: Owner) -> Self {
-        let shared = Shared { commands: VecDeque::new(), made: VecDeque::new(), given_up: None };
+        let shared = Shared { commands: VecDeque::new(), made: VecDeque::new(), given_up: None, capacity: usize::MAX };
         let link = Arc::new(Link { shared: Mutex::new(shared), changed: Condvar::new() });
         Self { make, owner, link, rest: None, ids: Vec::new(), drains: false }
     }
@@ -158,6 +160,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, S::Id>) -> Result<Next> {
+        self.link.lock().capacity = out.room;
         let Some((mut made, mut row)) = self.take_made() else {
             return Ok(match self.owner.metrics.thread_since() {
                 _ if !self.drains => Next::Wait,
@@ -436,10 +439,11 @@ impl<S: Spout> Thread<S> {
 
     fn call(&mut self, spout: &mut S) -> CallOutput<S::Id> {
         let (mut ids, mut emits, mut watermark) = (Vec::new(), Emits::default(), None);
+        let room = self.room.rows().min(self.link.lock().capacity.max(Room::default().rows()));
         let mut out = SpoutCollector {
             sink: Sink::Thread(&mut ids, &mut emits),
             clock: &self.clock,
-            room: self.room.rows(),
+            room,
             watermark: &mut watermark,
         };
         self.owner.metrics.set_thread_since(self.clock.now_ns());

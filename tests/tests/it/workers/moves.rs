@@ -344,3 +344,19 @@ async fn a_migration_waits_for_a_slow_prepare_and_status_names_the_component() {
     assert_eq!(steps(&cluster, "move-undone"), 0);
     oracle.makes_progress().await;
 }
+
+#[tokio::test]
+async fn a_killed_topology_finishes_a_slow_cleanup() {
+    let cluster = Whole::start(1, 2);
+    let oracle = Oracle::submit(&cluster);
+    let slots = cluster.running("oracle").await;
+    let alive = || slots.iter().any(|slot| std::path::Path::new(&format!("/proc/{}", slot.pid)).exists());
+    let hold = oracle.hold(Point::Cleanup);
+    assert!(cluster.squall(&["kill", "oracle", "--after", "1s"]).status.success());
+    hold.reached().await;
+    // Longer than a worker waits for a slot that is not cleaning up.
+    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+    assert!(alive(), "the slots were stopped during cleanup");
+    drop(hold);
+    until("the slots to exit", SOON, || async { if alive() { Err("still running") } else { Ok(()) } }).await;
+}

@@ -319,3 +319,19 @@ async fn a_spout_that_never_returns_from_next_is_found_unless_it_said_that_it_bl
         slot.kill().await;
     }
 }
+
+#[tokio::test]
+async fn a_blocking_spout_reads_ahead_only_a_little_while_few_roots_may_be_pending() {
+    let (mut topology, capacities) = (TopologyBuilder::new("t"), Log::new());
+    let log = capacities.clone();
+    let next = move |out: &mut SpoutCollector<'_, i64>| {
+        log.push(out.capacity());
+        (0..out.capacity()).for_each(|_| out.emit_with(0, (0,)));
+        Ok(if log.len() < 20 { Next::More } else { Next::Done })
+    };
+    topology.max_spout_pending(10);
+    topology.spout("s", from(&Fates::new(), ONE, next)).blocking();
+    topology.bolt("b", || Pass).shuffle("s");
+    run(topology).await;
+    assert_eq!(capacities.all()[10..], [16; 10]);
+}

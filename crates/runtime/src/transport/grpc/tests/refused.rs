@@ -134,9 +134,9 @@ async fn what_is_no_frame_ends_the_stream_with_a_code_and_other_streams_go_on() 
     let cases = [
         ("0", vec![], "SQ2501: the frame is truncated"),
         ("0", vec![7; 100], "SQ2502: the frame is of format 7, and this release reads format 1"),
-        ("0", acks(), "SQ2501: a frame of kind 2 has no place here"),
-        ("0", packed(), "SQ2501: a frame of kind 5 has no place here"),
-        ("acks", [&[1, 1, 8][..], &[0; 29]].concat(), "SQ2501: a frame of kind 1 has no place here"),
+        ("0", acks(), "SQ2501: unexpected frame kind 2"),
+        ("0", packed(), "SQ2501: unexpected frame kind 5"),
+        ("acks", [&[1, 1, 8][..], &[0; 29]].concat(), "SQ2501: unexpected frame kind 1"),
     ];
     for (channel, frame, words) in cases {
         let refused = stranger
