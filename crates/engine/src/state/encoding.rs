@@ -42,7 +42,7 @@ impl Encoding {
             Self::Postcard => (value, bytes) = postcard::take_from_bytes(bytes)?,
             Self::MessagePack => value = T::deserialize(&mut rmp_serde::Deserializer::new(&mut bytes))?,
             Self::ReadableMessagePack => {
-                value = T::deserialize(&mut rmp_serde::Deserializer::new(&mut bytes).with_human_readable())?
+                value = T::deserialize(&mut rmp_serde::Deserializer::new(&mut bytes).with_human_readable())?;
             }
         }
         if bytes.is_empty() { Ok(value) } else { Err("unread bytes follow the value".into()) }
@@ -75,6 +75,7 @@ impl Write for UnorderedSum {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_types, reason = "user state may contain maps with a random order")]
 mod tests {
     use std::collections::HashMap;
     use std::fmt::Debug;

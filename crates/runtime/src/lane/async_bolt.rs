@@ -228,7 +228,7 @@ impl Head for AsyncHead {
 
     async fn blocked(&mut self, _: Clock) {
         self.ages.pause(&self.metrics);
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     fn service(&mut self, _: &Chain, _: &Control, waited_ns: u64) {

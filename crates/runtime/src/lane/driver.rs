@@ -73,7 +73,7 @@ pub trait Head: Sized {
 
     /// Waits while the lane is blocked, and returns when [`service`](Self::service) has something to do.
     async fn blocked(&mut self, _clock: Clock) {
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Does the work that cannot wait for a blocked lane or a slow batch. The lane was just blocked for `waited_ns`.

@@ -112,7 +112,7 @@ impl Transfer {
                 let _ = to.send(Copied::End(task));
             }
             LaneCommand::Restore(task, group, bytes, Some(reply)) => {
-                _ = reply.send(restore(chain, task, group, &bytes))
+                _ = reply.send(restore(chain, task, group, &bytes));
             }
             LaneCommand::Restore(task, group, bytes, None) => {
                 if let Err(error) = restore(chain, task, group, &bytes) {
