@@ -1,6 +1,6 @@
 //! `generated/` is what `proto/` says. It is kept so that whoever builds Squall needs no compiler of protos, in whatever language.
 //!
-//! After a change of `proto/`: `SQUALL_WRITE_GOLDEN=1 cargo test -p squall-proto --test generated`.
+//! After a change of `proto/`: `SQUALL_WRITE_GOLDEN=1 cargo xtask test proto`.
 
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
@@ -52,6 +52,6 @@ fn what_is_generated_is_what_the_protos_say() {
     assert_eq!(names(&kept), names(fresh.path()));
     for name in names(&kept) {
         let is_same = fs::read(kept.join(&name)).unwrap() == fs::read(fresh.path().join(&name)).unwrap();
-        assert!(is_same, "{name:?} isn't: SQUALL_WRITE_GOLDEN=1 cargo test -p squall-proto --test generated");
+        assert!(is_same, "{name:?} is out of date; run SQUALL_WRITE_GOLDEN=1 cargo xtask test proto");
     }
 }

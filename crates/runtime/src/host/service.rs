@@ -34,7 +34,7 @@ pub(super) fn listen(path: &Path) -> io::Result<mpsc::Receiver<Attached>> {
     // Ends with the process: the socket is the last thing that a slot lets go of.
     tokio::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {
-            tracing::error!(error = error.to_string(), "the worker's daemon can't be listened to any more");
+            tracing::error!(error = error.to_string(), "the control socket for the worker daemon failed");
         }
     });
     Ok(receiver)

@@ -99,7 +99,7 @@ impl Threads {
         self.watcher = None;
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread of the slot panicked: this is a defect of Squall");
+                tracing::error!("a thread of the slot panicked: this is a bug in Squall");
             }
         }
         true
@@ -110,7 +110,7 @@ impl Threads {
 async fn log_panics(lanes: &mut JoinSet<()>) {
     while let Some(ended) = lanes.join_next().await {
         if let Err(error) = ended {
-            tracing::error!(error = error.to_string(), "a lane panicked: this is a defect of Squall");
+            tracing::error!(error = error.to_string(), "a lane panicked: this is a bug in Squall");
         }
     }
 }

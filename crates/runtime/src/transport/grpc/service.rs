@@ -150,7 +150,8 @@ impl Tuples for Service {
         let caller = caller(&request)?;
         let word = request.metadata().get(CHANNEL).and_then(|word| word.to_str().ok());
         let channel = word.and_then(convert::read_channel).ok_or_else(|| malformed("there is no such channel"))?;
-        let (hello, packed) = caller.state().hello.clone().ok_or_else(|| malformed("nobody has said hello"))?;
+        let (hello, packed) =
+            caller.state().hello.clone().ok_or_else(|| malformed("the connection has not sent Hello"))?;
         if !caller.state().open.insert(channel) {
             return Err(malformed("the channel is open already"));
         }

@@ -110,7 +110,7 @@ async fn a_client_of_the_protos_alone_can_speak_and_must_say_hello_first() {
     let refused = stranger.send("0", vec![barrier()]).await.unwrap_err();
     assert_eq!(
         (convert::read_refusal(&refused), refused.message()),
-        (Some(Refusal::Malformed), "nobody has said hello")
+        (Some(Refusal::Malformed), "the connection has not sent Hello")
     );
     soon(stranger.peers.greet(convert::hello(&hello(), false))).await.unwrap();
     stranger.send("0", vec![barrier(), barrier()]).await.unwrap();
