@@ -9,14 +9,25 @@ fn trace(seed: u64) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Runs a seed twice, checks that both traces are equal, and returns one.
+fn repeatable_trace(seed: u64) -> String {
+    let (first, second) = (trace(seed), trace(seed));
+    assert!(first == second, "seed {seed}");
+    assert!(first.lines().count() > 200, "{first}");
+    first
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace_to_the_byte() {
-    for seed in 1..=5 {
-        let (first, second) = (trace(seed), trace(seed));
-        assert!(first == second, "seed {seed}");
-        assert!(first.lines().count() > 200, "{first}");
+    assert!(repeatable_trace(1) != trace(2));
+}
+
+mod soak {
+    #[test]
+    fn more_seeds_give_the_same_trace_to_the_byte() {
+        let traces: std::collections::BTreeSet<_> = (2..=5).map(super::repeatable_trace).collect();
+        assert_eq!(traces.len(), 4);
     }
-    assert!(trace(1) != trace(2));
 }
 
 /// 3000053, 3000062, 3000279: nobody waited for a dead slot where executors were dealt anew, and the invariant didn't know that this is right.
