@@ -1,8 +1,8 @@
 //! Hosts of their own for daemons: network namespaces, joined by cables to a switch that is in a namespace too, so that no two tests share
 //! anything. Cables can be pulled, cut one way between two hosts, and spoilt.
 //!
-//! It takes root, and the programs `ip`, `tc`, `unshare` and `nsenter`; where they aren't, tests say so ([`are_to_be_had`]). What the kernel
-//! has to have is what every kernel has: bridges, veth, HTB with its filter `u32`. Packets are lost by one bit pattern of IP's running
+//! Hosts need root and the programs `ip`, `tc`, `unshare` and `nsenter`. The kernel
+//! needs only standard features: bridges, veth, HTB with its filter `u32`. Packets are lost by one bit pattern of IP's running
 //! number, and one way is cut by sending to a hardware address that nobody has.
 //!
 //! Invariants:

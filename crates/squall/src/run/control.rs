@@ -23,7 +23,7 @@ impl Runner<'_> {
         };
         let mut watch = Watch::new(slot.monitor(), topology.delivery, self.display);
         let cause = watch.during(run(&slot, &mut stops, self.run_for)).await;
-        tracing::info!(?cause, timeout = ?self.drain_timeout, "draining; press Ctrl-C again to exit immediately");
+        tracing::info!(?cause, timeout = ?self.drain_timeout, "draining");
         watch.draining = Some(Instant::now());
         let drained = watch.during(drain(slot, &mut stops, self.drain_timeout)).await;
         Ok(watch.outcome(cause, drained))
