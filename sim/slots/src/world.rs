@@ -152,8 +152,13 @@ impl World {
         let ms = u64::try_from(now.as_millis()).unwrap_or(0);
         self.play(now);
         self.excuse(now);
+        let hung = self.hung_addresses();
         for machine in self.machines.iter_mut().filter(|it| !self.down.contains(&it.name)) {
             machine.step(now);
+        }
+        // A daemon has killed a hung process. Its successor has the same address and must be reachable.
+        if self.hung_addresses() != hung {
+            self.lay_lines();
         }
         self.lead(now, ms);
         self.lie_in_wait(now, ms);
@@ -365,15 +370,14 @@ impl World {
         whole(one) && whole(other) && !self.cut.contains(&pair)
     }
 
+    fn hung_addresses(&self) -> BTreeSet<String> {
+        let processes = self.machines.iter().flat_map(|it| it.processes.values().flatten());
+        processes.filter(|it| it.hung).map(|it| it.address.clone()).collect()
+    }
+
     /// Has slots reach each other as their machines do.
     fn lay_lines(&self) {
-        let hung: BTreeSet<String> = self
-            .machines
-            .iter()
-            .flat_map(|it| it.processes.values().flatten())
-            .filter(|it| it.hung)
-            .map(|it| it.address.clone())
-            .collect();
+        let hung = self.hung_addresses();
         for one in &self.machines {
             for other in self.machines.iter().filter(|other| other.name >= one.name) {
                 let apart = one.name != other.name && !self.reach(&one.name, &other.name);
