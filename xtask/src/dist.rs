@@ -12,7 +12,7 @@ const FILES: [&str; 7] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "dep
 
 /// Builds the tarball and returns its path.
 pub fn build() -> Result<PathBuf, Error> {
-    Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]).run()?;
+    Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]).vendored_openssl().run()?;
     let metadata = Metadata::read()?;
     let name = format!("squall-{}-{ARCH}-{OS}", metadata.package("cli")?.version);
     let out = metadata.target_directory.join("tarball");

@@ -36,7 +36,7 @@ pub fn package() -> Result<(), Error> {
 
 fn cargo_install(source: &[&str]) -> Result<(), Error> {
     let (metadata, root) = (Metadata::read()?, temp_folder()?);
-    let install = Cmd::cargo(&["install", "--locked", "--root"]).arg(root.path()).args(source);
+    let install = Cmd::cargo(&["install", "--locked", "--root"]).vendored_openssl().arg(root.path()).args(source);
     install.arg("--target-dir").arg(metadata.target_directory).within(metadata.workspace_root).run()?;
     check(&root.path().join("bin"))
 }

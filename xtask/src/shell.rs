@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
+const NO_VENDOR: &str = "OPENSSL_NO_VENDOR";
+
 /// A command: a program, its arguments and what is added to its environment. Displays as it would be typed.
 #[derive(Clone)]
 pub struct Cmd {
@@ -29,6 +31,18 @@ impl Cmd {
             env: Vec::new(),
             folder: None,
         }
+        .system_openssl()
+    }
+
+    /// Links the system's OpenSSL if its headers are installed, which saves minutes of compiling.
+    pub fn system_openssl(self) -> Self {
+        let installed = Self::at(Path::new("pkg-config"), &["--exists", "openssl"]).succeeds();
+        if installed { self.env(NO_VENDOR, "1") } else { self }
+    }
+
+    /// Compiles OpenSSL into the binary, as a plain `cargo build` does.
+    pub fn vendored_openssl(self) -> Self {
+        self.env(NO_VENDOR, "0")
     }
 
     /// The program at this path, with these arguments.
@@ -149,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_command_displays_as_it_would_be_typed() {
-        let cmd = Cmd::cargo(&["doc", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
+        let cmd = Cmd::at(Path::new("cargo"), &["doc", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings");
         assert_eq!(cmd.to_string(), "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps");
     }
 

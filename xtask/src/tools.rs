@@ -26,7 +26,7 @@ pub fn nextest() -> Result<Cmd, Error> {
                 .run()?;
         }
     }
-    Ok(Cmd::at(&program, &["nextest", "run", "--locked"]))
+    Ok(Cmd::at(&program, &["nextest", "run", "--locked"]).system_openssl())
 }
 
 fn cache() -> PathBuf {

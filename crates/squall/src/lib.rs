@@ -37,8 +37,8 @@ pub use squall_runtime::{
 };
 pub use squall_types::topology::{Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
-    Bytes, Code, ComponentId, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError, RowWriter, Schema,
-    Str, StreamId, TaskId, Timestamp, ToValue, Tuple, Value, duration,
+    Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,
+    RowWriter, Schema, Str, StreamId, TaskId, Timestamp, ToValue, Tuple, Value, duration,
 };
 
 /// Deprecated name of `DeliveryStats`.

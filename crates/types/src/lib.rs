@@ -10,6 +10,7 @@
 mod batch;
 pub mod cluster;
 pub mod codes;
+mod column;
 pub mod duration;
 mod error;
 mod histogram;
@@ -21,6 +22,7 @@ mod tuple;
 mod value;
 
 pub use batch::{Anchor, Batch, Mark, Route};
+pub use column::{Column, DataType};
 pub use error::{Code, NotACode, Retry};
 pub use histogram::Spread;
 pub use ids::{ComponentId, EdgeId, Incarnation, KeyGroup, RootId, Sequence, StreamId, TaskId};

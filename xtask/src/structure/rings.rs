@@ -4,27 +4,29 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
-const RINGS: [(&str, u8); 24] = [
+const RINGS: [(&str, u8); 26] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
     ("squall-engine", 1),
     ("squall-control", 1),
+    ("squall-sql", 1),
     ("squall-daemon", 2),
     ("squall-raft", 2),
     ("squall-runtime", 2),
-    ("squall-multilang", 2),
-    ("squall-operators", 2),
-    ("squall-connectors", 2),
-    ("squall-flow", 2),
     ("squall-master", 2),
     ("squall-worker", 2),
     ("squall-dashboard", 2),
     ("squall", 3),
+    ("squall-formats", 3),
+    ("squall-operators", 3),
+    ("squall-connectors", 3),
+    ("squall-pipeline", 3),
     ("squall-demo", 3),
     ("squall-cli", 3),
     ("squall-benches", 4),
     ("squall-tests", 4),
+    ("squall-test-servers", 4),
     ("squall-sim", 4),
     ("squall-sim-slots", 4),
     ("xtask", 4),
@@ -32,7 +34,7 @@ const RINGS: [(&str, u8); 24] = [
 ];
 
 /// Edges within one ring that the design has.
-const SIDEWAYS: [(&str, &str); 9] = [
+const SIDEWAYS: &[(&str, &str)] = &[
     // The conversions between wire types and the vocabulary live with the wire types.
     ("squall-proto", "squall-types"),
     // The master's daemon is what hosts its Raft.
@@ -45,6 +47,24 @@ const SIDEWAYS: [(&str, &str); 9] = [
     // The binary runs topologies through the SDK, and the demo's is in it.
     ("squall-cli", "squall"),
     ("squall-cli", "squall-demo"),
+    // Pipelines are built on the public SDK.
+    ("squall-formats", "squall"),
+    ("squall-operators", "squall"),
+    ("squall-connectors", "squall"),
+    ("squall-connectors", "squall-formats"),
+    ("squall-pipeline", "squall"),
+    ("squall-pipeline", "squall-formats"),
+    ("squall-pipeline", "squall-operators"),
+    ("squall-pipeline", "squall-connectors"),
+    ("squall-demo", "squall-formats"),
+    ("squall-demo", "squall-operators"),
+    ("squall-demo", "squall-connectors"),
+    ("squall-cli", "squall-pipeline"),
+    ("squall-cli", "squall-formats"),
+    ("squall-cli", "squall-connectors"),
+    // Cluster tests and benchmarks use real servers.
+    ("squall-tests", "squall-test-servers"),
+    ("squall-benches", "squall-test-servers"),
     // Masters are measured as they are tested: as processes.
     ("squall-benches", "squall-tests"),
     // The simulation uses the linearizability checker of the process tests.
@@ -103,7 +123,7 @@ fn check_package(package: &Package) -> Vec<Finding> {
 fn check_edge(package: &Package, own: u8, dependency: &Dependency) -> Option<Finding> {
     let (from, to) = (package.name.as_str(), dependency.name.as_str());
     match ring(to) {
-        None if own <= 1 && is_impure(to) && !is_wire(from, to) => Some(impure(from, to)),
+        None if own <= 1 && is_impure(to) && !is_wire(from, to) && !is_calendar(from, to) => Some(impure(from, to)),
         None => None,
         Some(_) if BARRED.contains(&(from, to)) => Some(upward(from, to, "wire types stay at the edges")),
         Some(below) if below < own || SIDEWAYS.contains(&(from, to)) => None,
@@ -114,6 +134,11 @@ fn check_edge(package: &Package, own: u8, dependency: &Dependency) -> Option<Fin
 /// Generated services are written against tonic; no core may use the crate that holds them.
 fn is_wire(from: &str, to: &str) -> bool {
     from == "squall-proto" && (to == "tonic" || to.starts_with("tonic-"))
+}
+
+/// SQL uses `jiff` for calendar arithmetic with a bundled time zone database, never for the clock.
+fn is_calendar(from: &str, to: &str) -> bool {
+    (from, to) == ("squall-sql", "jiff")
 }
 
 fn is_impure(name: &str) -> bool {

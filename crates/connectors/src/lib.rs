@@ -1,0 +1,1 @@
+//! Sources and sinks for files, Kafka and PostgreSQL.

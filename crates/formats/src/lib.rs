@@ -1,0 +1,1 @@
+//! Decoders and encoders for JSON, CSV, text lines and bytes.

@@ -1,0 +1,1 @@
+//! Bolts for SQL queries, windows, joins and deduplication.

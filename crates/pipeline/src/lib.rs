@@ -1,0 +1,1 @@
+//! Checks topology files and builds topologies from them.

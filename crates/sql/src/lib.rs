@@ -1,0 +1,1 @@
+//! Typed SQL expressions and query plans.

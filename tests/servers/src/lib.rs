@@ -1,0 +1,1 @@
+//! Installs and runs Kafka and PostgreSQL for tests.
