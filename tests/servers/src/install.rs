@@ -1,0 +1,114 @@
+//! Finds the servers' programs, and installs those that are missing.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::process::run;
+
+const KAFKA_VERSION: &str = "4.3.1";
+const COPY_DEPENDENCIES: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies";
+
+/// Returns the directory that holds `initdb`, `postgres` and `psql`.
+pub(crate) fn postgres() -> PathBuf {
+    let _lock = lock("postgres");
+    if find_postgres().is_none() {
+        require_root("postgresql");
+        // Without this setting, the package creates a cluster and leaves it running on port 5432.
+        let settings = Path::new("/etc/postgresql-common/createcluster.d");
+        let setting = settings.join("squall-tests.conf");
+        fs::create_dir_all(settings)
+            .and_then(|()| fs::write(&setting, "create_main_cluster = false\n"))
+            .expect("disable the default PostgreSQL cluster");
+        let installed = apt_install("postgresql");
+        fs::remove_file(setting).expect("restore the PostgreSQL package settings");
+        installed.unwrap_or_else(|error| panic!("{error}"));
+    }
+    find_postgres().expect("the postgresql package installs /usr/lib/postgresql/VERSION/bin")
+}
+
+/// Returns the newest of Debian's installations, or else one on the `PATH`.
+fn find_postgres() -> Option<PathBuf> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let mut debian: Vec<_> = versions.map(|version| version.path().join("bin")).collect();
+    debian.sort();
+    let complete = |dir: &PathBuf| ["initdb", "postgres", "psql"].iter().all(|program| dir.join(program).is_file());
+    debian.into_iter().rev().chain(search_path()).find(complete)
+}
+
+/// Installs Java, `kcat` and Kafka, and returns Kafka's class path.
+pub(crate) fn kafka() -> PathBuf {
+    let _lock = lock("kafka");
+    require("java", "default-jre-headless");
+    require("kcat", "kcat");
+    let jars = cache().join(format!("kafka-{KAFKA_VERSION}"));
+    if !jars.is_dir() {
+        require("mvn", "maven");
+        download_kafka(&jars);
+    }
+    jars.join("*")
+}
+
+/// Downloads into a temporary directory first, so that an interrupted download is not taken for an installation.
+fn download_kafka(jars: &Path) {
+    eprintln!("downloading Kafka {KAFKA_VERSION} into {}", jars.display());
+    let work = tempfile::tempdir_in(cache()).expect("create a download directory");
+    let pom = include_str!("kafka.pom.xml");
+    fs::write(work.path().join("pom.xml"), pom).expect("write pom.xml");
+    let mut maven = Command::new("mvn");
+    maven.current_dir(work.path()).args(["--batch-mode", "--quiet", COPY_DEPENDENCIES]);
+    maven.arg(format!("-Dkafka.version={KAFKA_VERSION}"));
+    maven.arg(format!("-Dmaven.repo.local={}", work.path().join("repository").display()));
+    maven.args(["-DincludeScope=runtime", "-DoutputDirectory=jars"]);
+    run(&mut maven, b"").unwrap_or_else(|error| panic!("cannot download Kafka from Maven Central: {error}"));
+    fs::rename(work.path().join("jars"), jars).expect("move Kafka into the cache");
+}
+
+fn require(program: &str, package: &str) {
+    if !search_path().iter().any(|dir| dir.join(program).is_file()) {
+        require_root(package);
+        apt_install(package).unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
+fn require_root(package: &str) {
+    assert!(
+        rustix::process::geteuid().is_root(),
+        "this test needs the package `{package}`, and only root can install it: \
+         run `sudo apt-get install --no-install-recommends {package}`, or the equivalent for your system"
+    );
+}
+
+fn apt_install(package: &str) -> Result<(), String> {
+    let _lock = lock("apt");
+    eprintln!("installing the package {package}");
+    let apt = |args: &[&str]| {
+        let mut command = Command::new("apt-get");
+        command.env("DEBIAN_FRONTEND", "noninteractive").args(["-o", "DPkg::Lock::Timeout=300"]).args(args);
+        run(&mut command, b"")
+    };
+    let installed = apt(&["update"]).and_then(|_| apt(&["install", "--yes", "--no-install-recommends", package]));
+    installed
+        .map(drop)
+        .map_err(|error| format!("this test needs the package `{package}`; install it and retry: {error}"))
+}
+
+fn search_path() -> Vec<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect()
+}
+
+/// Takes a lock that other test processes see, until the file is dropped.
+fn lock(name: &str) -> File {
+    let path = cache().join(format!("{name}.lock"));
+    let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
+    locked.unwrap_or_else(|error| panic!("cannot lock {}: {error}", path.display()))
+}
+
+fn cache() -> PathBuf {
+    let home = || std::env::home_dir().map_or_else(std::env::temp_dir, |home| home.join(".cache"));
+    let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("squall-tools");
+    fs::create_dir_all(&cache).unwrap_or_else(|error| {
+        panic!("cannot create {}: {error}; set XDG_CACHE_HOME to a writable directory", cache.display())
+    });
+    cache
+}

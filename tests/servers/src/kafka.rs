@@ -1,0 +1,214 @@
+//! A Kafka broker.
+
+use std::fmt::Debug;
+use std::fs;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::process::Command;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::error::KafkaResult;
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::process::{Process, run};
+use crate::{Certificates, Port, install, wait_for};
+
+/// These options favour a quick start and little memory over peak speed.
+const JVM_OPTIONS: [&str; 5] = [
+    "-Xmx384m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:-UsePerfData",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+];
+const CLUSTER_ID: &str = "c3F1YWxsLXRlc3RzLTAwMQ";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Admin = AdminClient<DefaultClientContext>;
+
+/// A single Kafka broker that does not create topics on demand. Dropping it stops the broker and deletes its data.
+///
+/// It has three listeners: plain text, TLS with a client certificate, and SASL over TLS.
+#[derive(Debug)]
+pub struct Kafka {
+    // Declared first, so that the broker stops before its directory is deleted.
+    process: Option<Process>,
+    class_path: PathBuf,
+    certificates: Certificates,
+    plain: Port,
+    tls: Port,
+    sasl: Port,
+    controller: Port,
+    dir: TempDir,
+}
+
+impl Kafka {
+    /// The user of the SASL listener, for PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512.
+    pub const USER: &str = "tester";
+    /// The password of [`USER`](Self::USER).
+    pub const PASSWORD: &str = "correct-horse";
+
+    /// Starts a broker and waits until it answers. Installs Java, Kafka and `kcat` if they are missing.
+    pub fn start() -> Self {
+        let class_path = install::kafka();
+        let dir = tempfile::Builder::new().prefix("squall-kafka-").tempdir().expect("create a data directory");
+        let certificates = Certificates::create(dir.path());
+        let [plain, tls, sasl, controller] = std::array::from_fn(|_| Port::reserve());
+        let mut broker = Self { process: None, class_path, certificates, plain, tls, sasl, controller, dir };
+        broker.initialize();
+        broker.restart();
+        broker
+    }
+
+    fn initialize(&self) {
+        let settings = format!(
+            include_str!("kafka.properties"),
+            plain = self.plain.address(),
+            tls = self.tls.address(),
+            sasl = self.sasl.address(),
+            controller = self.controller.address(),
+            user = Self::USER,
+            password = Self::PASSWORD,
+        );
+        fs::write(self.dir.path().join("server.properties"), settings).expect("write server.properties");
+        let mut format = self.java("kafka.tools.StorageTool");
+        format.args(["format", "--config", "server.properties", "--cluster-id", CLUSTER_ID]);
+        for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
+            format.arg("--add-scram").arg(format!("{mechanism}=[name={},password={}]", Self::USER, Self::PASSWORD));
+        }
+        run(&mut format, b"").unwrap_or_else(|error| panic!("Kafka needs Java 17 or later: {error}"));
+    }
+
+    fn java(&self, class: &str) -> Command {
+        let mut java = Command::new("java");
+        java.current_dir(self.dir.path()).args(JVM_OPTIONS).arg("-cp").arg(&self.class_path).arg(class);
+        // The compression libraries unpack native code there, and a killed broker does not delete it.
+        java.env("JDK_JAVA_OPTIONS", "-Djava.io.tmpdir=.");
+        java
+    }
+
+    /// Returns the address of the plain-text listener.
+    pub fn brokers(&self) -> String {
+        self.plain.address()
+    }
+
+    /// Returns the address of the listener that requires TLS and a client certificate.
+    pub fn tls_brokers(&self) -> String {
+        self.tls.address()
+    }
+
+    /// Returns the address of the listener that requires SASL over TLS.
+    pub fn sasl_brokers(&self) -> String {
+        self.sasl.address()
+    }
+
+    /// Returns the files for TLS connections.
+    pub fn certificates(&self) -> &Certificates {
+        &self.certificates
+    }
+
+    /// Returns the configuration of a client of the plain-text listener.
+    pub fn client_config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", self.brokers()).set("reconnect.backoff.max.ms", "200");
+        config
+    }
+
+    fn admin(&self) -> Admin {
+        self.client_config().create().expect("create an admin client")
+    }
+
+    /// Creates a topic, and waits until all its partitions can be read.
+    pub fn create_topic(&self, topic: &str, partitions: usize) {
+        self.create_topic_with(topic, partitions, &[]);
+    }
+
+    /// Creates a topic with settings such as `("cleanup.policy", "compact")`.
+    pub fn create_topic_with(&self, topic: &str, partitions: usize, settings: &[(&str, &str)]) {
+        let mut new = NewTopic::new(topic, partitions as i32, TopicReplication::Fixed(1));
+        new.config = settings.to_vec();
+        let admin = self.admin();
+        all_succeed(complete(admin.create_topics([&new], &AdminOptions::new())));
+        wait_for_partitions(&admin, topic, partitions);
+    }
+
+    /// Adds partitions to a topic until it has `total`.
+    pub fn add_partitions(&self, topic: &str, total: usize) {
+        let admin = self.admin();
+        all_succeed(complete(admin.create_partitions([&NewPartitions::new(topic, total)], &AdminOptions::new())));
+        wait_for_partitions(&admin, topic, total);
+    }
+
+    /// Deletes a partition's records before `offset`, as retention does.
+    pub fn delete_records(&self, topic: &str, partition: i32, offset: i64) {
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition_offset(topic, partition, Offset::Offset(offset)).expect("a valid offset");
+        let admin = self.admin();
+        for partition in complete(admin.delete_records(&offsets, &AdminOptions::new())).elements() {
+            partition.error().expect("delete the records");
+        }
+    }
+
+    /// Runs `kcat` against the plain-text listener, and returns its output.
+    ///
+    /// # Panics
+    /// If `kcat` fails.
+    pub fn kcat(&self, args: &[&str], input: impl AsRef<[u8]>) -> String {
+        let mut kcat = Command::new("kcat");
+        // An empty configuration file keeps the user's own settings out.
+        kcat.args(["-F", "/dev/null", "-q", "-b", &self.brokers()]).args(args);
+        run(&mut kcat, input.as_ref()).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Kills the broker with SIGKILL, and waits until it has exited.
+    pub fn kill(&mut self) {
+        self.process = None;
+    }
+
+    /// Kills the broker if it is running, and starts it with the same ports and data.
+    pub fn restart(&mut self) {
+        self.kill();
+        let log = self.dir.path().join("log");
+        let mut process = Process::start(self.java("kafka.Kafka").arg("server.properties"), &log, Signal::KILL);
+        let admin = self.admin();
+        process.wait_until_ready("Kafka", || {
+            let metadata = admin.inner().fetch_metadata(None, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
+            let mut partitions = metadata.topics().iter().flat_map(rdkafka::metadata::MetadataTopic::partitions);
+            let ready = !metadata.brokers().is_empty() && partitions.all(|partition| partition.leader() >= 0);
+            if ready { Ok(()) } else { Err("a partition has no leader".to_owned()) }
+        });
+        self.process = Some(process);
+    }
+
+    /// Suspends the broker. Its connections stay open, but it answers nothing until [`resume`](Self::resume).
+    pub fn freeze(&self) {
+        self.process.as_ref().expect("the broker is running").signal_all(Signal::STOP);
+    }
+
+    /// Resumes a frozen broker.
+    pub fn resume(&self) {
+        self.process.as_ref().expect("the broker is running").signal_all(Signal::CONT);
+    }
+}
+
+/// Waits for an admin request without an async runtime, so that both kinds of test can call it.
+fn complete<T>(request: impl Future<Output = KafkaResult<T>>) -> T {
+    let mut request = pin!(request);
+    let answer = wait_for("an admin request", || request.as_mut().now_or_never().ok_or("no answer"));
+    answer.expect("the admin request succeeds")
+}
+
+fn all_succeed<T: Debug, E: Debug>(results: Vec<Result<T, E>>) {
+    assert!(results.iter().all(Result::is_ok), "the broker refused an admin request: {results:?}");
+}
+
+fn wait_for_partitions(admin: &Admin, topic: &str, partitions: usize) {
+    for partition in 0..partitions as i32 {
+        wait_for("a new partition", || admin.inner().fetch_watermarks(topic, partition, REQUEST_TIMEOUT));
+    }
+}
