@@ -14,16 +14,22 @@
 //!   with any bolts *chained* to it, which receive its batches without a queue.
 //! - A *key group* is a partition of the key space. Keyed state moves between tasks in key groups.
 
+mod attachment;
 mod builder;
 mod command;
 mod feeder;
 mod run;
+mod secret;
 pub mod testing;
 
+pub use attachment::attachment;
 pub use builder::{AsyncBoltDeclarer, BoltDeclarer, SpoutDeclarer, Subscription, TopologyBuilder};
+#[cfg(unix)]
+pub use command::slot_main;
 pub use command::{describe, main};
 pub use feeder::{FeedError, Feeder, FeederSpout, TryFeedError, feeder};
 pub use run::{Cause, Outcome, Progress, RunError, Runner, Stopper};
+pub use secret::{Secret, SecretError};
 pub use squall_derive::Tuple;
 pub use squall_engine::ledger::FailureKind;
 pub use squall_engine::replay::{ReplayId, ReplayPolicy};
@@ -35,7 +41,7 @@ pub use squall_runtime::{
     Result, RouteError, Slot, Spout, SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token,
     Undelivered, metrics,
 };
-pub use squall_types::topology::{Delivery, Invalid, NoSuchComponent, Problem};
+pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,
     RowWriter, Schema, Str, StreamId, TaskId, Timestamp, ToValue, Tuple, Value, duration,

@@ -9,12 +9,15 @@ mod slot;
 mod table;
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use squall_runtime::Options;
 use tracing_subscriber::filter::LevelFilter;
 
 pub use describe::describe;
+#[cfg(unix)]
+pub use slot::slot_main;
 
 use self::args::{Args, Level};
 use self::diagnostics::{CommandError, write_stderr};
@@ -38,7 +41,7 @@ use crate::run::{Outcome, Runner};
 /// to it.
 pub fn main(topology: TopologyBuilder) -> ExitCode {
     #[cfg(unix)]
-    if let Some(folder) = slot::folder() {
+    if let Some(folder) = slot_folder() {
         return slot::run(topology, &folder);
     }
     let name = topology.topology().name.to_string();
@@ -56,6 +59,11 @@ pub fn main(topology: TopologyBuilder) -> ExitCode {
             error.exit_code()
         }
     }
+}
+
+/// Returns the slot's directory if a worker started this process.
+pub(crate) fn slot_folder() -> Option<PathBuf> {
+    std::env::var_os("SQUALL_SLOT").map(PathBuf::from)
 }
 
 fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandError> {

@@ -3,6 +3,7 @@
 //! Three distinct types order changes: [`Revision`] (the log index, which orders desired states), [`AssignmentVersion`]
 //! (one sequence per topology) and [`SlotIncarnation`] (a counter kept by the worker).
 
+mod attachments;
 mod blob;
 mod fingerprint;
 mod moment;
@@ -12,8 +13,10 @@ mod placement;
 mod refusal;
 mod request;
 mod role;
+mod secrets;
 mod slot;
 
+pub use attachments::{AttachmentError, Attachments};
 pub use blob::{BlobId, NotABlobId};
 pub use fingerprint::Fingerprint;
 pub use moment::Utc;
@@ -26,4 +29,5 @@ pub use placement::{Change, Peer, Placement, Step};
 pub use refusal::Refusal;
 pub use request::{NotARequestId, RequestId};
 pub use role::{NotARole, Role};
+pub use secrets::SecretPolicy;
 pub use slot::{ExecutorId, SlotId};
