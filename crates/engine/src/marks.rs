@@ -2,65 +2,87 @@
 
 use std::collections::BTreeMap;
 
-use squall_types::Timestamp;
+use squall_types::{Mark, Timestamp};
 
-/// The watermark of a receiver: the minimum over its senders.
+/// The watermark of a receiver: the minimum over its active senders.
 ///
-/// There is none until every sender has spoken, and it never goes back. Senders over edges that close a cycle are not counted among the
-/// senders: they would wait for themselves. A sender that has ended or is lost advances to [`Timestamp::MAX`], and holds nobody up.
+/// There is none until every sender has sent a watermark or gone idle, and it never goes back. A finished sender is at
+/// [`Timestamp::MAX`]. When all unfinished senders are idle, the receiver is idle too. Its watermark is then the highest
+/// finite one that it has received, so that the order in which senders go idle does not matter.
+///
+/// Senders over edges that close a cycle are not counted, because they would wait for themselves.
 #[derive(Clone, Debug)]
 pub struct Watermarks {
-    senders: Box<[Option<Timestamp>]>,
-    current: Option<Timestamp>,
+    /// Each sender's latest state, as a [`Mark::Watermark`] or [`Mark::Idle`].
+    senders: Box<[Option<Mark>]>,
+    /// The highest watermark below [`Timestamp::MAX`] from any sender.
+    highest: Option<Timestamp>,
+    /// The mark that was returned last.
+    forwarded: Option<Mark>,
 }
 
+const FINISHED: Mark = Mark::Watermark(Timestamp::MAX);
+
 impl Watermarks {
-    /// For so many senders, counted from 0.
+    /// Creates the watermark of a receiver whose senders are numbered from 0.
     pub fn new(senders: usize) -> Self {
-        Self { senders: vec![None; senders].into(), current: None }
+        Self { senders: vec![None; senders].into(), highest: None, forwarded: None }
     }
 
-    /// A sender has come to `to`. Gives the receiver's new watermark, if that rose.
-    ///
-    /// What would take the sender back is ignored, and so is a sender that is not counted.
-    pub fn advance(&mut self, sender: usize, to: Timestamp) -> Option<Timestamp> {
-        let known = self.senders.get_mut(sender)?;
-        let before = known.replace(to.max(known.unwrap_or(Timestamp::MIN)));
-        // Only a sender that was no further than the watermark can have held it.
-        if before > self.current {
-            return None;
-        }
-        self.rise()
+    /// Records a sender's watermark or idle mark. Returns the mark to forward if the receiver's watermark rose, or if
+    /// it became idle or active. An unknown sender is ignored.
+    pub fn advance(&mut self, sender: usize, mark: Mark) -> Option<Mark> {
+        self.advance_all([sender], mark)
     }
 
-    /// As [`advance`](Self::advance), for several senders at once.
-    pub fn advance_all(&mut self, senders: impl IntoIterator<Item = usize>, to: Timestamp) -> Option<Timestamp> {
-        let mut held = false;
+    /// Like [`advance`](Self::advance), for several senders at once.
+    pub fn advance_all(&mut self, senders: impl IntoIterator<Item = usize>, mark: Mark) -> Option<Mark> {
+        let current = self.current();
+        let mut may_change = false;
         for sender in senders {
             let Some(known) = self.senders.get_mut(sender) else { continue };
-            let before = known.replace(to.max(known.unwrap_or(Timestamp::MIN)));
-            held |= before <= self.current;
+            // An active sender that is ahead of the watermark does not hold it.
+            may_change |= !matches!(*known, Some(Mark::Watermark(at)) if Some(at) > current);
+            let mark = mark.after(*known);
+            if mark.watermark() == Some(Timestamp::MAX) {
+                *known = Some(FINISHED);
+            } else {
+                *known = Some(mark);
+                self.highest = self.highest.max(mark.watermark());
+            }
         }
-        if held { self.rise() } else { None }
+        let mark = may_change.then(|| self.combined()).flatten()?.after(self.forwarded);
+        (self.forwarded.replace(mark) != Some(mark)).then_some(mark)
     }
 
-    /// A sender begins anew, in another place: until it speaks it holds the watermark where it is.
+    /// Forgets the marks of a sender that has restarted elsewhere. It holds the watermark until it sends another.
     pub fn restart(&mut self, sender: usize) {
         if let Some(known) = self.senders.get_mut(sender) {
             *known = None;
         }
     }
 
-    /// The watermark, once every sender has spoken.
+    /// Returns the watermark, if there is one yet.
     #[inline]
     pub fn current(&self) -> Option<Timestamp> {
-        self.current
+        self.forwarded.and_then(Mark::watermark)
     }
 
-    fn rise(&mut self) -> Option<Timestamp> {
-        // `None` sorts first, so one silent sender keeps the minimum at `None`.
-        let minimum = self.senders.iter().copied().min().flatten();
-        (minimum > self.current).then(|| self.current = minimum).and(minimum)
+    /// Combines the senders' states. Returns `None` while one has sent nothing.
+    fn combined(&self) -> Option<Mark> {
+        let (mut minimum, mut idle) = (Timestamp::MAX, false);
+        for sender in &self.senders {
+            match (*sender)? {
+                Mark::Watermark(at) => minimum = minimum.min(at),
+                _ => idle = true,
+            }
+        }
+        let ended = self.forwarded == Some(FINISHED);
+        Some(if idle && minimum == Timestamp::MAX && !ended {
+            Mark::Idle(self.highest)
+        } else {
+            Mark::Watermark(minimum)
+        })
     }
 }
 
@@ -109,8 +131,50 @@ mod tests {
 
     use super::*;
 
-    fn at(micros: i64) -> Timestamp {
-        Timestamp::from_micros(micros)
+    fn at(micros: i64) -> Mark {
+        Mark::Watermark(Timestamp::from_micros(micros))
+    }
+
+    fn idle(micros: i64) -> Mark {
+        Mark::Idle(at(micros).watermark())
+    }
+
+    const IDLE: Mark = Mark::Idle(None);
+
+    #[test]
+    fn an_idle_sender_leaves_the_minimum_and_holds_it_again_without_moving_it_back() {
+        let mut marks = Watermarks::new(2);
+        assert_eq!(marks.advance(0, at(10)), None);
+        assert_eq!(marks.advance(1, IDLE), Some(at(10)));
+        assert_eq!(marks.advance(0, at(20)), Some(at(20)));
+        assert_eq!(marks.advance(1, at(5)), None);
+        assert_eq!(marks.advance(0, at(30)), None);
+        assert_eq!(marks.advance(1, at(25)), Some(at(25)));
+    }
+
+    #[test]
+    fn the_order_in_which_senders_go_idle_does_not_matter() {
+        for (first, second) in [(0, 1), (1, 0)] {
+            let mut marks = Watermarks::new(2);
+            marks.advance(0, at(10));
+            marks.advance(1, at(20));
+            marks.advance(first, IDLE);
+            assert_eq!(marks.advance(second, IDLE), Some(idle(20)));
+            assert_eq!(marks.advance(second, IDLE), None);
+            assert_eq!(marks.advance(0, at(11)), Some(at(20)), "receivers learn that it is active again");
+        }
+    }
+
+    #[test]
+    fn idle_and_finished_senders_do_not_end_the_input() {
+        let mut marks = Watermarks::new(2);
+        assert_eq!(marks.advance(0, FINISHED), None);
+        assert_eq!(marks.advance(1, IDLE), Some(IDLE));
+        assert_eq!(marks.advance(0, IDLE), None);
+        assert_eq!(marks.advance(1, idle(7)), Some(idle(7)));
+        assert_eq!(marks.advance(1, FINISHED), Some(FINISHED));
+        marks.restart(1);
+        assert_eq!(marks.advance(1, IDLE), None);
     }
 
     #[test]
@@ -121,7 +185,7 @@ mod tests {
         assert_eq!(marks.advance(1, at(20)), None);
         assert_eq!(marks.current(), None);
         assert_eq!(marks.advance(2, at(30)), Some(at(20)));
-        assert_eq!(marks.current(), Some(at(20)));
+        assert_eq!(marks.current(), at(20).watermark());
     }
 
     #[test]
@@ -150,7 +214,7 @@ mod tests {
         marks.advance(1, at(20));
         assert_eq!(marks.advance(0, at(5)), None);
         assert_eq!(marks.advance(0, at(10)), None);
-        assert_eq!(marks.current(), Some(at(10)));
+        assert_eq!(marks.current(), at(10).watermark());
         assert_eq!(marks.advance(1, at(4)), None);
         assert_eq!(marks.advance(0, at(20)), Some(at(20)));
     }
@@ -159,9 +223,9 @@ mod tests {
     fn a_sender_that_has_ended_holds_nobody_up() {
         let mut marks = Watermarks::new(2);
         marks.advance(0, at(10));
-        assert_eq!(marks.advance(1, Timestamp::MAX), Some(at(10)));
+        assert_eq!(marks.advance(1, FINISHED), Some(at(10)));
         assert_eq!(marks.advance(0, at(11)), Some(at(11)));
-        assert_eq!(marks.advance(0, Timestamp::MAX), Some(Timestamp::MAX));
+        assert_eq!(marks.advance(0, FINISHED), Some(FINISHED));
     }
 
     #[test]
@@ -173,7 +237,7 @@ mod tests {
         assert_eq!(marks.advance(1, at(30)), None);
         assert_eq!(marks.advance(0, at(4)), None, "it repeats what was before the watermark");
         assert_eq!(marks.advance(1, at(40)), None);
-        assert_eq!(marks.current(), Some(at(10)));
+        assert_eq!(marks.current(), at(10).watermark());
         assert_eq!(marks.advance(0, at(11)), Some(at(11)));
     }
 
@@ -190,8 +254,8 @@ mod tests {
     #[test]
     fn the_beginning_of_time_is_a_watermark_too() {
         let mut marks = Watermarks::new(1);
-        assert_eq!(marks.advance(0, Timestamp::MIN), Some(Timestamp::MIN));
-        assert_eq!(marks.advance(0, Timestamp::MIN), None);
+        assert_eq!(marks.advance(0, at(i64::MIN)), Some(at(i64::MIN)));
+        assert_eq!(marks.advance(0, at(i64::MIN)), None);
     }
 
     #[test]
@@ -255,6 +319,32 @@ mod tests {
         }
 
         #[test]
+        fn it_never_goes_back_and_is_idle_exactly_when_all_unfinished_senders_are(
+            steps in prop::collection::vec((0..3usize, prop_oneof![
+                6 => (0..20i64).prop_map(at), 3 => Just(IDLE), 2 => (0..20i64).prop_map(idle), 1 => Just(FINISHED),
+            ]), 0..40),
+        ) {
+            let mut marks = Watermarks::new(3);
+            let (mut senders, mut last) = ([None; 3], None::<Mark>);
+            for (sender, mark) in steps {
+                if senders[sender] != Some(FINISHED) {
+                    senders[sender] = Some(mark.after(senders[sender]));
+                }
+                let before = marks.current();
+                last = marks.advance(sender, mark).or(last);
+                prop_assert!(marks.current() >= before);
+                let open: Vec<_> = senders.into_iter().filter(|mark| *mark != Some(FINISHED)).collect();
+                let active = open.iter().filter(|mark| !matches!(mark, Some(Mark::Idle(_))));
+                let minimum = active.map(|mark| mark.and_then(Mark::watermark)).min();
+                prop_assert_eq!(last == Some(FINISHED), open.is_empty());
+                prop_assert_eq!(matches!(last, Some(Mark::Idle(_))), !open.is_empty() && minimum.is_none());
+                if let Some(minimum) = minimum {
+                    prop_assert_eq!(marks.current(), minimum.max(before));
+                }
+            }
+        }
+
+        #[test]
         fn it_is_the_minimum_of_the_highest_marks(
             senders in 1..5usize,
             steps in prop::collection::vec((0..5usize, prop_oneof![-5..20i64, Just(i64::MIN), Just(i64::MAX)]), 0..60),
@@ -269,7 +359,7 @@ mod tests {
                 }
                 let naive = if highest.contains(&None) { None } else { highest.iter().copied().min().flatten().map(at) };
                 prop_assert_eq!(told, if naive == last { None } else { naive });
-                prop_assert_eq!(marks.current(), naive);
+                prop_assert_eq!(marks.current(), naive.and_then(Mark::watermark));
                 last = naive;
             }
         }

@@ -65,6 +65,8 @@ pub struct Control {
     pub fencing: Fencing,
     /// Problems to report to the worker.
     pub health: Health,
+    /// Becomes `true` when a component reports a fatal error.
+    pub failed: tokio::sync::watch::Sender<bool>,
 }
 
 impl Control {
@@ -88,6 +90,7 @@ impl Control {
             loss_count: AtomicUsize::new(0),
             fencing: Fencing::default(),
             health: Health::default(),
+            failed: tokio::sync::watch::Sender::default(),
         }
     }
 

@@ -29,12 +29,15 @@ pub mod transport;
 pub mod wire;
 
 #[doc(hidden)]
+pub use api::reporter::FATAL_METRIC;
+#[doc(hidden)]
 pub use api::work::Work;
 pub use api::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Collector, ContextError, Declarer, EmitError, Emitter, Failure,
     Fencing, FencingToken, Logger, Next, Result, RouteError, Spout, SpoutCollector, SpoutContext, SpoutWaker,
     StreamHandle, TaskInfo,
 };
+pub use api::{HealthReporter, OnError, REJECTED, rejected_columns};
 pub use clock::Clock;
 pub use health::{Health, Issue};
 pub use output::{AckBatch, CustomGrouping};

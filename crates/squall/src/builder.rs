@@ -135,6 +135,7 @@ impl TopologyBuilder {
 
     fn add(&mut self, id: &str, kind: Kind, declared: Declarer, code: Code) -> &mut Component {
         let mut component = Component::new(id.into(), kind);
+        component.config = declared.settings();
         (component.streams, component.keeps) = declared.into_parts();
         self.codes.push(code);
         self.topology.components.push(component);

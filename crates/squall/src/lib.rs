@@ -34,13 +34,14 @@ pub use squall_derive::Tuple;
 pub use squall_engine::ledger::FailureKind;
 pub use squall_engine::replay::{ReplayId, ReplayPolicy};
 pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
-pub use squall_engine::state::{GroupMap, StateHandle, StateStore};
+pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
 pub use squall_runtime::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
     DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,
     Result, RouteError, Slot, Spout, SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token,
     Undelivered, metrics,
 };
+pub use squall_runtime::{HealthReporter, OnError, REJECTED, rejected_columns};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,

@@ -37,12 +37,36 @@ impl Route {
 pub enum Mark {
     /// No row with an earlier event time follows. [`Timestamp::MAX`] ends the input.
     Watermark(Timestamp),
+    /// The sender has reached this watermark, if any, and holds back no receiver until it sends another.
+    Idle(Option<Timestamp>),
     /// A checkpoint's barrier, with its number. The tag is kept for checkpoints; nothing emits it today.
     Barrier(u64),
     /// Nothing follows by the way of this number, which the slot has given it. It stays within the slot.
     Ended(u64),
     /// All that this task's place of before a change has sent is here. It stays within the slot.
     Left(TaskId),
+}
+
+impl Mark {
+    /// Returns the watermark that this mark carries.
+    pub fn watermark(self) -> Option<Timestamp> {
+        match self {
+            Self::Watermark(to) => Some(to),
+            Self::Idle(to) => to,
+            Self::Barrier(_) | Self::Ended(_) | Self::Left(_) => None,
+        }
+    }
+
+    /// Combines an event-time mark with the same sender's previous one: the higher watermark and the later idleness.
+    #[must_use]
+    pub fn after(self, previous: Option<Self>) -> Self {
+        let before = previous.and_then(Self::watermark);
+        match self {
+            Self::Watermark(to) => Self::Watermark(before.map_or(to, |before| before.max(to))),
+            Self::Idle(to) => Self::Idle(to.max(before)),
+            other => other,
+        }
+    }
 }
 
 /// Rows of one stream on their way from one lane to another.

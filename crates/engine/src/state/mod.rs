@@ -11,6 +11,7 @@ mod error;
 mod form;
 mod group_map;
 mod table;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -22,6 +23,8 @@ pub use error::StateError;
 pub use form::entry;
 pub use group_map::{GroupMap, Key, StateKey, StateValue};
 use table::{Registered, Table};
+use timers::TimerQueue;
+pub use timers::{FiredTimer, TimeDomain, Timer, TimerHandle, timer_entry, timer_table};
 
 /// A handle to a keyed state table. Valid only for the [`StateStore`] that created it.
 pub struct StateHandle<K, V> {
@@ -42,6 +45,7 @@ pub struct StateStore {
     groups: u16,
     seed: u64,
     tables: Vec<Registered>,
+    timers: Vec<TimerQueue>,
     /// Restored tables that nobody has registered yet: by name, then by group.
     unclaimed: BTreeMap<String, BTreeMap<KeyGroup, RawGroup>>,
 }
@@ -49,7 +53,7 @@ pub struct StateStore {
 impl StateStore {
     /// Creates an empty store with `groups` key groups. `seed` seeds each table's hasher.
     pub fn new(groups: u16, seed: u64) -> Self {
-        Self { groups, seed, tables: Vec::new(), unclaimed: BTreeMap::new() }
+        Self { groups, seed, tables: Vec::new(), timers: Vec::new(), unclaimed: BTreeMap::new() }
     }
 
     /// Opens the named table, creating it if needed. Existing and restored entries are preserved.
@@ -175,6 +179,7 @@ impl StateStore {
     /// Removes one key group from all tables, for example after it migrates to another task.
     pub fn drop_group(&mut self, group: KeyGroup) {
         self.tables.iter_mut().for_each(|table| table.drop_group(group));
+        self.timers.iter_mut().for_each(|queue| queue.outdated = true);
         self.unclaimed.retain(|_, groups| {
             groups.remove(&group);
             !groups.is_empty()

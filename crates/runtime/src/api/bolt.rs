@@ -1,5 +1,8 @@
 //! The [`Bolt`] trait, for synchronous operators.
 
+use std::time::Duration;
+
+use squall_engine::state::Timer;
 use squall_types::{Timestamp, Tuple};
 
 use super::{BoltContext, Collector, Declarer, Result};
@@ -60,6 +63,41 @@ pub trait Bolt: Send + 'static {
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
         let _ = (watermark, out);
         Ok(())
+    }
+
+    /// Called when a timer from [`Collector::set_timer`] is due, with its key's group as the current one.
+    ///
+    /// A task's timers of one domain fire in time order. Event-time timers fire before [`watermark`](Self::watermark)
+    /// is called. Rows emitted here are not anchored.
+    ///
+    /// # Errors
+    /// On error, the runtime discards the call's output and reports the error. The timer does not fire again.
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let _ = (timer, out);
+        Ok(())
+    }
+
+    /// Emits any rows that the bolt has buffered. They are not anchored.
+    ///
+    /// Called before the task waits for input, receives a watermark or moves, and about every 100 ms while it is busy.
+    ///
+    /// # Errors
+    /// On error, the runtime discards the call's output and reports the error.
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        let _ = out;
+        Ok(())
+    }
+
+    /// Returns how far the bolt's output may lag its input in event time. Downstream bolts see the watermark minus this
+    /// delay, except at the end of input. Called once, after `prepare`.
+    fn watermark_delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Returns `true` if the bolt combines rows until [`flush`](Self::flush). When it is chained, one task per lane
+    /// then receives all rows between two flushes. Called once, after `prepare`.
+    fn buffers_rows(&self) -> bool {
+        false
     }
 
     /// Called once on graceful shutdown.

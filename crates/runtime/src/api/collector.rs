@@ -1,13 +1,19 @@
 //! The collector through which a bolt emits rows and accesses keyed state.
 
+use std::borrow::Borrow;
+use std::fmt::Display;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use squall_engine::state::{GroupMap, StateHandle, StateKey, StateStore};
-use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp};
+use squall_engine::state::{GroupMap, Key, StateHandle, StateKey, StateStore, TimerHandle};
+use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp, Value};
 
-use super::{EmitError, StreamHandle};
+use super::reject::row_json;
+use super::{EmitError, OnError, StreamHandle};
 use crate::output::{NO_HEAD, Origin, Outputs, Run};
 use crate::token::Token;
+
+const UNDECLARED: &str = "call `streams.rejected(..)` in `declare` before rejecting rows";
 
 /// Collects a bolt's output, anchors it to the input tuple, and provides access to keyed state.
 pub struct Collector<'a> {
@@ -126,12 +132,91 @@ impl Collector<'_> {
     /// Fails the input tuple, even if `execute` returns `Ok`.
     pub fn fail(&mut self) {
         self.row.failed = true;
+        self.run.rejection = None;
     }
 
-    /// Returns the keyed state of the input tuple's key group.
+    /// Rejects the input tuple as bad data, following the policy passed to
+    /// [`Declarer::rejected`](super::Declarer::rejected). Unless that is [`OnError::Fail`], the tuple is acked.
+    ///
+    /// All other output of the call is discarded. State changes are kept, so reject a tuple before changing state. In
+    /// a call without an input tuple, this is [`reject_record`](Self::reject_record) with an empty record.
     ///
     /// # Panics
-    /// Panics if there is no input tuple. In `tick` and `watermark`, use [`state_groups`](Self::state_groups).
+    /// Panics if the bolt does not declare the `rejected` stream.
+    #[cold]
+    pub fn reject(&mut self, reason: impl Display) {
+        assert!(!self.outputs.rejects.is_empty(), "{UNDECLARED}");
+        if !self.run.has_input {
+            self.reject_record("", "", reason);
+        } else if !self.row.failed {
+            // The row loop leaves its fast path for failed rows. The node then sees that this one is rejected.
+            self.run.rejection = Some(reason.to_string());
+            self.row.failed = true;
+        }
+    }
+
+    /// Rejects data other than the input tuple, such as a window's result. The call's other output is kept. With
+    /// [`OnError::Fail`], the input tuple fails, if there is one.
+    ///
+    /// # Panics
+    /// Panics if the bolt does not declare the `rejected` stream.
+    #[cold]
+    pub fn reject_record(&mut self, record: &str, position: &str, reason: impl Display) {
+        let (rejecter, stream) = self.outputs.rejects.get(usize::from(self.row.source)).expect(UNDECLARED);
+        let (stream, reason) = (*stream, reason.to_string());
+        match rejecter.record(position, &reason) {
+            OnError::Reject => self.emit_on(stream, (record, position, reason.as_str())),
+            OnError::Skip => {}
+            OnError::Fail => self.fail(),
+        }
+    }
+
+    /// Like [`reject_record`](Self::reject_record), for a row with these fields. The record is the row as JSON.
+    #[cold]
+    pub fn reject_row(&mut self, fields: &[impl AsRef<str>], row: &[Value], reason: impl Display) {
+        self.reject_record(&row_json(fields.iter().map(AsRef::as_ref), row), "", reason);
+    }
+
+    /// Sets a timer for `key`, which must belong to the current key group. [`Bolt::timer`](super::Bolt::timer) is
+    /// called once the timers' clock reaches `at`, or soon if it already has.
+    ///
+    /// A key can have many timers, but only one for each time. The end of input fires all event-time timers, including
+    /// those set meanwhile, so stop repeating a timer once the [watermark](Self::current_watermark) is
+    /// [`Timestamp::MAX`].
+    ///
+    /// # Panics
+    /// Panics outside `execute` and `timer`, where there is no current key group.
+    pub fn set_timer<K, Q>(&mut self, timers: &TimerHandle<K>, key: &Q, at: Timestamp)
+    where
+        K: StateKey + Borrow<Q>,
+        Q: Key<K> + ?Sized,
+    {
+        assert!(self.row.group.is_some(), "timers can be set only in execute and timer");
+        self.state.set_timer(timers, self.row.group, key, at);
+    }
+
+    /// Cancels the timer of `key` at time `at`, if there is one.
+    ///
+    /// # Panics
+    /// Panics outside `execute` and `timer`, where there is no current key group.
+    pub fn cancel_timer<K, Q>(&mut self, timers: &TimerHandle<K>, key: &Q, at: Timestamp)
+    where
+        K: StateKey + Borrow<Q>,
+        Q: Key<K> + ?Sized,
+    {
+        assert!(self.row.group.is_some(), "timers can be cancelled only in execute and timer");
+        self.state.cancel_timer(timers, self.row.group, key, at);
+    }
+
+    /// Returns the task's watermark. In `timer`, this is the watermark that made an event-time timer due.
+    pub fn current_watermark(&self) -> Option<Timestamp> {
+        self.run.watermarks.get(usize::from(self.run.node)).copied().flatten()
+    }
+
+    /// Returns the keyed state of the current key group: that of the input tuple or timer.
+    ///
+    /// # Panics
+    /// Panics outside `execute` and `timer`. In other calls, use [`state_groups`](Self::state_groups).
     #[inline]
     pub fn state<K: StateKey, V: Serialize + DeserializeOwned + Send + 'static>(
         &mut self,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::task::Wake;
 
 use serde::de::DeserializeOwned;
-use squall_engine::state::{self, StateError, StateHandle, StateKey, StateStore, StateValue};
-use squall_types::topology::{Config, Keying, StreamDecl, Tables};
+use squall_engine::state::{self, StateError, StateHandle, StateKey, StateStore, StateValue, TimeDomain, TimerHandle};
+use squall_types::topology::{Config, Entry, Keying, StreamDecl, Tables};
 use squall_types::{Code, ComponentId, TaskId, Timestamp};
 
-use super::{Fencing, StreamHandle};
+use super::{Fencing, HealthReporter, StreamHandle};
 use crate::clock::Clock;
 use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics};
 use crate::token::Notify;
@@ -251,6 +251,12 @@ macro_rules! common {
             self.metrics.text(name)
         }
 
+        /// Returns a new reporter through which the task tells operators about problems. Keep it: each call returns an
+        /// independent reporter, whose problem ends when it is dropped.
+        pub fn health(&self) -> HealthReporter {
+            self.metrics.health(self.info)
+        }
+
         /// Returns a logger that tags messages with the component and task.
         pub fn logger(&self) -> Logger {
             Logger { component: self.info.component.clone(), task: self.info.task }
@@ -275,6 +281,32 @@ impl BoltContext<'_> {
     /// Fails if the table is not [declared](super::Declarer::keyed_state) with these types,
     /// the inputs are not keyed consistently, or the bolt is asynchronous.
     pub fn keyed_state<K: StateKey, V: StateValue>(&mut self, name: &str) -> Result<StateHandle<K, V>, ContextError> {
+        self.open_table(name, &state::entry::<K, V>(), |store| store.register(name))
+    }
+
+    /// Returns a handle to a set of keyed timers. They survive a panic of the task.
+    ///
+    /// # Errors
+    /// Fails if the timers are not [declared](super::Declarer::timers) with this key type, the inputs are not keyed
+    /// consistently, or the bolt is asynchronous.
+    pub fn timers<K: StateKey>(&mut self, name: &str) -> Result<TimerHandle<K>, ContextError> {
+        let is_declared = |domain: &TimeDomain| self.info.keeps.contains_key(&*state::timer_table(name, *domain));
+        let Some(domain) = [TimeDomain::Event, TimeDomain::Processing].into_iter().find(is_declared) else {
+            let reason = format!("the timers are not declared; call `timers::<K>({name:?}, domain)` in `declare`");
+            let component = self.info.component.clone();
+            return Err(ContextError::NotKeyed { component, state: name.to_owned(), reason });
+        };
+        let table = state::timer_table(name, domain);
+        self.open_table(&table, &state::timer_entry::<K>(), |store| store.register_timers(name, domain))
+    }
+
+    /// Checks a table against its declaration and opens it with `register`.
+    fn open_table<T>(
+        &mut self,
+        name: &str,
+        entry: &Entry,
+        register: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
+    ) -> Result<T, ContextError> {
         let component = self.info.component.clone();
         let not_keyed =
             |reason| ContextError::NotKeyed { component: component.clone(), state: name.to_owned(), reason };
@@ -287,10 +319,10 @@ impl BoltContext<'_> {
         let (state, table) = (name.to_owned(), name.to_owned());
         match self.info.keeps.get(name) {
             None => Err(ContextError::Undeclared { component, state }),
-            Some(declared) if *declared != state::entry::<K, V>() => {
+            Some(declared) if declared != entry => {
                 Err(ContextError::State { component, state, source: StateError::TypesDiffer { table } })
             }
-            Some(_) => store.register(name).map_err(|source| ContextError::State { component, state, source }),
+            Some(_) => register(store).map_err(|source| ContextError::State { component, state, source }),
         }
     }
 }

@@ -1,14 +1,17 @@
 //! Declarations of a component's output streams and keyed state.
 
-use squall_engine::state::{self, StateKey, StateValue};
-use squall_types::topology::{Fields, StreamDecl, Tables};
+use squall_engine::state::{self, StateKey, StateValue, TimeDomain};
+use squall_types::topology::{Config, Fields, StreamDecl, Tables};
 use squall_types::{IntoRow, StreamId};
+
+use super::reject::{self, OnError, REJECTED};
 
 /// Collects the declarations of a component's output streams and keyed state tables.
 #[derive(Debug, Default)]
 pub struct Declarer {
     streams: Vec<StreamDecl>,
     keeps: Tables,
+    on_error: Option<OnError>,
 }
 
 impl Declarer {
@@ -51,6 +54,27 @@ impl Declarer {
         self
     }
 
+    /// Declares a set of keyed timers, which `prepare` then opens by name. Timers have the same requirements as
+    /// [keyed state](Self::keyed_state), and move with it.
+    pub fn timers<K: StateKey>(&mut self, name: &str, domain: TimeDomain) -> &mut Self {
+        self.keeps.insert(state::timer_table(name, domain).into(), state::timer_entry::<K>());
+        self
+    }
+
+    /// Declares the [`REJECTED`] stream, and sets the policy of [`Collector::reject`](super::Collector::reject). The
+    /// stream comes after all others, so it does not replace the default stream.
+    pub fn rejected(&mut self, on_error: OnError) -> &mut Self {
+        self.on_error = Some(on_error);
+        self
+    }
+
+    /// Returns the component settings that the declarations imply.
+    #[doc(hidden)]
+    pub fn settings(&self) -> Config {
+        let on_error = self.on_error.filter(|policy| *policy != OnError::default());
+        on_error.into_iter().map(|policy| (reject::ON_ERROR.to_owned(), serde_json::json!(policy))).collect()
+    }
+
     /// Deprecated name of `keyed_state`.
     #[deprecated(note = "renamed to `keyed_state`")]
     pub fn keeps<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
@@ -58,7 +82,10 @@ impl Declarer {
     }
 
     /// Returns the declared streams and tables.
-    pub fn into_parts(self) -> (Vec<StreamDecl>, Tables) {
+    pub fn into_parts(mut self) -> (Vec<StreamDecl>, Tables) {
+        if self.on_error.is_some() {
+            self.stream(REJECTED, reject::FIELDS);
+        }
         (self.streams, self.keeps)
     }
 }

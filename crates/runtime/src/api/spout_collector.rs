@@ -1,7 +1,7 @@
 //! The collector through which a spout emits rows and watermarks.
 
 use squall_engine::ledger::Ledger;
-use squall_types::{Anchor, EdgeId, IntoRow, RootId, TaskId, Timestamp};
+use squall_types::{Anchor, EdgeId, IntoRow, Mark, RootId, TaskId, Timestamp};
 
 use super::{EmitError, StreamHandle};
 use crate::clock::Clock;
@@ -12,7 +12,8 @@ pub struct SpoutCollector<'a, Id> {
     pub(crate) sink: Sink<'a, Id>,
     pub(crate) clock: &'a Clock,
     pub(crate) room: usize,
-    pub(crate) watermark: &'a mut Option<Timestamp>,
+    /// The watermark or idle mark that follows the call's rows.
+    pub(crate) mark: &'a mut Option<Mark>,
 }
 
 /// The destination of a spout's rows.
@@ -122,7 +123,17 @@ impl<Id> SpoutCollector<'_, Id> {
 
     /// Promises that no row with an earlier event time will follow. The watermark is sent after all rows of this call.
     pub fn watermark(&mut self, to: Timestamp) {
-        *self.watermark = (*self.watermark).max(Some(to));
+        self.push_mark(Mark::Watermark(to));
+    }
+
+    /// Marks the task as idle after all rows of this call. It then holds back no receiver's watermark until its next
+    /// call of [`watermark`](Self::watermark). Rows that it emits before catching up may be late.
+    pub fn idle(&mut self) {
+        self.push_mark(Mark::Idle(None));
+    }
+
+    pub(crate) fn push_mark(&mut self, mark: Mark) {
+        *self.mark = Some(mark.after(*self.mark));
     }
 
     /// Returns the current time. Simulated time advances only when all components are idle.

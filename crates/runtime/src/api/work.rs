@@ -105,6 +105,8 @@ pub struct Work<'a> {
 pub struct Failed {
     /// The head that its tuple belongs to.
     pub head: u32,
+    /// Whether the call took a token for its tuple.
+    pub kept: bool,
     /// What it returned, if that was an error.
     pub failure: Option<Failure>,
 }
@@ -164,7 +166,7 @@ impl<'a> Work<'a> {
             // A tuple that was kept is counted by its token, which goes with the call or comes later.
             self.counts.failed += u64::from(!row.kept || !row.anchor.root.is_some());
             self.end = 0;
-            self.failed = Some(Failed { head: row.head, failure: result.err() });
+            self.failed = Some(Failed { head: row.head, kept: row.kept, failure: result.err() });
         } else if self.tracked {
             self.counts.acked += u64::from(!row.kept && row.anchor.root.is_some());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use squall_engine::edges::EdgeIds;
 use squall_engine::ledger::{Ledger, LedgerConfig, Outcome, Settled};
-use squall_engine::state::StateStore;
+use squall_engine::state::{StateStore, TimeDomain};
 use squall_types::{Anchor, Batch, Incarnation, KeyGroup, Route, Schema, TaskId, Timestamp, Value};
 
 use crate::api::{Bolt, Failure, TaskInfo};
@@ -112,10 +112,32 @@ impl BoltDriver {
         self.pump();
     }
 
-    /// Tells the bolt that the watermark has risen.
-    pub fn watermark(&mut self, to: Timestamp) {
+    /// Calls the bolt's `flush`.
+    pub fn flush(&mut self) {
         let _guard = crate::panics::guard();
         self.chain.wake();
+        self.chain.flush_bolts(0);
+        self.pump();
+    }
+
+    /// Fires the timers that are due in a domain. Stops early if the task is waiting to restart.
+    pub fn fire_timers(&mut self, domain: TimeDomain) {
+        let _guard = crate::panics::guard();
+        self.chain.wake();
+        while let Some(until) = self.chain.due_timers(domain)
+            && self.chain.restart(0).is_none()
+        {
+            self.chain.fire_timers(domain, until);
+            self.pump();
+        }
+    }
+
+    /// Flushes the bolt, fires its event-time timers up to `to`, and calls its `watermark`.
+    pub fn watermark(&mut self, to: Timestamp) {
+        self.flush();
+        self.chain.raise_watermark(0, to);
+        self.fire_timers(TimeDomain::Event);
+        let _guard = crate::panics::guard();
         self.chain.watermark(0, to);
         self.pump();
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use squall_engine::ledger::FailureKind;
-use squall_types::{EdgeId, RootId, Timestamp};
+use squall_types::{EdgeId, Mark, RootId, Timestamp};
 
 use crate::api::{Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
 use crate::clock::Clock;
@@ -31,6 +31,7 @@ pub struct SpoutDriver<S: Spout> {
     outputs: Outputs,
     waker: SpoutWaker,
     metrics: UserMetrics,
+    idle: bool,
 }
 
 struct Nobody;
@@ -44,7 +45,7 @@ impl<S: Spout> SpoutDriver<S> {
     pub fn new(spout: S, info: TaskInfo, clock: Clock, tap: Arc<dyn Tap>) -> Self {
         let outputs = super::outputs(&info, [info.task].into(), 0, tap);
         let waker = SpoutWaker::new(Arc::new(Nobody));
-        Self { spout, info, clock, outputs, waker, metrics: UserMetrics::default() }
+        Self { spout, info, clock, outputs, waker, metrics: UserMetrics::default(), idle: false }
     }
 
     /// Opens and activates the spout.
@@ -64,9 +65,9 @@ impl<S: Spout> SpoutDriver<S> {
     /// What its `next` said, or that a row doesn't fit its stream: then the tap may have seen the rows before it, which count
     /// for nothing.
     pub fn next(&mut self, room: usize) -> Result<Called<S::Id>, Failure> {
-        let (mut ids, mut emits, mut watermark) = (Vec::new(), Emits::default(), None);
+        let (mut ids, mut emits, mut mark) = (Vec::new(), Emits::default(), None);
         let sink = Sink::Thread(&mut ids, &mut emits);
-        let mut out = SpoutCollector { sink, clock: &self.clock, room, watermark: &mut watermark };
+        let mut out = SpoutCollector { sink, clock: &self.clock, room, mark: &mut mark };
         let next = self.spout.next(&mut out)?;
         let mut acks = AckOut::new(AckRoutes::new(Vec::new(), 0));
         for row in 0..emits.len() {
@@ -79,7 +80,13 @@ impl<S: Spout> SpoutDriver<S> {
             // Row by row, so that the tap sees the rows of several streams in the order of their ids.
             self.outputs.route(self.clock.now_ns(), &mut acks, true, |_, _| {});
         }
-        Ok(Called { ids, watermark, next })
+        self.idle = mark.map_or(self.idle, |mark| matches!(mark, Mark::Idle(_)));
+        Ok(Called { ids, watermark: mark.and_then(Mark::watermark), next })
+    }
+
+    /// Returns `true` if the spout has marked itself as idle since its last watermark.
+    pub fn is_idle(&self) -> bool {
+        self.idle
     }
 
     /// Tells the spout that a row is done.

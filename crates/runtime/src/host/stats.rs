@@ -72,7 +72,7 @@ fn component(it: &ComponentSnapshot, now_ns: u64) -> v1::ComponentStats {
         counters: counters.clone().into_iter().collect(),
         gauges: gauges.clone().into_iter().collect(),
         histograms: spreads.iter().map(|(name, spread)| (name.clone(), v1::Spread::from(spread))).collect(),
-        texts: texts.clone().into_iter().collect(),
+        texts: texts.clone().into_iter().filter(|(name, _)| name != crate::FATAL_METRIC).collect(),
     }
 }
 

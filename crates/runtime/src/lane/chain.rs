@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use squall_engine::state::TimeDomain;
 use squall_types::{Batch, KeyGroup, Mark, OwnedTuple, Schema, TaskId, Timestamp};
 
 use super::node::{Node, Stretch, TaskCell};
@@ -87,10 +88,12 @@ impl Chain {
         returns: Arc<Returns>,
         clock: Clock,
     ) -> Self {
+        let mut run = Run::new(clock, returns);
+        run.watermarks.resize(nodes.len(), None);
         Self {
             nodes,
             parents,
-            run: Run::new(clock, returns),
+            run,
             acks,
             intakes,
             batch: None,
@@ -362,6 +365,56 @@ impl Chain {
         self.called(node, began);
     }
 
+    /// Raises a node's watermark without calling its tasks. Returns `false` if it was already that high.
+    pub fn raise_watermark(&mut self, node: usize, to: Timestamp) -> bool {
+        let rises = Some(to) > self.run.watermarks[node];
+        if rises {
+            self.run.watermarks[node] = Some(to);
+        }
+        rises
+    }
+
+    /// Calls `flush` on one node's tasks. Returns `true` if they emitted rows, which are for [`step`](Self::step).
+    pub fn flush_bolts(&mut self, node: usize) -> bool {
+        let began = self.last_ns;
+        self.run.began_ns = began;
+        let emitted = self.nodes[node].flush_bolts(&mut self.run, &mut self.acks);
+        if emitted {
+            self.called(node, began);
+        }
+        emitted
+    }
+
+    /// Returns the current time of a domain if a timer in it is due.
+    ///
+    /// Only the first node can have timers, because a chained bolt is never keyed.
+    #[inline]
+    pub fn due_timers(&mut self, domain: TimeDomain) -> Option<Timestamp> {
+        let next = self.nodes[0].next_timer(domain)?;
+        let now = match domain {
+            TimeDomain::Event => self.run.watermarks[0]?,
+            _ => self.run.clock.timestamp(self.last_ns),
+        };
+        (next <= now).then_some(now)
+    }
+
+    /// Returns when the next processing-time timer is due, on the process clock.
+    pub fn timer_deadline_ns(&mut self) -> Option<u64> {
+        /// Keeps the deadline representable. The lane computes it again when it wakes.
+        const LONGEST_US: i64 = 3_600_000_000;
+        let next = self.nodes[0].next_timer(TimeDomain::Processing)?;
+        let wait_us = next.micros().saturating_sub(self.run.clock.timestamp(self.last_ns).micros());
+        Some(self.last_ns + wait_us.clamp(0, LONGEST_US).unsigned_abs() * 1_000)
+    }
+
+    /// Fires a bounded number of timers up to `until`. Their rows are for [`step`](Self::step).
+    pub fn fire_timers(&mut self, domain: TimeDomain, until: Timestamp) {
+        let began = self.last_ns;
+        self.run.began_ns = began;
+        self.nodes[0].fire_timers(domain, until, &mut self.run, &mut self.acks);
+        self.called(0, began);
+    }
+
     fn called(&mut self, node: usize, began: u64) {
         self.last_ns = self.run.clock.now_ns();
         let node = &mut self.nodes[node];
@@ -371,8 +424,24 @@ impl Chain {
 
     /// Puts a mark on every edge that leaves, behind everything. All that came before has been flushed.
     pub fn mark(&mut self, mark: Mark) {
-        for node in &mut self.nodes {
-            node.outputs.mark(mark);
+        for node in 0..self.nodes.len() {
+            let mark = self.mark_from(node, mark);
+            self.nodes[node].outputs.mark(mark);
+        }
+    }
+
+    /// Returns the mark that a node receives when the head receives `mark`.
+    pub fn mark_for(&self, node: usize, mark: Mark) -> Mark {
+        self.parents[node].map_or(mark, |(parent, _)| self.mark_from(parent, mark))
+    }
+
+    /// Returns the mark that a node forwards when the head receives `mark`.
+    fn mark_from(&self, node: usize, mark: Mark) -> Mark {
+        let delayed = |to| if to == Timestamp::MAX { to } else { to - self.nodes[node].watermark_delay };
+        match self.mark_for(node, mark) {
+            Mark::Watermark(to) => Mark::Watermark(delayed(to)),
+            Mark::Idle(to) => Mark::Idle(to.map(delayed)),
+            other => other,
         }
     }
 

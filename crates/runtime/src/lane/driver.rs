@@ -1,8 +1,9 @@
-//! The run loop that all lanes share: commands, marks, ticks, flushing and the release of tasks.
+//! The run loop that all lanes share: commands, marks, ticks, timers, flushing and the release of tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use squall_engine::state::TimeDomain;
 use squall_types::{Mark, TaskId, Timestamp};
 use tokio::time::sleep_until;
 
@@ -21,6 +22,8 @@ pub const MAX_AGE_NS: u64 = 1_000_000;
 const TURN_NS: u64 = 100_000;
 /// A batch is interrupted after this much work to deliver acks, ticks and commands.
 const SLOW_BATCH_NS: u64 = 10_000_000;
+/// A busy lane calls its bolts' `flush` this often.
+const FLUSH_NS: u64 = 100_000_000;
 /// A blocked lane updates its metrics at least this often.
 const BLOCKED_NS: u64 = 500_000_000;
 
@@ -101,6 +104,8 @@ pub struct Lane<H> {
     pub(super) transfer: Transfer,
     ticks: Vec<Tick>,
     turn_began_ns: u64,
+    /// When the bolts' `flush` was last called.
+    flushed_ns: u64,
     /// The lane was serviced in the middle of this iteration. That may have produced work, so it must not go idle.
     serviced: bool,
 }
@@ -108,7 +113,7 @@ pub struct Lane<H> {
 impl<H: Head> Lane<H> {
     /// Creates a lane whose tasks are not prepared yet.
     pub fn new(head: H, chain: Chain, control: Arc<Control>, ticks: Vec<Tick>, transfer: Transfer) -> Self {
-        Self { head, chain, control, transfer, ticks, turn_began_ns: 0, serviced: false }
+        Self { head, chain, control, transfer, ticks, turn_began_ns: 0, flushed_ns: 0, serviced: false }
     }
 
     /// Prepares the chained bolts, then the head.
@@ -133,6 +138,10 @@ impl<H: Head> Lane<H> {
             self.chain.follow_kills(&self.control);
             let busy = H::work(&mut self).await;
             self.tick().await;
+            let busy = self.fire_due_timers().await || busy;
+            if !busy || self.chain.now_ns() >= self.flushed_ns + FLUSH_NS {
+                self.flush_bolts().await;
+            }
             if busy { self.yield_if_due().await } else { self.idle().await }
         }
         let call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Cleanup);
@@ -186,7 +195,8 @@ impl<H: Head> Lane<H> {
             return self.yield_if_due().await;
         }
         let ticks = self.ticks.iter().map(|tick| tick.next_ns);
-        let deadline_ns = ticks.chain(self.transfer.deadline_ns()).min();
+        let timer_ns = self.chain.timer_deadline_ns().filter(|_| !self.control.is_frozen());
+        let deadline_ns = ticks.chain(timer_ns).chain(self.transfer.deadline_ns()).min();
         H::idle(self, deadline_ns).await;
         self.begin_turn();
     }
@@ -280,17 +290,18 @@ impl<H: Head> Lane<H> {
         }
     }
 
-    /// Calls a node's synchronous bolts and processes their output. Returns `false` if the slot stops first.
-    async fn call_chain(&mut self, node: usize, callback: Callback) -> bool {
+    /// Waits until a node's panicked tasks run again. Returns `false` if the slot stops first.
+    async fn await_restart(&mut self, node: usize) -> bool {
         while let Some(until_ns) = self.chain.restart(node) {
             if !self.back_off(until_ns).await {
                 return false;
             }
         }
-        match callback {
-            Callback::Tick => self.chain.tick(node),
-            Callback::Watermark(to) => self.chain.watermark(node, to),
-        }
+        true
+    }
+
+    /// Processes the output of a callback. Returns `false` if the slot stops first.
+    async fn finish_call(&mut self) -> bool {
         let finished = self.pump().await;
         if finished {
             self.chain.end();
@@ -298,13 +309,94 @@ impl<H: Head> Lane<H> {
         finished
     }
 
+    /// Calls a node's synchronous bolts and processes their output. Returns `false` if the slot stops first.
+    async fn call_chain(&mut self, node: usize, callback: Callback) -> bool {
+        if !self.await_restart(node).await {
+            return false;
+        }
+        match callback {
+            Callback::Tick => self.chain.tick(node),
+            Callback::Watermark(to) => self.chain.watermark(node, to),
+        }
+        self.finish_call().await
+    }
+
+    /// Calls `flush` on all bolts, parents first, and processes their output.
+    async fn flush_bolts(&mut self) {
+        self.flushed_ns = self.chain.now_ns();
+        for node in 0..self.chain.nodes.len() {
+            if !self.flush_node(node).await {
+                return;
+            }
+        }
+    }
+
+    /// Calls `flush` on a node's bolts and processes their output. Returns `false` if the slot stops first.
+    async fn flush_node(&mut self, node: usize) -> bool {
+        if !self.is_stopping() && self.chain.flush_bolts(node) && self.finish_call().await {
+            self.send(FlushPolicy::Busy(MAX_AGE_NS)).await;
+        }
+        !self.is_stopping()
+    }
+
+    /// Fires the timers that are due between two batches, for at most [`SLOW_BATCH_NS`] per domain so that rows still
+    /// flow. Returns `true` if any fired.
+    async fn fire_due_timers(&mut self) -> bool {
+        let mut fired = false;
+        for domain in [TimeDomain::Event, TimeDomain::Processing] {
+            if let Some(until) = self.chain.due_timers(domain)
+                && !self.control.is_frozen()
+            {
+                fired = true;
+                self.fire_timers(domain, until).await;
+            }
+        }
+        fired
+    }
+
+    /// Fires timers up to `until` for at most [`SLOW_BATCH_NS`]. Sends their output after each step, so that it stays
+    /// bounded. Returns `false` if the slot stops first.
+    async fn fire_timers(&mut self, domain: TimeDomain, until: Timestamp) -> bool {
+        let end_ns = self.chain.now_ns() + SLOW_BATCH_NS;
+        while self.chain.nodes[0].next_timer(domain).is_some_and(|at| at <= until) && self.chain.now_ns() < end_ns {
+            if self.is_stopping() || !self.await_restart(0).await {
+                return false;
+            }
+            self.chain.fire_timers(domain, until);
+            if !self.finish_call().await {
+                return false;
+            }
+            self.send(FlushPolicy::Busy(MAX_AGE_NS)).await;
+            self.yield_if_due().await;
+        }
+        true
+    }
+
+    /// Raises a node's watermark, fires its timers and calls its tasks. Returns `false` if the slot stops first.
+    async fn deliver_watermark(&mut self, node: usize, to: Timestamp) -> bool {
+        // A sender that becomes idle or active repeats its watermark.
+        if !self.chain.raise_watermark(node, to) {
+            return true;
+        }
+        while node == 0 && self.chain.due_timers(TimeDomain::Event).is_some() {
+            if !self.fire_timers(TimeDomain::Event, to).await {
+                return false;
+            }
+            self.service(0);
+        }
+        H::call(self, node, Callback::Watermark(to)).await
+    }
+
     /// Delivers a mark to every node, parents first, and forwards it behind their output.
     pub(super) async fn pass_mark(&mut self, mark: Mark) {
-        if let Mark::Watermark(to) = mark {
-            for node in 0..self.chain.nodes.len() {
-                if !H::call(self, node, Callback::Watermark(to)).await {
-                    return;
-                }
+        for node in 0..self.chain.nodes.len() {
+            if !self.flush_node(node).await {
+                return;
+            }
+            if let Some(to) = self.chain.mark_for(node, mark).watermark()
+                && !self.deliver_watermark(node, to).await
+            {
+                return;
             }
         }
         self.send(FlushPolicy::All).await;
@@ -314,6 +406,9 @@ impl<H: Head> Lane<H> {
 
     /// Quiesces, snapshots and closes the tasks that are leaving. Returns `true` if the lane has no task left.
     async fn release(&mut self) -> bool {
+        if self.transfer.is_releasing() {
+            self.flush_bolts().await;
+        }
         let now_ns = self.chain.now_ns();
         let Some(tasks) = self.transfer.take_quiesced(&self.chain, |tasks| self.head.quiesce(tasks, now_ns)) else {
             return false;

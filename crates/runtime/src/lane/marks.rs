@@ -2,7 +2,7 @@
 
 use squall_engine::marks::{Barriers, Watermarks};
 use squall_types::cluster::AssignmentVersion;
-use squall_types::{Mark, TaskId, Timestamp};
+use squall_types::{Mark, TaskId};
 
 use super::chain::Chain;
 use crate::output::routing::Moving;
@@ -29,7 +29,7 @@ struct Speaker {
 
 /// What a task's new place has said of event time, if it has.
 #[derive(Debug, Default)]
-struct Next(Option<Timestamp>);
+struct Next(Option<Mark>);
 
 /// What becomes of a sender's word for a task.
 enum Word {
@@ -133,9 +133,9 @@ impl Marks {
             // What both places have said holds, so whoever speaks next for the task goes on from it.
             counted.speakers[at].latest = None;
             let source = counted.source_of(at);
-            rises = said.and_then(|to| self.watermarks.advance(source, to)).or(rises);
+            rises = said.and_then(|mark| self.watermarks.advance(source, mark)).or(rises);
         }
-        rises.map(Mark::Watermark)
+        rises
     }
 
     /// A sender's mark has come; these are the tasks in whose name it is. Returns the mark to pass on, if all have now got so far.
@@ -147,7 +147,7 @@ impl Marks {
         if usize::from(sender) < counted.sources.lanes {
             let source = counted.first + usize::from(sender);
             return match mark {
-                Mark::Watermark(to) => self.watermarks.advance(source, to).map(Mark::Watermark),
+                Mark::Watermark(_) | Mark::Idle(_) => self.watermarks.advance(source, mark),
                 Mark::Barrier(number) => self.barriers.arrive(source, number).then_some(mark),
                 Mark::Ended(_) | Mark::Left(_) => None,
             };
@@ -162,16 +162,16 @@ impl Marks {
                     }
                     sources.push(source);
                 }
-                (Word::Waits, Mark::Watermark(to)) => {
+                (Word::Waits, Mark::Watermark(_) | Mark::Idle(_)) => {
                     let said = counted.speakers[at].next.get_or_insert_default();
-                    said.0 = said.0.max(Some(to));
+                    said.0 = Some(mark.after(said.0));
                 }
                 (Word::Waits, _) => sources.push(source),
                 (Word::Late, _) => {}
             }
         }
         match mark {
-            Mark::Watermark(to) => self.watermarks.advance_all(sources, to).map(Mark::Watermark),
+            Mark::Watermark(_) | Mark::Idle(_) => self.watermarks.advance_all(sources, mark),
             Mark::Barrier(number) => {
                 let passes =
                     sources.into_iter().map(|source| self.barriers.arrive(source, number)).fold(false, |a, b| a | b);
@@ -187,6 +187,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use proptest::prelude::*;
+    use squall_types::Timestamp;
 
     use super::*;
 

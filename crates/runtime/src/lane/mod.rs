@@ -4,6 +4,7 @@
 
 mod async_bolt;
 mod bolt;
+mod callbacks;
 mod calls;
 mod chain;
 mod driver;

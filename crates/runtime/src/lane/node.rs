@@ -3,11 +3,13 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall_engine::backoff::RestartPolicy;
 use squall_engine::state::StateStore;
-use squall_types::{ComponentId, Timestamp, Tuple};
+use squall_types::{ComponentId, EdgeId, Tuple};
 
+use crate::api::reject::{Rejecter, row_json};
 use crate::api::work::{Failed, Rows, RunCounts, Work};
 use crate::api::{Bolt, BoltContext, Collector, Failure, Row, TaskInfo};
 use crate::clock::Clock;
@@ -24,12 +26,12 @@ pub type BoltFactory = Arc<dyn Fn() -> Box<dyn Bolt> + Send + Sync>;
 /// One task: its code, its state, and the counts of the run under way.
 pub struct TaskCell {
     pub info: TaskInfo,
-    bolt: Box<dyn Bolt>,
-    state: StateStore,
+    pub(super) bolt: Box<dyn Bolt>,
+    pub(super) state: StateStore,
     restart: RestartPolicy,
     /// The instance isn't prepared: it is to be, no earlier than this, in nanoseconds.
     restart_at: Option<u64>,
-    run: RunCounts,
+    pub(super) run: RunCounts,
     /// The task runs elsewhere by now.
     gone: bool,
 }
@@ -56,6 +58,11 @@ impl TaskCell {
     /// Whether the task runs elsewhere by now.
     pub fn is_gone(&self) -> bool {
         self.gone
+    }
+
+    /// Returns `true` if the task is prepared and has not moved away.
+    pub fn is_running(&self) -> bool {
+        !self.gone && self.restart_at.is_none()
     }
 
     /// The task's keyed state, to be changed.
@@ -90,7 +97,7 @@ pub struct Node {
     pub metrics: Arc<NodeMetrics>,
     pub user_metrics: UserMetrics,
     factory: Option<BoltFactory>,
-    index: u16,
+    pub(super) index: u16,
     /// The next row to do, of the rows under way.
     pub cursor: usize,
     /// Tasks that panicked and don't run again yet.
@@ -100,7 +107,13 @@ pub struct Node {
     /// The most rows to execute between two clock readings.
     max_stretch: usize,
     /// A tick has emitted rows to chained bolts since the node last executed a row.
-    tick_emitted: bool,
+    pub(super) tick_emitted: bool,
+    /// The task whose timers fired first in the last step.
+    pub(super) timer_turn: usize,
+    /// The number of flushes so far, if the bolt buffers rows. It then selects the task for chained rows.
+    pub(super) flushes: Option<usize>,
+    /// How far the forwarded watermark lags the received one.
+    pub(super) watermark_delay: Duration,
 }
 
 impl Node {
@@ -126,6 +139,9 @@ impl Node {
             row_cost_ns: 0,
             max_stretch: BATCH,
             tick_emitted: false,
+            timer_turn: 0,
+            flushes: None,
+            watermark_delay: Duration::ZERO,
         }
     }
 
@@ -146,7 +162,14 @@ impl Node {
     /// The first task that can't be, with what it said.
     pub fn prepare(&mut self, clock: &Clock) -> Result<(), (TaskInfo, Failure)> {
         for task in 0..self.tasks.len() {
-            self.prepare_one(task, clock).map_err(|failure| (self.tasks[task].info.clone(), failure))?;
+            let prepared = Rejecter::of_bolt(&self.tasks[task].info, &self.user_metrics).and_then(|rejecter| {
+                self.outputs.rejects.extend(rejecter);
+                self.prepare_one(task, clock)
+            });
+            prepared.map_err(|failure| (self.tasks[task].info.clone(), failure))?;
+        }
+        if let Some(TaskCell { bolt, .. }) = self.tasks.first() {
+            (self.flushes, self.watermark_delay) = (bolt.buffers_rows().then_some(0), bolt.watermark_delay());
         }
         Ok(())
     }
@@ -176,7 +199,7 @@ impl Node {
         }
         self.tick_emitted = false;
         let end = rows.rows.min(self.cursor + self.stretch_rows());
-        run.node = self.index;
+        (run.node, run.has_input) = (self.index, true);
         run.more.clear();
         while self.cursor < end {
             if self.outputs.is_full() {
@@ -189,13 +212,14 @@ impl Node {
             let panicked = match worked {
                 Ok(failed) => {
                     if let Some(failed) = failed {
-                        self.failed(task, failed, run, acks);
+                        self.failed(task, failed, rows, run, acks);
                     }
                     None
                 }
                 Err(panic) => {
                     let failure = crate::panics::take_failure(&*panic);
                     run.heads.fail(rows.places.at(self.cursor).head, Some(failure.said().into()));
+                    run.rejection = None;
                     self.outputs.withdraw(acks);
                     self.tasks[task].run.failed += 1;
                     self.cursor += 1;
@@ -233,16 +257,46 @@ impl Node {
         }))
     }
 
-    /// A call failed: withdraws what it emitted, fails its head, keeps the error.
+    /// Handles a call that failed or rejected its row: withdraws its output, then fails or rejects the row.
     #[cold]
-    fn failed(&mut self, task: usize, failed: Failed, run: &mut Run, acks: &mut AckOut) {
+    fn failed(&mut self, task: usize, failed: Failed, rows: &Rows<'_>, run: &mut Run, acks: &mut AckOut) {
         let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
         self.outputs.withdraw(acks);
         let failure = failed.failure.or(emitted);
+        if let Some(reason) = run.rejection.take().filter(|_| failure.is_none())
+            && self.reject((task, failed.head, failed.kept), &reason, rows, run)
+        {
+            return;
+        }
         run.heads.fail(failed.head, failure.as_ref().map(|failure| failure.said().into()));
         if let Some(failure) = failure {
             self.record_error_untimed(task, &failure, false, &run.clock);
         }
+    }
+
+    /// Rejects the row before the cursor. Returns `false` if the policy is to fail it.
+    fn reject(&mut self, (task, head, kept): (usize, u32, bool), reason: &str, rows: &Rows<'_>, run: &mut Run) -> bool {
+        let (schema, width) = (rows.schema, rows.schema.fields().len());
+        let record = row_json(schema.fields().iter(), &rows.values[(self.cursor - 1) * width..][..width]);
+        let position = match schema.stream().as_str() {
+            "default" => schema.component().to_string(),
+            stream => format!("{}.{stream}", schema.component()),
+        };
+        let anchor = run.begin(head);
+        let row = Row { head, anchor, ..Row::none(u16::try_from(task).expect("tasks fit u16")) };
+        let TaskCell { state, run: counts, .. } = &mut self.tasks[task];
+        let mut collector = Collector { outputs: &mut self.outputs, state, run, row };
+        collector.reject_record(&record, &position, reason);
+        let Row { sum, failed, .. } = collector.row;
+        if sum != EdgeId::ZERO || !run.more.is_empty() {
+            run.end(head, sum);
+        }
+        if !failed {
+            // The row loop has counted the row as failed, unless its token counts it.
+            counts.failed -= u64::from(!kept || !anchor.root.is_some());
+            counts.acked += u64::from(!kept && anchor.root.is_some());
+        }
+        !failed
     }
 
     /// Keeps an error of the run under way, which isn't blamed for the time that it takes to write down a backtrace.
@@ -282,7 +336,7 @@ impl Node {
 
     /// A task panicked: it starts again, at once or after a while. Returns when, in that case.
     #[cold]
-    fn panicked(&mut self, task: usize, failure: &Failure, clock: &Clock) -> Option<u64> {
+    pub(super) fn panicked(&mut self, task: usize, failure: &Failure, clock: &Clock) -> Option<u64> {
         self.record_error_untimed(task, failure, true, clock);
         self.reset(task);
         let now_ns = clock.now_ns();
@@ -333,62 +387,6 @@ impl Node {
         }
         self.reset(task);
         let _ = self.restart(clock, clock.now_ns());
-    }
-
-    /// Gives every task a tick.
-    pub fn tick(&mut self, run: &mut Run, acks: &mut AckOut) {
-        let chained_rows = |outputs: &Outputs| -> u32 {
-            outputs.streams.iter().filter(|stream| !stream.chained.is_empty()).map(|stream| stream.rows).sum()
-        };
-        let before = chained_rows(&self.outputs);
-        self.call_all(run, acks, Bolt::tick);
-        self.tick_emitted = chained_rows(&self.outputs) > before;
-    }
-
-    /// Tells every task that the watermark has risen.
-    pub fn watermark(&mut self, to: Timestamp, run: &mut Run, acks: &mut AckOut) {
-        self.call_all(run, acks, |bolt, out| bolt.watermark(to, out));
-    }
-
-    fn call_all(
-        &mut self,
-        run: &mut Run,
-        acks: &mut AckOut,
-        call: impl Fn(&mut dyn Bolt, &mut Collector<'_>) -> Result<(), Failure>,
-    ) {
-        run.node = self.index;
-        for task in 0..self.tasks.len() {
-            if self.tasks[task].gone {
-                continue;
-            }
-            self.metrics.run_begins(run.clock.now_ns());
-            let cell = &mut self.tasks[task];
-            self.outputs.begin();
-            run.more.clear();
-            let before = self.outputs.appended;
-            let row = Row::none(u16::try_from(task).expect("tasks fit u16"));
-            let mut collector = Collector { outputs: &mut self.outputs, state: &mut cell.state, run, row };
-            let bolt = &mut *cell.bolt;
-            match catch_unwind(AssertUnwindSafe(|| call(bolt, &mut collector))) {
-                Ok(result) => {
-                    let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
-                    if let Some(failure) = result.err().or(emitted) {
-                        self.outputs.withdraw(acks);
-                        self.record_error(task, &failure, false);
-                        self.metrics.tasks()[task].errors.outside += 1;
-                    } else {
-                        self.tasks[task].run.emitted += (self.outputs.appended - before) as u64;
-                    }
-                }
-                Err(panic) => {
-                    self.outputs.withdraw(acks);
-                    // A start that must wait is taken up by the next run.
-                    let _ = self.panicked(task, &crate::panics::take_failure(&*panic), &run.clock);
-                    self.metrics.tasks()[task].errors.outside += 1;
-                }
-            }
-            self.metrics.run_ends(run.clock.now_ns());
-        }
     }
 
     /// Routes what was emitted on streams that leave the chain at once, or on all.
@@ -495,7 +493,7 @@ impl Node {
 
     /// Whose turn it is of the tasks that run here, for rows that any may take.
     pub fn in_turn(&self, turn: usize) -> usize {
-        let count = self.tasks.len();
+        let (count, turn) = (self.tasks.len(), self.flushes.unwrap_or(turn));
         (0..count).map(|further| (turn + further) % count).find(|task| !self.tasks[*task].gone).unwrap_or(0)
     }
 }

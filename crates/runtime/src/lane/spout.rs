@@ -22,6 +22,8 @@ pub const TREES: Duration = Duration::from_secs(10);
 const TREES_NS: u64 = TREES.as_nanos() as u64;
 /// A busy lane writes its metrics this often.
 const METRICS_NS: u64 = 50_000_000;
+/// The mark of a task that will emit no more rows here.
+const FINISHED: Mark = Mark::Watermark(Timestamp::MAX);
 
 /// The state of a lane's spouts, which an upgrade closes and a rollback reopens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,7 +220,7 @@ impl Head for SpoutHead {
         }
         for index in 0..lane.head.cells.len() {
             if tasks.contains(&lane.head.cells[index].task()) {
-                lane.advance_watermark(index, Timestamp::MAX).await;
+                lane.advance_watermark(index, FINISHED).await;
             }
         }
         false
@@ -272,26 +274,26 @@ impl Lane<SpoutHead> {
         let began_ns = self.chain.now_ns();
         let cell = &mut self.head.cells[index];
         self.chain.nodes[0].metrics.run_begins(began_ns);
-        let watermark = cell.next(&mut env(&mut self.chain));
+        let mark = cell.next(&mut env(&mut self.chain));
         let ended_ns = self.chain.spout_called(began_ns);
         self.chain.nodes[0].metrics.run_ends(ended_ns);
         cell.add_busy_ns(ended_ns - began_ns);
         cell.record_counts();
         // A finished task stops holding the watermark back. Its last watermark goes first, so windows close in order.
-        let last = (cell.is_done() && !cell.leaves() && !self.head.draining).then_some(Timestamp::MAX);
+        let last = (cell.is_done() && !cell.leaves() && !self.head.draining).then_some(FINISHED);
         if !self.pump().await {
             return false;
         }
         self.chain.end();
-        for to in watermark.into_iter().chain(last) {
-            self.advance_watermark(index, to).await;
+        for mark in mark.into_iter().chain(last) {
+            self.advance_watermark(index, mark).await;
         }
         !self.is_stopping()
     }
 
-    async fn advance_watermark(&mut self, index: usize, to: Timestamp) {
-        if let Some(to) = self.head.watermarks.advance(index, to) {
-            self.pass_mark(Mark::Watermark(to)).await;
+    async fn advance_watermark(&mut self, index: usize, mark: Mark) {
+        if let Some(mark) = self.head.watermarks.advance(index, mark) {
+            self.pass_mark(mark).await;
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall_types::{EdgeId, RootId, TaskId, Timestamp};
+use squall_types::{EdgeId, Mark, RootId, TaskId};
 
 use crate::api::{Failure, TaskInfo};
 use crate::clock::Clock;
@@ -78,8 +78,8 @@ pub trait SpoutCell: Send {
     fn is_gone(&self) -> bool;
     /// Adds to the time spent in `next`.
     fn add_busy_ns(&mut self, ns: u64);
-    /// Calls the spout and opens roots for its rows. Returns its watermark, if it set one.
-    fn next(&mut self, env: &mut SpoutEnv<'_>) -> Option<Timestamp>;
+    /// Calls the spout and opens roots for its rows. Returns its watermark or idle mark, if it set one.
+    fn next(&mut self, env: &mut SpoutEnv<'_>) -> Option<Mark>;
     /// Applies ack records.
     fn ack(&mut self, records: &[(RootId, EdgeId)], now_ns: u64);
     /// Fails a root, with the bolt's error message if it is known.

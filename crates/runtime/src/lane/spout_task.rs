@@ -7,7 +7,7 @@ use std::sync::Arc;
 use squall_engine::admission::Admission;
 use squall_engine::backoff::RestartPolicy;
 use squall_engine::ledger::{FailureKind, Ledger, LedgerConfig, Outcome, Settled};
-use squall_types::{EdgeId, RootId, TaskId, Timestamp};
+use squall_types::{EdgeId, Mark, RootId, TaskId};
 
 use super::room::Room;
 use super::spout_cell::{Due, SpoutCell, SpoutEnv};
@@ -398,13 +398,13 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         self.admission.capacity(self.pending()) > 0
     }
 
-    fn next(&mut self, env: &mut SpoutEnv<'_>) -> Option<Timestamp> {
+    fn next(&mut self, env: &mut SpoutEnv<'_>) -> Option<Mark> {
         if !self.opened {
             env.outputs.begin();
             self.reopen(env);
             return None;
         }
-        let mut watermark = None;
+        let mut mark = None;
         let first = self.ledger.as_ref().map(Ledger::next_sequence);
         let (room, pending) = (self.capacity(), self.pending());
         env.outputs.begin();
@@ -418,7 +418,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
             source: self.index,
             task: self.info.task,
         });
-        let mut out = SpoutCollector { sink, clock: env.clock, room, watermark: &mut watermark };
+        let mut out = SpoutCollector { sink, clock: env.clock, room, mark: &mut mark };
         let spout = &mut self.spout;
         self.run.calls += 1;
         match catch_unwind(AssertUnwindSafe(|| spout.next(&mut out))) {
@@ -436,7 +436,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
                 if env.outputs.appended > before {
                     self.untracked = (env.outputs.appended - before).saturating_sub(opened);
                 }
-                watermark.filter(|_| !failed)
+                mark.filter(|_| !failed)
             }
             Err(panic) => {
                 env.heads.anchors.truncate(heads);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use squall_engine::backoff::RestartPolicy;
 use squall_engine::ledger::FailureKind;
-use squall_types::Timestamp;
+use squall_types::Mark;
 
 use tokio::sync::watch;
 
@@ -38,7 +38,7 @@ enum Command<Id> {
 struct CallOutput<Id> {
     ids: Vec<Option<Id>>,
     emits: Emits,
-    watermark: Option<Timestamp>,
+    mark: Option<Mark>,
     outcome: Result<Next>,
     /// The call panicked: the thread has ended, and the lane starts another.
     panic: Option<Panic>,
@@ -203,8 +203,8 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
             self.rest = Some((made, row));
             return Ok(Next::More);
         }
-        if let Some(to) = made.watermark {
-            out.watermark(to);
+        if let Some(mark) = made.mark {
+            out.push_mark(mark);
         }
         match made.outcome {
             Ok(Next::Done) => Ok(Next::Done),
@@ -438,14 +438,10 @@ impl<S: Spout> Thread<S> {
     }
 
     fn call(&mut self, spout: &mut S) -> CallOutput<S::Id> {
-        let (mut ids, mut emits, mut watermark) = (Vec::new(), Emits::default(), None);
+        let (mut ids, mut emits, mut mark) = (Vec::new(), Emits::default(), None);
         let room = self.room.rows().min(self.link.lock().capacity.max(Room::default().rows()));
-        let mut out = SpoutCollector {
-            sink: Sink::Thread(&mut ids, &mut emits),
-            clock: &self.clock,
-            room,
-            watermark: &mut watermark,
-        };
+        let mut out =
+            SpoutCollector { sink: Sink::Thread(&mut ids, &mut emits), clock: &self.clock, room, mark: &mut mark };
         self.owner.metrics.set_thread_since(self.clock.now_ns());
         let caught = catch_unwind(AssertUnwindSafe(|| spout.next(&mut out)));
         self.owner.metrics.set_thread_since(0);
@@ -456,8 +452,8 @@ impl<S: Spout> Thread<S> {
             // What a failed call emitted is withdrawn.
             ids.clear();
             emits.clear();
-            watermark = None;
+            mark = None;
         }
-        CallOutput { ids, emits, watermark, outcome, panic }
+        CallOutput { ids, emits, mark, outcome, panic }
     }
 }

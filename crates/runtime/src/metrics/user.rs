@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use squall_types::{Spread, TaskId};
 
 use super::{Latency, LatencySnapshot};
+use crate::api::reporter::{FATAL_METRIC, HealthBoard, Report};
+use crate::api::{HealthReporter, TaskInfo};
 
 /// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
@@ -115,6 +117,7 @@ struct Registry {
 #[derive(Clone, Debug, Default)]
 pub struct UserMetrics {
     registry: Arc<Mutex<Registry>>,
+    health: Arc<HealthBoard>,
     lane: u16,
 }
 
@@ -134,6 +137,21 @@ pub struct UserSnapshot {
 }
 
 impl UserMetrics {
+    /// Creates empty metrics. `failed` is set when a task reports a fatal error.
+    pub(crate) fn new(failed: tokio::sync::watch::Sender<bool>) -> Self {
+        Self { health: Arc::new(HealthBoard::new(failed)), ..Self::default() }
+    }
+
+    /// Returns a new health reporter for a task.
+    pub(crate) fn health(&self, info: &TaskInfo) -> HealthReporter {
+        self.health.reporter(info.component.clone(), self.lane, info.task)
+    }
+
+    /// Returns the most severe current health report.
+    pub(crate) fn report(&self) -> Option<Report> {
+        self.health.worst()
+    }
+
     fn with<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
         f(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -150,7 +168,7 @@ impl UserMetrics {
 
     /// Returns a handle to the same metrics for the tasks of one lane.
     pub(crate) fn for_lane(&self, lane: u16) -> Self {
-        Self { registry: self.registry.clone(), lane }
+        Self { lane, ..self.clone() }
     }
 
     /// Returns a task's handle to the gauge with this name.
@@ -161,8 +179,9 @@ impl UserMetrics {
         })
     }
 
-    /// Withdraws the gauge values of a task that has left this lane, because its new slot reports them.
+    /// Withdraws the gauges and reports of a task that has left this lane, because its new slot reports them.
     pub(crate) fn retire(&self, task: TaskId) {
+        self.health.retire(self.lane, task);
         self.with(|r| {
             r.gauges.retain(|_, entry| {
                 if let Some(own) = entry.tasks.remove(&(self.lane, task)) {
@@ -197,6 +216,7 @@ impl UserMetrics {
                 .iter()
                 .map(|(name, text)| (name.clone(), text.get()))
                 .filter(|(_, it)| !it.is_empty())
+                .chain(self.health.first_fatal().map(|cause| (FATAL_METRIC.to_owned(), cause)))
                 .collect(),
         })
     }

@@ -6,7 +6,7 @@ use squall_engine::nearness::dealt_to;
 use squall_engine::shuffle::{Dealer, Load};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::Grouping;
-use squall_types::{Batch, KeyGroup, Mark, Route, TaskId, Timestamp, Value};
+use squall_types::{Batch, KeyGroup, Mark, Route, TaskId, Value};
 
 use super::buffers::Chosen;
 use super::router::Router;
@@ -235,7 +235,7 @@ impl Edge {
 
     /// Takes other ways. What is filled for targets that stay, stays; what is filled for others is dealt to where its tasks are now. Targets
     /// that are new are told the watermark.
-    pub fn reroute(&mut self, routing: &RoutingTable, width: usize, watermark: Option<Timestamp>, now_ns: u64) {
+    pub fn reroute(&mut self, routing: &RoutingTable, width: usize, watermark: Option<Mark>, now_ns: u64) {
         let is_lost = |target: &Target| target.held || target.inbox.is_left();
         for target in &mut self.targets {
             target.speaker = self.subscribed.speaker(&target.names, routing);
@@ -273,7 +273,7 @@ impl Edge {
         for (index, target) in left {
             self.redistribute(index, target.batch, &places, width, now_ns);
         }
-        let marked = watermark.filter(|_| !self.feedback).map(Mark::Watermark);
+        let marked = watermark.filter(|_| !self.feedback);
         for (target, _) in self.targets.iter_mut().zip(&fresh).filter(|(target, fresh)| **fresh && !target.held) {
             target.batch.mark = marked;
         }

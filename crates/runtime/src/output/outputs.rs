@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use squall_engine::edges::EdgeIds;
-use squall_types::{Anchor, EdgeId, IntoRow, Mark, RootId, RowWriter, Schema, TaskId, Timestamp, Value};
+use squall_types::{Anchor, EdgeId, IntoRow, Mark, RootId, RowWriter, Schema, TaskId, Value};
 
 use super::acks::AckOut;
 use super::buffers::Chosen;
@@ -15,6 +15,7 @@ use super::edge::Edge;
 use super::heads::{Heads, NO_HEAD};
 use super::routing::RoutingTable;
 use super::target::{Blocked, FlushPolicy};
+use crate::api::reject::Rejecter;
 use crate::api::{EmitError, RouteError, StreamHandle};
 use crate::tap::Tap;
 
@@ -205,8 +206,10 @@ pub struct Outputs {
     pub lead_nowhere: bool,
     /// Sees what is emitted.
     pub tap: Option<Arc<dyn Tap>>,
-    /// The watermark that was sent last: who is new among the receivers gets it first.
-    watermark: Option<Timestamp>,
+    /// Each task's rejecter and stream for bad records. Empty if the bolt does not declare that stream.
+    pub rejects: Vec<(Rejecter, StreamHandle)>,
+    /// The last watermark or idle mark. A new receiver gets it first.
+    watermark: Option<Mark>,
 }
 
 impl Outputs {
@@ -223,6 +226,7 @@ impl Outputs {
             error: None,
             lead_nowhere: false,
             tap: None,
+            rejects: Vec::new(),
             watermark: None,
         }
     }
@@ -538,8 +542,8 @@ impl Outputs {
 
     /// Puts a mark behind everything on every edge that marks cross. The caller has routed, and flushed what came before.
     pub fn mark(&mut self, mark: Mark) {
-        if let Mark::Watermark(to) = mark {
-            self.watermark = Some(to);
+        if let Mark::Watermark(_) | Mark::Idle(_) = mark {
+            self.watermark = Some(mark);
         }
         for stream in &mut self.streams {
             for edge in stream.edges.iter_mut().filter(|edge| !edge.feedback) {

@@ -7,6 +7,12 @@ use squall_types::{KeyGroup, TaskId, Value};
 
 /// A user-defined grouping that chooses the receiving tasks of each row.
 pub trait CustomGrouping: Send {
+    /// Called once before `prepare`. An instance routes the rows of all sending tasks on one core: `index` is the
+    /// zero-based index of the first of them, among the sending component's `tasks` tasks.
+    fn set_sender(&mut self, index: usize, tasks: usize) {
+        let _ = (index, tasks);
+    }
+
     /// Called once, with the tasks that rows can go to.
     fn prepare(&mut self, tasks: &[TaskId]) {
         let _ = tasks;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall_types::{Anchor, EdgeId, TaskId};
+use squall_types::{Anchor, EdgeId, TaskId, Timestamp};
 
 use super::heads::Heads;
 use crate::clock::Clock;
@@ -23,6 +23,12 @@ pub struct Run {
     pub node: u16,
     /// The current tuple's further roots, with the sums of their edges.
     pub more: Vec<Anchor>,
+    /// Whether the current call has an input tuple.
+    pub has_input: bool,
+    /// The reason for which the current call rejected its input tuple.
+    pub rejection: Option<String>,
+    /// The watermark of each node.
+    pub watermarks: Vec<Option<Timestamp>>,
     /// How many of its tuples each task, by node and place, keeps: tokens that haven't come back.
     kept: BTreeMap<(u16, u16), u64>,
     /// The spout tasks whose tuples the lane has begun to hold since it was last idle.
@@ -93,6 +99,9 @@ impl Run {
             began_ns: 0,
             node: 0,
             more: Vec::new(),
+            has_input: false,
+            rejection: None,
+            watermarks: Vec::new(),
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use squall_engine::edges::EdgeIds;
 use squall_engine::ledger::FailureKind;
 use squall_engine::replay::{ReplayId, ReplayPolicy, ReplayQueue, Verdict};
-use squall_types::{KeyGroup, OwnedTuple, Schema, TaskId, Value};
+use squall_types::{KeyGroup, Mark, OwnedTuple, Schema, TaskId, Value};
 
 pub use letter::{DeadLetter, Undelivered};
 
@@ -30,7 +30,8 @@ use inner::{Inner, caught};
 ///   abandoned. Rows without an ID are replayed too.
 /// - If the inner spout panics, that call's output is discarded and a new instance starts. Earlier rows stay buffered,
 ///   but the new instance gets no callbacks for them.
-/// - Watermarks are delayed until all earlier rows are acked or abandoned, so a replayed row is never late.
+/// - Watermarks and idle marks are delayed until all earlier rows are acked or abandoned, so a replayed row is never
+///   late.
 /// - When the topology drains or the task migrates, queued rows are replayed immediately. Rows still buffered at the
 ///   deadline become dead letters.
 /// - With at-most-once delivery, rows pass through unbuffered.
@@ -40,6 +41,8 @@ pub struct Replay<S: Spout> {
     inner: Inner<S>,
     queue: ReplayQueue<Kept<S::Id>>,
     held: HeldMarks,
+    /// The inner spout is idle, and its idle mark waits for the outstanding rows.
+    idle: bool,
     max_queued: usize,
     letters: Option<Box<dyn FnMut(DeadLetter) + Send>>,
     place: Option<Place>,
@@ -100,6 +103,7 @@ impl<S: Spout> Replay<S> {
             inner: Inner::new(make),
             queue: ReplayQueue::new(policy),
             held: HeldMarks::default(),
+            idle: false,
             max_queued: Self::MAX_QUEUED,
             letters: None,
             place: None,
@@ -157,12 +161,12 @@ impl<S: Spout> Replay<S> {
 
     /// Has the inner spout fill the batch.
     fn call_inner(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, ReplayId>) -> Result {
-        let mut watermark = None;
+        let mut mark = None;
         let (ids, emits) = (&mut self.ids, &mut self.emits);
         let (clock, room) = (out.clock, out.capacity());
         let outcome = self.inner.call(|spout| {
             let sink = Sink::Thread(ids, emits);
-            spout.next(&mut SpoutCollector { sink, clock, room, watermark: &mut watermark })
+            spout.next(&mut SpoutCollector { sink, clock, room, mark: &mut mark })
         });
         let next = match outcome.and_then(|outcome| outcome).and_then(|next| self.check().map(|()| next)) {
             Ok(next) => next,
@@ -177,7 +181,8 @@ impl<S: Spout> Replay<S> {
             }
         };
         self.keep(out);
-        if let Some(to) = watermark {
+        self.idle = mark.map_or(self.idle, |mark| matches!(mark, Mark::Idle(_)));
+        if let Some(to) = mark.and_then(Mark::watermark) {
             self.held.mark(to);
         }
         self.inner.due = match next {
@@ -253,7 +258,7 @@ impl<S: Spout> Replay<S> {
     /// A row is settled for good.
     fn settle(&mut self, epoch: u64) {
         self.held.settled(epoch);
-        if self.held.is_free() || self.inner.due == Due::Never && self.queue.outstanding() == 0 {
+        if self.held.is_free() || (self.idle || self.inner.due == Due::Never) && self.queue.outstanding() == 0 {
             self.call_me();
         }
     }
@@ -357,6 +362,9 @@ impl<S: Spout> Spout for Replay<S> {
         }
         if let Some(to) = self.held.take() {
             out.watermark(to);
+        }
+        if self.queue.outstanding() == 0 && std::mem::take(&mut self.idle) {
+            out.idle();
         }
         Ok(self.rest(now_ns))
     }

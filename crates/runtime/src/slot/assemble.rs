@@ -82,7 +82,7 @@ impl Assembler {
         Self {
             directory: topology.components().iter().enumerate().map(tasks_of).collect(),
             configs: configs.collect(),
-            user_metrics: topology.components().iter().map(|_| UserMetrics::default()).collect(),
+            user_metrics: topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect(),
             program: program.clone(),
             options: options.clone(),
             clock,
@@ -263,7 +263,7 @@ impl Assembler {
         let topology = &self.program.topology;
         let declared = &topology.component(component).inputs[input];
         let tasks: Arc<[TaskId]> = topology.tasks_of(component).iter().collect();
-        let router = self.router(source, component, declared, &tasks)?;
+        let router = self.router((source, sources[0]), component, declared, &tasks)?;
         let subscribed = Subscribed {
             component,
             input: number(input),
@@ -278,7 +278,13 @@ impl Assembler {
         Ok(Edge::new(router, subscribed, routing))
     }
 
-    fn router(&self, source: usize, component: usize, input: &Input, tasks: &[TaskId]) -> Result<Router, StartError> {
+    fn router(
+        &self,
+        (source, sender): (usize, TaskId),
+        component: usize,
+        input: &Input,
+        tasks: &[TaskId],
+    ) -> Result<Router, StartError> {
         let topology = &self.program.topology;
         let groups = || KeyGroups::new(topology.topology().key_groups, number(tasks.len()));
         let positions = |key: &squall_types::topology::Fields| {
@@ -300,6 +306,8 @@ impl Assembler {
                     name: name.to_string(),
                 })?;
                 let mut grouping = make();
+                let senders = topology.tasks_of(source);
+                grouping.set_sender(senders.position(sender).map_or(0, usize::from), usize::from(senders.count()));
                 grouping.prepare(tasks);
                 Router::Custom(grouping)
             }

@@ -461,6 +461,12 @@ impl Slot {
         self.at_rest().await;
     }
 
+    /// Returns once a component has reported a [fatal](crate::HealthReporter::fatal) error.
+    pub async fn failed(&self) {
+        // The slot owns the sender, so the wait cannot fail.
+        let _ = self.pool.control.failed.subscribe().wait_for(|failed| *failed).await;
+    }
+
     /// Waits until nothing is under way.
     async fn at_rest(&self) {
         at_rest(&self.pool.registry, self.peers.as_ref().map(|peers| &*peers.common)).await;

@@ -26,6 +26,8 @@ pub enum Kind {
     Ended = 7,
     /// Keyed state that is handed over.
     State = 8,
+    /// A batch of rows, after which its sender is idle.
+    Idle = 9,
 }
 
 /// What a frame is, by its first bytes.
@@ -47,6 +49,7 @@ pub fn kind(frame: &[u8]) -> Result<Kind, FrameError> {
         6 => Ok(Kind::Placement),
         7 => Ok(Kind::Ended),
         8 => Ok(Kind::State),
+        9 => Ok(Kind::Idle),
         other => Err(FrameError::Kind(other)),
     }
 }

@@ -10,6 +10,8 @@
 //!     further anchors: row u32, root u64, edge u64 each, by ascending row
 //!     task u16, key group u16, source u16 a row, if the flag says so
 //! ```
+//!
+//! A frame of kind 9 has the same layout, and marks its sender as idle after the rows and the optional watermark.
 
 use std::ops::Range;
 
@@ -144,16 +146,18 @@ impl<'a> Rows<'a> {
         self.more += more.len();
         let routes = batch.routes.get(rows.clone()).unwrap_or_default();
         routes.iter().for_each(|route| put_route(out, *route));
-        let (mark, number) = match batch.mark.filter(|_| self.done) {
-            // The last two are no other slot's business.
-            None | Some(Mark::Ended(_) | Mark::Left(_)) => (0, 0),
-            Some(Mark::Watermark(until)) => (WATERMARK, until.micros() as u64),
+        let mark = batch.mark.filter(|_| self.done);
+        let kind = if let Some(Mark::Idle(_)) = mark { Kind::Idle } else { Kind::Rows };
+        let (mark, number) = match mark {
+            // `Ended` and `Left` stay within a slot.
+            None | Some(Mark::Idle(None) | Mark::Ended(_) | Mark::Left(_)) => (0, 0),
+            Some(Mark::Watermark(until) | Mark::Idle(Some(until))) => (WATERMARK, until.micros() as u64),
             Some(Mark::Barrier(number)) => (BARRIER, number),
         };
         let flag = |is: bool, flag: u8| if is { flag } else { 0 };
         let flags = flag(!anchors.is_empty(), ANCHORS) | flag(!routes.is_empty(), ROUTES) | mark;
         let mut header = &mut out[begin..begin + HEADER];
-        header.put_slice(&[VERSION, Kind::Rows as u8, flags, 0]);
+        header.put_slice(&[VERSION, kind as u8, flags, 0]);
         [batch.input, batch.sender, batch.width, 0].into_iter().for_each(|it| header.put_u16_le(it));
         [rows.len(), more.len(), values].into_iter().for_each(|it| header.put_u32_le(it as u32));
         header.put_u64_le(number);
@@ -194,14 +198,19 @@ pub fn read_rows(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
 
 fn read_into(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
     let mut reader = Reader::new(frame);
-    header::expect(&mut reader, Kind::Rows)?;
+    let idle = header::kind(frame)? == Kind::Idle;
+    header::expect(&mut reader, if idle { Kind::Idle } else { Kind::Rows })?;
     let [flags, reserved] = reader.array()?;
     [batch.input, batch.sender, batch.width] = [reader.u16()?, reader.u16()?, reader.u16()?];
     if flags & !(ANCHORS | ROUTES | WATERMARK | BARRIER) != 0 || reserved != 0 || reader.u16()? != 0 {
         return Err(FrameError::Header);
     }
     let [rows, more, bytes] = [reader.u32()?, reader.u32()?, reader.u32()?].map(|count| count as usize);
-    batch.mark = mark(flags, reader.u64()?)?;
+    batch.mark = match mark(flags, reader.u64()?)? {
+        Some(Mark::Barrier(_)) if idle => return Err(FrameError::Header),
+        mark if idle => Some(Mark::Idle(mark.and_then(Mark::watermark))),
+        mark => mark,
+    };
     let values = within(rows, more, batch.width)?;
     let whole = frame.slice_ref(reader.bytes(bytes)?);
     let mut column = Reader::new(&whole);

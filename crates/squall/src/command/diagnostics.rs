@@ -64,6 +64,9 @@ impl CommandError {
 /// A problem that makes a finished run unsuccessful.
 #[derive(Debug, thiserror::Error)]
 pub enum RunProblem {
+    /// A component reported a fatal error.
+    #[error("{0}")]
+    Fatal(String),
     /// Tuples were still in flight.
     #[error("{}", in_flight(*left))]
     InFlight {
@@ -99,12 +102,17 @@ impl RunProblem {
         let hung = (!books.hung.is_empty()).then_some(Self::Hung { components });
         let given_up = (books.given_up > 0).then_some(Self::GivenUp { given_up: books.given_up });
         let outside = (calls > 0).then_some(Self::Outside { calls });
-        given_up.into_iter().chain(outside).chain(in_flight).chain(hung).collect()
+        match fatal(last) {
+            // Unfinished roots are a consequence of the fatal error.
+            Some(cause) => [Self::Fatal(cause)].into_iter().chain(hung).collect(),
+            None => given_up.into_iter().chain(outside).chain(in_flight).chain(hung).collect(),
+        }
     }
 
     /// Formats the error with its code and a suggested fix.
     pub fn report(&self) -> String {
         match self {
+            Self::Fatal(_) => report(Code::new(2702), self, "fix the cause and run the topology again"),
             Self::InFlight { .. } => {
                 let next = format!(
                     "increase the drain timeout (default {:?}) with --drain-timeout, if available; a replayable \
@@ -128,6 +136,14 @@ impl RunProblem {
             }
         }
     }
+}
+
+/// Describes the first component that reported a fatal error.
+pub fn fatal(last: &Snapshot) -> Option<String> {
+    last.components.iter().find_map(|component| {
+        let cause = component.user.texts.get(squall_runtime::FATAL_METRIC)?;
+        Some(format!("component {} failed: {cause}", component.id))
+    })
 }
 
 /// Counts failed tick and watermark calls.

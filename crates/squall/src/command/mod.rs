@@ -21,7 +21,7 @@ pub use slot::slot_main;
 
 use self::args::{Args, Level};
 use self::diagnostics::{CommandError, write_stderr};
-pub(crate) use self::diagnostics::{RunProblem, errors, outside};
+pub(crate) use self::diagnostics::{RunProblem, errors, fatal, outside};
 use self::table::Table;
 use crate::TopologyBuilder;
 use crate::run::{Outcome, Runner};

@@ -10,6 +10,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
 use super::stops::Stops;
 use super::{Cause, Outcome, Progress, RunError, Runner, Show};
+use crate::command::fatal;
+
+/// The longest drain after a fatal error, since the failed component may never ack its rows.
+const FATAL_DRAIN: Duration = Duration::from_secs(1);
 
 impl Runner<'_> {
     pub(super) async fn control(self) -> Result<Outcome, RunError> {
@@ -23,14 +27,16 @@ impl Runner<'_> {
         };
         let mut watch = Watch::new(slot.monitor(), topology.delivery, self.display);
         let cause = watch.during(run(&slot, &mut stops, self.run_for)).await;
-        tracing::info!(?cause, timeout = ?self.drain_timeout, "draining");
+        let failed = fatal(&slot.monitor().totals()).is_some();
+        let timeout = if failed { self.drain_timeout.min(FATAL_DRAIN) } else { self.drain_timeout };
+        tracing::info!(?cause, ?timeout, "draining");
         watch.draining = Some(Instant::now());
-        let drained = watch.during(drain(slot, &mut stops, self.drain_timeout)).await;
+        let drained = watch.during(drain(slot, &mut stops, timeout)).await;
         Ok(watch.outcome(cause, drained))
     }
 }
 
-/// Waits until the topology finishes, is stopped or reaches its time limit.
+/// Waits until the topology finishes, fails, is stopped or reaches its time limit.
 async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause {
     let time_up = async {
         match run_for {
@@ -41,6 +47,7 @@ async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause
     tokio::select! {
         biased;
         () = stops.next() => Cause::Stopped,
+        () = slot.failed() => Cause::Stopped,
         () = slot.ended() => Cause::Finished,
         () = time_up => Cause::TimeUp,
     }

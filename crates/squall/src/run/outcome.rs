@@ -8,7 +8,7 @@ use squall_runtime::DeliveryStats;
 use squall_runtime::metrics::Snapshot;
 use squall_types::topology::Delivery;
 
-use crate::command::{RunProblem, errors, outside};
+use crate::command::{RunProblem, errors, fatal, outside};
 
 /// The reason a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum Cause {
     Finished,
     /// The run reached its time limit.
     TimeUp,
-    /// A signal or a [`Stopper`](super::Stopper) stopped the run.
+    /// A signal, a [`Stopper`](super::Stopper) or a [fatal error](Outcome::fatal) stopped the run.
     Stopped,
 }
 
@@ -57,9 +57,15 @@ impl Outcome {
         errors.chain(RunProblem::of(&self.books, &self.last).iter().map(RunProblem::report)).collect()
     }
 
-    /// Returns `true` if the topology drained completely, no root was abandoned and no tick or watermark call failed.
+    /// Returns the [fatal error](crate::HealthReporter::fatal) that a component reported, with the component's name.
+    pub fn fatal(&self) -> Option<String> {
+        fatal(&self.last)
+    }
+
+    /// Returns `true` if the topology drained completely, no root was abandoned, no component reported a fatal error,
+    /// and no `tick`, `watermark`, `timer` or `flush` call failed.
     pub fn is_success(&self) -> bool {
-        self.is_drained() && self.books.given_up == 0 && outside(&self.last) == 0
+        self.is_drained() && self.books.given_up == 0 && outside(&self.last) == 0 && self.fatal().is_none()
     }
 }
 

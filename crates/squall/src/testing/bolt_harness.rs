@@ -7,7 +7,7 @@ use std::time::Duration;
 use squall_engine::groups::KeyGroups;
 use squall_engine::hash::key_hash;
 use squall_engine::ledger::Outcome;
-use squall_engine::state::StateKey;
+use squall_engine::state::{StateKey, TimeDomain};
 use squall_runtime::harness::BoltDriver;
 use squall_runtime::metrics::UserSnapshot;
 use squall_runtime::{Bolt, Declarer, Failure, Fencing, TaskInfo};
@@ -60,7 +60,7 @@ impl Executed {
     }
 }
 
-/// The result of a tick, a watermark or a restart.
+/// The result of a call without an input row, or of a restart.
 #[derive(Clone, Debug)]
 pub struct Reacted {
     /// The rows that the bolt emitted.
@@ -187,6 +187,8 @@ impl BoltHarness {
     fn info(&self) -> TaskInfo {
         let mut streams = Declarer::new();
         (self.make)().declare(&mut streams);
+        let mut config = streams.settings();
+        config.extend(self.config.clone());
         let (streams, keeps) = streams.into_parts();
         let component = ComponentId::from("bolt");
         let keying = self.keying(&component);
@@ -197,7 +199,7 @@ impl BoltHarness {
             task: TASK,
             index: 0,
             tasks: 1,
-            config: Arc::new(self.config.clone()),
+            config: Arc::new(config),
             streams: streams.into(),
             keeps: keeps.into(),
             tracked: true,
@@ -324,7 +326,26 @@ impl BoltHarness {
         self.react(BoltDriver::tick)
     }
 
-    /// Advances the watermark. [`Timestamp::MAX`] marks the end of input.
+    /// Calls the bolt's `flush`.
+    ///
+    /// # Panics
+    /// Panics if `prepare` fails.
+    #[track_caller]
+    pub fn flush(&mut self) -> Reacted {
+        self.react(BoltDriver::flush)
+    }
+
+    /// Fires the timers that are due by the current watermark or clock. Call it after [`advance`](Self::advance).
+    ///
+    /// # Panics
+    /// Panics if `prepare` fails.
+    #[track_caller]
+    pub fn fire_timers(&mut self) -> Reacted {
+        self.react(|bolt| [TimeDomain::Event, TimeDomain::Processing].into_iter().for_each(|it| bolt.fire_timers(it)))
+    }
+
+    /// Advances the watermark: calls `flush`, fires the event-time timers that are due, and calls `watermark`.
+    /// [`Timestamp::MAX`] marks the end of input.
     ///
     /// # Panics
     /// Panics if `prepare` fails.

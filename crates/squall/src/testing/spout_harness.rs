@@ -178,6 +178,11 @@ impl<S: Spout> SpoutHarness<S> {
         self.time.advance(by);
     }
 
+    /// Returns `true` if the spout has marked itself as idle since its last watermark.
+    pub fn is_idle(&self) -> bool {
+        self.driver.is_idle()
+    }
+
     /// Returns the simulated time.
     pub fn now(&self) -> Timestamp {
         self.time.inside(|| self.time.clock.now())

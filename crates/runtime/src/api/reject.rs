@@ -1,0 +1,133 @@
+//! Rejected records: the `rejected` stream and the policy that decides what happens to bad data.
+
+use std::fmt::Write as _;
+
+use serde::{Deserialize, Serialize};
+use squall_types::{Column, ComponentId, DataType, Value};
+
+use super::{HealthReporter, StreamHandle, TaskInfo};
+use crate::metrics::{Counter, UserMetrics};
+
+/// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
+pub const REJECTED: &str = "rejected";
+
+/// The fields of the [`REJECTED`] stream.
+pub(crate) const FIELDS: [&str; 3] = ["record", "position", "reason"];
+/// The setting that holds a bolt's [`OnError`] policy.
+pub(crate) const ON_ERROR: &str = "squall.on_error";
+/// The number of bad records that each component logs in one slot.
+const LOGGED: u64 = 5;
+
+/// Returns the columns of every [`REJECTED`] stream: `record` (the row as JSON, or the input bytes with invalid UTF-8
+/// escaped as `\xNN`), `position` and `reason`. All three are text.
+pub fn rejected_columns() -> Vec<Column> {
+    FIELDS.map(|name| Column::new(name, DataType::Text)).into()
+}
+
+/// The action that a component takes on a bad record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum OnError {
+    /// Count the record as `rejected`, and emit it on the [`REJECTED`] stream.
+    #[default]
+    Reject,
+    /// Count the record as `skipped`, and drop it.
+    Skip,
+    /// Report a [fatal](HealthReporter::fatal) error, and do not ack the record.
+    Fail,
+}
+
+/// Counts, logs and reports one task's bad records.
+#[derive(Clone, Debug)]
+pub(crate) struct Rejecter {
+    component: ComponentId,
+    on_error: OnError,
+    count: Counter,
+    health: HealthReporter,
+}
+
+impl Rejecter {
+    /// Creates a rejecter and registers its counter.
+    pub fn new(info: &TaskInfo, metrics: &UserMetrics, on_error: OnError) -> Self {
+        Self {
+            component: info.component.clone(),
+            on_error,
+            count: metrics.counter(if on_error == OnError::Skip { "skipped" } else { "rejected" }),
+            health: metrics.health(info),
+        }
+    }
+
+    /// Returns the rejecter and stream of a bolt that declares the [`REJECTED`] stream.
+    ///
+    /// # Errors
+    /// Fails if the bolt's policy setting is invalid.
+    pub fn of_bolt(info: &TaskInfo, metrics: &UserMetrics) -> super::Result<Option<(Self, StreamHandle)>> {
+        let stream = info.streams.iter().position(|it| it.id.as_str() == REJECTED && it.fields.iter().eq(FIELDS));
+        let Some(stream) = stream else { return Ok(None) };
+        let on_error = info.config.get(ON_ERROR).map(OnError::deserialize).transpose();
+        let on_error = on_error.map_err(|error| format!("setting {ON_ERROR:?} is invalid: {error}"))?;
+        Ok(Some((Self::new(info, metrics, on_error.unwrap_or_default()), StreamHandle::new(stream))))
+    }
+
+    /// Records a bad record and returns the policy. The caller then emits, drops or fails the record.
+    pub fn record(&self, position: &str, reason: &str) -> OnError {
+        if self.on_error == OnError::Fail {
+            self.health.fatal(&format!("bad record at {position}: {reason}"));
+            return OnError::Fail;
+        }
+        self.count.increment();
+        let count = self.count.get();
+        if count <= LOGGED {
+            let verb = if self.on_error == OnError::Skip { "skipped" } else { "rejected" };
+            let more = if count == LOGGED { "; further ones are only counted" } else { "" };
+            tracing::warn!(component = %self.component, position, reason, "{verb} a record{more}");
+        }
+        self.on_error
+    }
+}
+
+/// Formats a row as a JSON object, with its fields in order.
+pub(crate) fn row_json<'a>(fields: impl IntoIterator<Item = &'a str>, values: &[Value]) -> String {
+    let members = fields.into_iter().zip(values).map(|(name, value)| {
+        let json = match value {
+            Value::Timestamp(at) => serde_json::to_string(&at.to_string()),
+            Value::Bytes(bytes) => serde_json::to_string(&escape_record(bytes)),
+            other => serde_json::to_string(other),
+        };
+        // Only a value that is nested too deeply fails to serialize.
+        let json = json.unwrap_or_else(|error| serde_json::Value::from(format!("<{error}>")).to_string());
+        format!("{}:{json}", serde_json::Value::from(name))
+    });
+    format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+}
+
+/// Converts input bytes to text, escaping invalid UTF-8 as `\xNN`.
+pub(crate) fn escape_record(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        for byte in chunk.invalid() {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_row_becomes_plain_json_in_field_order() {
+        let values = [Value::from("a\"b"), Timestamp::from_micros(0).into(), Value::Null];
+        assert_eq!(row_json(["z", "at", "n"], &values), r#"{"z":"a\"b","at":"1970-01-01T00:00:00Z","n":null}"#);
+    }
+
+    #[test]
+    fn invalid_utf8_is_escaped() {
+        assert_eq!(escape_record(b"caf\xe9 \xc3\xa9"), "caf\\xe9 é");
+    }
+}

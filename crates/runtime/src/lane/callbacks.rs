@@ -1,0 +1,129 @@
+//! The calls that a node makes without an input row: ticks, watermarks, timers and flushes.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use squall_engine::state::TimeDomain;
+use squall_types::{KeyGroup, Timestamp};
+
+use super::node::{Node, TaskCell};
+use crate::api::{Bolt, Collector, Failure, Row};
+use crate::output::acks::AckOut;
+use crate::output::outputs::Outputs;
+use crate::output::run::Run;
+
+/// The most timers that fire before the lane sends their output and may yield its core.
+const TIMERS_PER_STEP: usize = 64;
+
+impl Node {
+    /// Calls every task's `tick`.
+    pub fn tick(&mut self, run: &mut Run, acks: &mut AckOut) {
+        let chained_rows = |outputs: &Outputs| -> u32 {
+            outputs.streams.iter().filter(|stream| !stream.chained.is_empty()).map(|stream| stream.rows).sum()
+        };
+        let before = chained_rows(&self.outputs);
+        self.call_all(run, acks, Bolt::tick);
+        self.tick_emitted = chained_rows(&self.outputs) > before;
+    }
+
+    /// Calls every task's `watermark`.
+    pub fn watermark(&mut self, to: Timestamp, run: &mut Run, acks: &mut AckOut) {
+        self.call_all(run, acks, |bolt, out| bolt.watermark(to, out));
+    }
+
+    /// Calls `flush` on the running tasks. Returns `true` if any emitted a row.
+    ///
+    /// This runs whenever the lane goes idle, so it reads the clock once and not per task.
+    pub fn flush_bolts(&mut self, run: &mut Run, acks: &mut AckOut) -> bool {
+        if self.tasks.is_empty() {
+            return false;
+        }
+        self.flushes = self.flushes.map(|flushes| flushes + 1);
+        let before = self.outputs.appended;
+        self.metrics.run_begins(run.began_ns);
+        for task in 0..self.tasks.len() {
+            if self.tasks[task].is_running() {
+                self.call(task, KeyGroup::NONE, run, acks, Bolt::flush);
+            }
+        }
+        self.metrics.run_ends(run.clock.now_ns());
+        self.outputs.appended > before
+    }
+
+    /// Returns the time of the earliest timer in a domain.
+    pub fn next_timer(&mut self, domain: TimeDomain) -> Option<Timestamp> {
+        // All tasks run the same code, so one tells whether the bolt uses timers.
+        if !self.tasks.first().is_some_and(|cell| cell.state().has_timers()) {
+            return None;
+        }
+        self.tasks.iter_mut().filter_map(|cell| cell.state_mut().next_timer(domain)).min()
+    }
+
+    /// Fires timers up to `until`, each task's in time order. Stops early after a full batch of output or
+    /// [`TIMERS_PER_STEP`] timers.
+    pub fn fire_timers(&mut self, domain: TimeDomain, until: Timestamp, run: &mut Run, acks: &mut AckOut) {
+        self.metrics.run_begins(run.began_ns);
+        let mut budget = TIMERS_PER_STEP;
+        // Tasks take turns at going first, so that one with endless timers does not starve the others.
+        self.timer_turn = (self.timer_turn + 1) % self.tasks.len().max(1);
+        for task in (self.timer_turn..self.tasks.len()).chain(0..self.timer_turn) {
+            while budget > 0
+                && self.tasks[task].is_running()
+                && let Some(timer) = self.tasks[task].state_mut().pop_timer(domain, until)
+            {
+                self.call(task, timer.group(), run, acks, |bolt, out| bolt.timer(&timer.view(), out));
+                budget = if self.outputs.is_full() { 0 } else { budget - 1 };
+            }
+        }
+        self.metrics.run_ends(run.clock.now_ns());
+    }
+
+    fn call_all(
+        &mut self,
+        run: &mut Run,
+        acks: &mut AckOut,
+        call: impl Fn(&mut dyn Bolt, &mut Collector<'_>) -> Result<(), Failure>,
+    ) {
+        for task in 0..self.tasks.len() {
+            if !self.tasks[task].is_gone() {
+                self.metrics.run_begins(run.clock.now_ns());
+                self.call(task, KeyGroup::NONE, run, acks, &call);
+                self.metrics.run_ends(run.clock.now_ns());
+            }
+        }
+    }
+
+    /// Calls one task with `group` as its current key group. Discards the output if the call fails.
+    fn call(
+        &mut self,
+        task: usize,
+        group: KeyGroup,
+        run: &mut Run,
+        acks: &mut AckOut,
+        call: impl FnOnce(&mut dyn Bolt, &mut Collector<'_>) -> Result<(), Failure>,
+    ) {
+        (run.node, run.has_input) = (self.index, false);
+        run.more.clear();
+        self.outputs.begin();
+        let before = self.outputs.appended;
+        let row = Row { group, ..Row::none(u16::try_from(task).expect("tasks fit u16")) };
+        let TaskCell { bolt, state, .. } = &mut self.tasks[task];
+        let mut collector = Collector { outputs: &mut self.outputs, state, run, row };
+        match catch_unwind(AssertUnwindSafe(|| call(&mut **bolt, &mut collector))) {
+            Ok(result) => {
+                let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
+                let Some(failure) = result.err().or(emitted) else {
+                    self.tasks[task].run.emitted += (self.outputs.appended - before) as u64;
+                    return;
+                };
+                self.outputs.withdraw(acks);
+                self.record_error(task, &failure, false);
+            }
+            Err(panic) => {
+                self.outputs.withdraw(acks);
+                // A delayed restart is completed by the next run.
+                let _ = self.panicked(task, &crate::panics::take_failure(&*panic), &run.clock);
+            }
+        }
+        self.metrics.tasks()[task].errors.outside += 1;
+    }
+}
