@@ -1,1 +1,26 @@
 //! Decoders and encoders for JSON, CSV, text lines and bytes.
+//!
+//! A [`Reader`] cuts a file or stream into [`Chunk`]s of whole records. A [`Decoder`] turns a chunk, or one broker
+//! message, into typed rows. The [`pool`] decodes chunks on all cores and returns the results in order. An
+//! [`Encoder`] turns rows back into bytes.
+
+mod convert;
+mod decode;
+mod encode;
+mod error;
+mod fields;
+mod infer;
+mod options;
+pub mod pool;
+mod read;
+mod size;
+
+pub use convert::{parse_json, parse_text, parse_timestamp};
+pub use decode::{Decoder, Filter, Output, Pushdown};
+pub use encode::{Encoder, write_json};
+pub use error::{EncodeError, FormatError, ReadError};
+pub use fields::{Field, FieldType, Fields, TimeUnit};
+pub use infer::{Sample, infer};
+pub use options::{DecodeOptions, EncodeOptions, Format};
+pub use read::{Chunk, Cursor, Reader, Step, read_all};
+pub use size::Size;

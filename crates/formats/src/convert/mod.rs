@@ -1,0 +1,226 @@
+//! Converts one CSV cell or JSON value to a typed [`Value`].
+
+pub(crate) mod number;
+pub(crate) mod time;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use jiff::tz::TimeZone;
+use jiter::{Jiter, JiterError, Peek};
+use squall::{DataType, Str, Timestamp, Value};
+use squall_types::MAX_DEPTH;
+
+use crate::TimeUnit;
+use crate::error::quote;
+
+/// Parses a timestamp in any unambiguous form. A time without a zone is UTC.
+///
+/// # Errors
+/// Returns the reason if `text` is invalid or ambiguous.
+pub fn parse_timestamp(text: &str) -> Result<Timestamp, String> {
+    Converter::new(DataType::Timestamp).timestamp(text.trim())
+}
+
+/// Parses text as a value of `data_type`, as a quoted JSON string would be parsed.
+///
+/// # Errors
+/// Returns the reason if `text` is not such a value.
+pub fn parse_text(text: &str, data_type: DataType) -> Result<Value, String> {
+    Converter::new(data_type).text(text)
+}
+
+/// Parses one JSON value as a value of `data_type`.
+///
+/// # Errors
+/// Returns the reason if `json` is invalid or not such a value.
+pub fn parse_json(json: &str, data_type: DataType) -> Result<Value, String> {
+    let value = tree(json)?;
+    if data_type == DataType::Json { Ok(value) } else { Converter::new(data_type).json(json.trim(), true) }
+}
+
+/// The type of one field and the options that affect its conversion.
+#[derive(Clone, Debug)]
+pub(crate) struct Converter {
+    pub data_type: DataType,
+    pub format: Option<String>,
+    pub unit: Option<TimeUnit>,
+    pub zone: Option<TimeZone>,
+    pub decimal: Option<char>,
+    pub null_values: Vec<String>,
+}
+
+impl Converter {
+    pub fn new(data_type: DataType) -> Self {
+        Self { data_type, format: None, unit: None, zone: None, decimal: None, null_values: Vec::new() }
+    }
+
+    /// Converts a CSV cell, a line, or the content of a JSON string.
+    #[inline]
+    pub fn text(&self, text: &str) -> Result<Value, String> {
+        if self.null_values.is_empty() {
+            match self.data_type {
+                DataType::Text => return Ok(Value::Str(Str::new(text))),
+                DataType::Timestamp if self.format.is_none() => {
+                    if let Some(time) = time::common(text, self.zone.as_ref()) {
+                        return Ok(Value::Timestamp(time));
+                    }
+                }
+                _ => {}
+            }
+        }
+        self.other_text(text)
+    }
+
+    fn other_text(&self, text: &str) -> Result<Value, String> {
+        let trimmed = text.trim();
+        if self.null_values.iter().any(|null| null == trimmed) {
+            return Ok(Value::Null);
+        }
+        match self.data_type {
+            DataType::Text => Ok(Value::Str(Str::new(text))),
+            DataType::Bytes => match BASE64_STANDARD.decode(trimmed) {
+                Ok(bytes) => Ok(Value::Bytes(bytes.into())),
+                Err(_) => Err(format!("{} is not base64; declare the field as text", quote(text))),
+            },
+            _ if trimmed.is_empty() || trimmed.eq_ignore_ascii_case("null") => Ok(Value::Null),
+            DataType::Bool => boolean(trimmed).map(Value::Bool),
+            DataType::Int => number::int(trimmed, self.decimal).map(Value::Int),
+            DataType::Float => number::float(trimmed, self.decimal).map(Value::Float),
+            DataType::Timestamp => self.timestamp(trimmed).map(Value::Timestamp),
+            _ => self.checked_tree(trimmed),
+        }
+    }
+
+    /// Converts the text of a valid JSON value. `escapes` is `false` if the text is known to have no backslash.
+    #[inline]
+    pub fn json(&self, json: &str, escapes: bool) -> Result<Value, String> {
+        match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(text) if self.data_type != DataType::Json && !(escapes && text.contains('\\')) => self.text(text),
+            _ => self.other_json(json),
+        }
+    }
+
+    fn other_json(&self, json: &str) -> Result<Value, String> {
+        match (self.data_type, json.as_bytes().first()) {
+            (_, None | Some(b'n')) => Ok(Value::Null),
+            (DataType::Json | DataType::TextList, _) => self.checked_tree(json),
+            (_, Some(b'"')) => self.text(Jiter::new(json.as_bytes()).next_str().map_err(|error| invalid(&error))?),
+            (expected, Some(b'{' | b'[')) => Err(format!(
+                "expected {expected}, found {}; declare the field as json, or set its `path` to a value inside",
+                quote(json)
+            )),
+            (DataType::Bytes, _) => Err(format!("expected a base64 string, found {}", quote(json))),
+            (DataType::Int, _) => number::int(json, None).map(Value::Int),
+            (DataType::Float, _) => number::float(json, None).map(Value::Float),
+            _ => self.text(json),
+        }
+    }
+
+    fn checked_tree(&self, json: &str) -> Result<Value, String> {
+        let value = tree(json)?;
+        let is_text = |item: &Value| item.is_null() || item.as_str().is_some();
+        if self.data_type == DataType::Json || value.as_list().is_some_and(|items| items.iter().all(is_text)) {
+            Ok(value)
+        } else {
+            Err(format!("expected {}, found {}", self.data_type, quote(json)))
+        }
+    }
+
+    fn timestamp(&self, text: &str) -> Result<Timestamp, String> {
+        let zone = self.zone.as_ref();
+        match &self.format {
+            Some(format) => time::with_format(text, format, zone).or_else(|error| {
+                let number = self.unit.and_then(|unit| time::epoch(text, Some(unit)));
+                number.unwrap_or_else(|| Err(format!("{} does not match `format` {format:?}: {error}", quote(text))))
+            }),
+            None => time::epoch(text, self.unit).unwrap_or_else(|| time::any(text, zone)),
+        }
+    }
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    let is_one_of = |words: [&str; 6]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+    if is_one_of(["true", "t", "yes", "y", "on", "1"]) {
+        Ok(true)
+    } else if is_one_of(["false", "f", "no", "n", "off", "0"]) {
+        Ok(false)
+    } else {
+        Err(format!("{} is not true or false; declare the field as text, or list it in `null_values`", quote(text)))
+    }
+}
+
+/// A reason why JSON cannot be read.
+pub(crate) enum JsonError {
+    Syntax(JiterError),
+    TooDeep,
+    Other(String),
+}
+
+impl From<JiterError> for JsonError {
+    fn from(error: JiterError) -> Self {
+        Self::Syntax(error)
+    }
+}
+
+impl From<JsonError> for String {
+    fn from(error: JsonError) -> Self {
+        match error {
+            JsonError::Syntax(error) => invalid(&error),
+            JsonError::TooDeep => format!("the JSON is nested more than {MAX_DEPTH} levels deep"),
+            JsonError::Other(reason) => reason,
+        }
+    }
+}
+
+fn invalid(error: &JiterError) -> String {
+    format!("invalid JSON at byte {}: {}", error.index + 1, error.error_type)
+}
+
+fn tree(json: &str) -> Result<Value, JsonError> {
+    let mut parser = Jiter::new(json.as_bytes());
+    let peek = parser.peek()?;
+    let value = subtree(&mut parser, peek, MAX_DEPTH)?;
+    parser.finish()?;
+    Ok(value)
+}
+
+fn subtree(parser: &mut Jiter<'_>, peek: Peek, depth: usize) -> Result<Value, JsonError> {
+    let depth = depth.checked_sub(1).ok_or(JsonError::TooDeep)?;
+    Ok(match peek {
+        Peek::Null => parser.known_null().map(|()| Value::Null)?,
+        Peek::True | Peek::False => Value::Bool(parser.known_bool(peek)?),
+        Peek::String => Value::Str(Str::new(parser.known_str()?)),
+        Peek::Array => {
+            let mut items = Vec::new();
+            let mut next = parser.known_array()?;
+            while let Some(peek) = next {
+                items.push(subtree(parser, peek, depth)?);
+                next = parser.array_step()?;
+            }
+            Value::List(items.into())
+        }
+        Peek::Object => {
+            let mut entries = BTreeMap::new();
+            let mut next = parser.known_object()?.map(Str::new);
+            while let Some(key) = next {
+                let peek = parser.peek()?;
+                entries.insert(key, subtree(parser, peek, depth)?);
+                next = parser.next_key()?.map(Str::new);
+            }
+            Value::Map(Arc::new(entries))
+        }
+        _ => {
+            let start = parser.current_index();
+            parser.known_skip(peek)?;
+            let text = String::from_utf8_lossy(parser.slice_to_current(start));
+            if text.contains(['.', 'e', 'E']) {
+                Value::Float(number::float(&text, None).map_err(JsonError::Other)?)
+            } else {
+                // An integer beyond 64 bits becomes text, so that no digit is lost.
+                text.parse().map_or_else(|_| Value::Str(Str::new(&text)), Value::Int)
+            }
+        }
+    })
+}

@@ -1,0 +1,79 @@
+//! Parses numbers written as text.
+
+use std::borrow::Cow;
+
+use crate::error::quote;
+
+/// The largest magnitude below which every integer is exact as a float.
+const EXACT: f64 = 9_007_199_254_740_992.0;
+
+/// Parses an integer. `3.0` and `1e3` are accepted, but nothing is rounded.
+#[inline]
+pub(crate) fn int(text: &str, decimal: Option<char>) -> Result<i64, String> {
+    text.parse().or_else(|_| unusual_int(text, decimal))
+}
+
+#[cold]
+fn unusual_int(text: &str, decimal: Option<char>) -> Result<i64, String> {
+    let plain = plain(text, decimal)?;
+    let whole = match plain.split_once('.') {
+        Some((whole, fraction)) if fraction.bytes().all(|digit| digit == b'0') => whole,
+        _ => &plain,
+    };
+    match (whole.parse(), plain.parse::<f64>()) {
+        (Ok(number), _) => Ok(number),
+        (_, Ok(number)) if number.abs() >= EXACT => {
+            Err(format!("{} cannot be held exactly as an int; declare the field as text or float", quote(text)))
+        }
+        (_, Ok(number)) if number.fract() == 0.0 && plain.contains(['e', 'E']) => Ok(number as i64),
+        (_, Ok(_)) => Err(format!("{} is not a whole number; declare the field as float", quote(text))),
+        _ => Err(not_a_number(text)),
+    }
+}
+
+/// Parses a float. Infinity is accepted only if it is spelled out.
+#[inline]
+pub(crate) fn float(text: &str, decimal: Option<char>) -> Result<f64, String> {
+    let number = match text.parse::<f64>() {
+        Ok(number) if decimal != Some(',') => number,
+        _ => plain(text, decimal)?.parse().map_err(|_| not_a_number(text))?,
+    };
+    if number.is_infinite() && text.contains(|c: char| c.is_ascii_digit()) {
+        return Err(format!("{} is too large for a float; declare the field as text", quote(text)));
+    }
+    Ok(number)
+}
+
+fn not_a_number(text: &str) -> String {
+    format!("{} is not a number; declare the field as text, or list the value in `null_values`", quote(text))
+}
+
+fn is_group_separator(c: char) -> bool {
+    matches!(c, ',' | '.' | ' ' | '\'' | '\u{2019}' | '\u{a0}' | '\u{202f}')
+}
+
+/// Removes thousands separators and makes the decimal separator a point.
+fn plain(text: &str, decimal: Option<char>) -> Result<Cow<'_, str>, String> {
+    let (sign, digits) = match text.strip_prefix(['-', '\u{2212}']) {
+        Some(digits) => ("-", digits),
+        None => ("", text.strip_prefix('+').unwrap_or(text)),
+    };
+    if !digits.chars().all(|c| c.is_ascii_digit() || is_group_separator(c) || "eE+-".contains(c)) {
+        return Ok(text.into());
+    }
+    if decimal.is_none() && (digits.contains(',') || digits.matches('.').count() > 1) {
+        return Err(format!("{} is ambiguous; set `decimal_separator` to \".\" or \",\"", quote(text)));
+    }
+    let decimal = decimal.unwrap_or('.');
+    let (whole, fraction) = digits.split_once(decimal).map_or((digits, None), |(a, b)| (a, Some(b)));
+    let groups: Vec<&str> = whole.split(is_group_separator).collect();
+    if let [first, middle @ .., last] = groups.as_slice() {
+        // Groups of two are the Indian convention.
+        let regular = (1..=3).contains(&first.len()) && middle.iter().all(|group| matches!(group.len(), 2 | 3));
+        if !regular || last.len() != 3 || first.starts_with('0') {
+            return Err(format!("{} is not a number with `decimal_separator = \"{decimal}\"`", quote(text)));
+        }
+    }
+    let whole = groups.concat();
+    Ok(fraction.map_or_else(|| format!("{sign}{whole}"), |fraction| format!("{sign}{whole}.{fraction}")).into())
+}

@@ -1,0 +1,171 @@
+//! Parses timestamps written as text or as epoch numbers.
+
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::strtime::{self, BrokenDownTime};
+use jiff::fmt::{rfc2822, temporal};
+use jiff::tz::{Offset, TimeZone};
+use squall::Timestamp;
+
+use crate::TimeUnit;
+use crate::error::quote;
+
+/// Unambiguous forms besides ISO 8601 and RFC 2822: Twitter, web server logs, and year-first or named-month dates.
+const FORMATS: [&str; 12] = [
+    "%a %b %d %H:%M:%S %z %Y",
+    "%d/%b/%Y:%H:%M:%S %z",
+    "%Y/%m/%d %H:%M:%S%.f",
+    "%Y/%m/%d %H:%M",
+    "%Y/%m/%d",
+    "%Y-%m-%d %H:%M:%S%.f",
+    "%Y-%m-%d %H:%M",
+    "%d %b %Y %H:%M:%S%.f",
+    "%d %b %Y",
+    "%d-%b-%Y",
+    "%b %d, %Y",
+    "%B %d, %Y",
+];
+
+/// Parses the `timezone` option.
+pub(crate) fn zone(name: &str) -> Result<TimeZone, String> {
+    temporal::DateTimeParser::new().parse_time_zone(name).map_err(|_| {
+        format!(
+            "unknown time zone {}; use a name such as \"Europe/Paris\" or an offset such as \"+02:00\"",
+            quote(name)
+        )
+    })
+}
+
+/// Checks that `format` is valid and includes a whole date.
+pub(crate) fn check_format(format: &str) -> Result<(), String> {
+    let example = jiff::Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
+    let text = strtime::format(format, &example).map_err(|error| error.to_string())?;
+    with_format(&text, format, None).map(drop)
+}
+
+/// Parses `text` with a `strptime` format.
+pub(crate) fn with_format(text: &str, format: &str, zone: Option<&TimeZone>) -> Result<Timestamp, String> {
+    let resolve_parts = |parts: BrokenDownTime| match (parts.timestamp(), parts.iana_time_zone()) {
+        (Some(instant), _) => Ok(micros(instant)),
+        (None, Some(name)) => resolve(parts.to_datetime()?, parts.offset(), Some(&TimeZone::get(name)?)),
+        (None, None) => resolve(parts.to_datetime()?, parts.offset(), zone),
+    };
+    strtime::parse(format, text).and_then(resolve_parts).map_err(|error| error.to_string())
+}
+
+#[inline]
+fn micros(instant: jiff::Timestamp) -> Timestamp {
+    Timestamp::from_micros(instant.as_microsecond())
+}
+
+#[inline]
+fn resolve(time: DateTime, offset: Option<Offset>, zone: Option<&TimeZone>) -> Result<Timestamp, jiff::Error> {
+    match (offset, zone) {
+        (None, Some(zone)) => zone.to_timestamp(time),
+        _ => offset.unwrap_or(Offset::UTC).to_timestamp(time),
+    }
+    .map(micros)
+}
+
+/// Parses the most common form, `2026-01-31T12:00:00.123Z`, in which the fraction and the `Z` are optional.
+#[inline]
+pub(crate) fn common(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
+    let (head, mut rest) = text.as_bytes().split_first_chunk::<19>()?;
+    if [head[4], head[7], head[13], head[16]] != *b"--::" || !matches!(head[10], b'T' | b' ') {
+        return None;
+    }
+    let two = |at: usize| {
+        let (tens, ones) = (head[at].wrapping_sub(b'0'), head[at + 1].wrapping_sub(b'0'));
+        (tens < 10 && ones < 10).then(|| (tens * 10 + ones) as i8)
+    };
+    let mut nanos = 0;
+    if let [b'.', b'0'..=b'9', ..] = rest {
+        rest = &rest[1..];
+        let mut unit = 100_000_000;
+        while let [digit @ b'0'..=b'9', tail @ ..] = rest {
+            nanos += i32::from(digit - b'0') * unit;
+            unit /= 10;
+            rest = tail;
+        }
+    }
+    let offset = match rest {
+        b"Z" | b"+00:00" => Some(Offset::UTC),
+        b"" => None,
+        _ => return None,
+    };
+    let year = i16::from(two(0)?) * 100 + i16::from(two(2)?);
+    let time = DateTime::new(year, two(5)?, two(8)?, two(11)?, two(14)?, two(17)?, nanos).ok()?;
+    resolve(time, offset, zone).ok()
+}
+
+/// Parses every unambiguous form.
+pub(crate) fn any(text: &str, zone: Option<&TimeZone>) -> Result<Timestamp, String> {
+    if let Some(time) = iso(text, zone) {
+        return Ok(time);
+    }
+    if let Some(local) = text.strip_suffix(" UTC").or(text.strip_suffix(" GMT")).or(text.strip_suffix(" Z"))
+        && let Some(time) = iso(local, None)
+    {
+        return Ok(time);
+    }
+    if let Some((local, offset)) = text.rsplit_once(' ')
+        && offset.starts_with(['+', '-'])
+        && let Some(time) = iso(&format!("{local}{offset}"), zone)
+    {
+        return Ok(time);
+    }
+    // RFC 2822 reads an unknown zone name, such as CET, as UTC.
+    let named = text.rsplit(' ').next().filter(|word| word.bytes().all(|byte| byte.is_ascii_alphabetic()));
+    let known = ["GMT", "UT", "UTC", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
+    if named.is_none_or(|name| known.contains(&name))
+        && let Ok(instant) = rfc2822::DateTimeParser::new().parse_timestamp(text)
+    {
+        return Ok(micros(instant));
+    }
+    // `%Y` also matches short years, which would read 03/04/26 as a date in the year 3.
+    let has_year = text.split(|c: char| !c.is_ascii_digit()).any(|number| number.len() == 4);
+    let parsed = FORMATS.iter().filter(|_| has_year).find_map(|format| with_format(text, format, zone).ok());
+    parsed.ok_or_else(|| {
+        if is_ambiguous_date(text) {
+            format!("{} is ambiguous; set the field's `format`, such as \"%d/%m/%Y\" or \"%m/%d/%Y\"", quote(text))
+        } else {
+            format!("{} is not a valid timestamp; write it as RFC 3339, or set the field's `format`", quote(text))
+        }
+    })
+}
+
+fn iso(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
+    let pieces = temporal::Pieces::parse(text).ok()?;
+    let time = DateTime::from_parts(pieces.date(), pieces.time().unwrap_or(Time::midnight()));
+    resolve(time, pieces.to_numeric_offset(), pieces.to_time_zone().ok()?.as_ref().or(zone)).ok()
+}
+
+/// Returns `true` if `text` starts with a date whose first number may be the day or the month.
+pub(crate) fn is_ambiguous_date(text: &str) -> bool {
+    let date = text.split([' ', 'T', ',']).next().unwrap_or(text);
+    let parts: Vec<&str> = date.split(['/', '.', '-']).collect();
+    matches!(parts.as_slice(), [a, b, c] if matches!((a.len(), b.len(), c.len()), (1 | 2, 1 | 2, 2 | 4)))
+        && parts.iter().all(|part| part.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// Parses a number of `unit`s since the Unix epoch. Returns `None` if `text` is not a number.
+pub(crate) fn epoch(text: &str, unit: Option<TimeUnit>) -> Option<Result<Timestamp, String>> {
+    let whole = text.parse::<i64>().ok();
+    let number = whole.map(|it| it as f64).or_else(|| text.parse().ok().filter(|it: &f64| it.is_finite()))?;
+    let nanos_per_unit: i32 = match unit {
+        Some(TimeUnit::Seconds) => 1_000_000_000,
+        Some(TimeUnit::Millis) => 1_000_000,
+        Some(TimeUnit::Micros) => 1_000,
+        Some(TimeUnit::Nanos) => 1,
+        None => {
+            let help = "set the field's `unit` to \"s\", \"ms\", \"us\" or \"ns\", or set its `format`";
+            return Some(Err(format!("the unit of {} is ambiguous; {help}", quote(text))));
+        }
+    };
+    let micros = match whole {
+        Some(whole) => (i128::from(whole) * i128::from(nanos_per_unit)).div_euclid(1_000),
+        None => (number * (f64::from(nanos_per_unit) / 1e3)).round() as i128,
+    };
+    let valid = i64::try_from(micros).ok().filter(|&micros| jiff::Timestamp::from_microsecond(micros).is_ok());
+    let out_of_range = || format!("{} is outside the years -9999 to 9999; check the field's `unit`", quote(text));
+    Some(valid.map(Timestamp::from_micros).ok_or_else(out_of_range))
+}

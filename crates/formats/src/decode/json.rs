@@ -1,0 +1,149 @@
+//! Finds the declared fields in a JSON record without building its values.
+
+use std::ops::Range;
+
+use jiter::{Jiter, Peek};
+use squall_types::MAX_DEPTH;
+
+use crate::convert::JsonError;
+
+/// Splits a path into keys and array indexes: `a.b`, `a[0].b`, `a."b.c"`. The path `$` is the whole record.
+pub(crate) fn parse_path(path: &str) -> Option<Vec<String>> {
+    let mut keys = Vec::new();
+    if path == "$" {
+        return Some(keys);
+    }
+    let mut rest = path.strip_prefix("$.").unwrap_or(path);
+    loop {
+        let (key, tail) = if let Some(quoted) = rest.strip_prefix('"') {
+            quoted.split_once('"')?
+        } else if let Some(index) = rest.strip_prefix('[') {
+            index.split_once(']').filter(|(index, _)| index.parse::<usize>().is_ok())?
+        } else {
+            Some(rest.split_at(rest.find(['.', '[']).unwrap_or(rest.len()))).filter(|(key, _)| !key.is_empty())?
+        };
+        keys.push(key.to_owned());
+        rest = match tail.as_bytes().first() {
+            None => return Some(keys),
+            Some(b'.') => &tail[1..],
+            Some(b'[') => tail,
+            Some(_) => return None,
+        };
+    }
+}
+
+/// Joins keys into a path that [`parse_path`] splits again.
+pub(crate) fn format_path(keys: &[String]) -> String {
+    let quote = |key: &String| {
+        if key.is_empty() || key == "$" || key.contains(['.', '[']) { format!("\"{key}\"") } else { key.clone() }
+    };
+    keys.iter().map(quote).collect::<Vec<_>>().join(".")
+}
+
+/// A tree of the paths to find. Each path has a slot, which receives the byte range of its value.
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    key: Box<str>,
+    index: Option<usize>,
+    slot: Option<usize>,
+    children: Vec<Node>,
+}
+
+impl Node {
+    /// Adds a path and returns its slot. `slots` counts the slots in use.
+    pub fn insert(&mut self, keys: &[String], slots: &mut usize) -> usize {
+        let Some((key, rest)) = keys.split_first() else {
+            return *self.slot.get_or_insert_with(|| {
+                *slots += 1;
+                *slots - 1
+            });
+        };
+        let at = self.children.iter().position(|child| *child.key == **key).unwrap_or_else(|| {
+            self.children.push(Self { key: key.as_str().into(), index: key.parse().ok(), ..Self::default() });
+            self.children.len() - 1
+        });
+        self.children[at].insert(rest, slots)
+    }
+
+    /// Validates `record` and fills `slots`. The slot of an absent value is empty.
+    #[inline]
+    pub fn scan(&self, record: &str, slots: &mut [Range<usize>]) -> Result<(), JsonError> {
+        slots.fill(0..0);
+        let mut parser = Jiter::new(record.as_bytes()).with_allow_inf_nan();
+        let peek = parser.peek()?;
+        if peek != Peek::Object && self.slot.is_none() && self.children.iter().all(|child| child.index.is_none()) {
+            let reason = "expected a JSON object; if the input is not JSON, set `format` to \"csv\" or \"text\"";
+            return Err(JsonError::Other(reason.to_owned()));
+        }
+        self.value(&mut parser, peek, slots, MAX_DEPTH)?;
+        Ok(parser.finish()?)
+    }
+
+    #[inline(always)]
+    fn value(&self, parser: &mut Jiter<'_>, peek: Peek, slots: &mut [Range<usize>], depth: usize) -> Scanned {
+        let start = parser.current_index();
+        match peek {
+            Peek::String => drop(parser.known_bytes()?),
+            Peek::Object => self.object(parser, slots, depth)?,
+            Peek::Array => self.array(parser, slots, depth)?,
+            _ => parser.known_skip(peek)?,
+        }
+        if let Some(slot) = self.slot {
+            slots[slot] = start..parser.current_index();
+        }
+        Ok(())
+    }
+
+    fn object(&self, parser: &mut Jiter<'_>, slots: &mut [Range<usize>], depth: usize) -> Scanned {
+        let depth = depth.checked_sub(1).ok_or(JsonError::TooDeep)?;
+        let other = Self::default();
+        let find = |key: &str| self.children.iter().find(|child| *child.key == *key).unwrap_or(&other);
+        let mut next = parser.known_object()?.map(find);
+        while let Some(child) = next {
+            let peek = parser.peek()?;
+            child.value(parser, peek, slots, depth)?;
+            next = parser.next_key()?.map(find);
+        }
+        Ok(())
+    }
+
+    fn array(&self, parser: &mut Jiter<'_>, slots: &mut [Range<usize>], depth: usize) -> Scanned {
+        let depth = depth.checked_sub(1).ok_or(JsonError::TooDeep)?;
+        let other = Self::default();
+        let (mut next, mut index) = (parser.known_array()?, 0);
+        while let Some(peek) = next {
+            let child = self.children.iter().find(|child| child.index == Some(index)).unwrap_or(&other);
+            child.value(parser, peek, slots, depth)?;
+            (next, index) = (parser.array_step()?, index + 1);
+        }
+        Ok(())
+    }
+}
+
+type Scanned = Result<(), JsonError>;
+
+/// Calls `visit` with the keys and the text of each value of an object, descending `depth` levels of objects.
+pub(crate) fn leaves(
+    object: &str,
+    depth: usize,
+    keys: &mut Vec<String>,
+    visit: &mut dyn FnMut(&[String], &str),
+) -> Scanned {
+    let mut parser = Jiter::new(object.as_bytes()).with_allow_inf_nan();
+    let mut next = parser.next_object()?.map(str::to_owned);
+    while let Some(key) = next {
+        let peek = parser.peek()?;
+        let start = parser.current_index();
+        parser.known_skip(peek)?;
+        let value = &object[start..parser.current_index()];
+        keys.push(key);
+        if peek == Peek::Object && depth > 1 {
+            leaves(value, depth - 1, keys, visit)?;
+        } else {
+            visit(keys, value);
+        }
+        keys.pop();
+        next = parser.next_key()?.map(str::to_owned);
+    }
+    Ok(parser.finish()?)
+}

@@ -1,0 +1,264 @@
+//! Turns records into typed rows.
+//!
+//! A record is decoded in two steps. The first locates the declared fields without allocating. The second converts
+//! the fields that the filter needs, runs the filter, and converts the other used fields only if the record passes.
+
+pub(crate) mod csv;
+pub(crate) mod json;
+pub(crate) mod plan;
+mod presence;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::{fmt, mem};
+
+use squall::{Timestamp, Value};
+
+use self::csv::{Header, Splitter};
+use self::plan::Plan;
+use crate::convert::Converter;
+use crate::{Chunk, DecodeOptions, Format, FormatError};
+
+/// The number of bytes kept of a record that is rejected for its size.
+pub(crate) const KEPT_PREFIX: usize = 1024;
+
+/// A predicate over a row. It may read only the columns that are listed with it.
+pub type Filter = Arc<dyn Fn(&[Value]) -> bool + Send + Sync>;
+
+/// Information from downstream components that lets a decoder skip work.
+#[derive(Clone, Default)]
+pub struct Pushdown {
+    /// The columns that are read downstream, or `None` for all. The others are not converted and become null.
+    pub used: Option<BTreeSet<usize>>,
+    /// The columns that a predicate reads, and the predicate. Rows for which it returns `false` are dropped.
+    pub filter: Option<(Vec<usize>, Filter)>,
+    /// The event time column. It is also decoded for dropped rows, because they advance the watermark.
+    pub event_time: Option<usize>,
+}
+
+impl fmt::Debug for Pushdown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pushdown")
+            .field("used", &self.used)
+            .field("filter", &self.filter.as_ref().map(|(columns, _)| columns))
+            .field("event_time", &self.event_time)
+            .finish()
+    }
+}
+
+/// Receives the result of each record, in order. Sources use a `RecordBatch`.
+pub trait Output {
+    /// Receives a row.
+    fn row(&mut self, values: impl Iterator<Item = Value>);
+    /// Receives the event time of a record that the filter dropped.
+    fn skipped(&mut self, time: Option<Timestamp>);
+    /// Receives a bad record.
+    fn rejected(&mut self, record: &[u8], position: String, reason: String);
+}
+
+/// Decodes records into rows. Clones are cheap, and each thread uses its own.
+pub struct Decoder {
+    pub(crate) plan: Arc<Plan>,
+    row: Vec<Value>,
+    slots: Vec<Range<usize>>,
+    splitter: Splitter,
+    all_fields_seen: bool,
+}
+
+impl Clone for Decoder {
+    fn clone(&self) -> Self {
+        Self::with_plan(self.plan.clone())
+    }
+}
+
+impl fmt::Debug for Decoder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Decoder").field("format", &self.plan.format).field("fields", &self.plan.names).finish()
+    }
+}
+
+impl Decoder {
+    /// Creates a decoder.
+    ///
+    /// # Errors
+    /// Returns the first invalid option. [`DecodeOptions::check`] returns all of them.
+    pub fn new(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, FormatError> {
+        Self::build(options, pushdown).map_err(|mut errors| errors.swap_remove(0))
+    }
+
+    pub(crate) fn build(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
+        Plan::new(options, pushdown).map(|plan| Self::with_plan(Arc::new(plan)))
+    }
+
+    fn with_plan(plan: Arc<Plan>) -> Self {
+        let (row, slots) = (vec![Value::Null; plan.names.len()], vec![0..0; plan.slot_count]);
+        Self { splitter: Splitter::new(plan.message_header.delimiter), plan, row, slots, all_fields_seen: false }
+    }
+
+    /// Returns the number of declared fields.
+    pub fn width(&self) -> usize {
+        self.plan.names.len()
+    }
+
+    /// Decodes one broker message as one record. The values of `extra` are appended to the row.
+    ///
+    /// `out` receives exactly one call. `position` is called only if the message is rejected.
+    pub fn message(&mut self, bytes: &[u8], extra: &[Value], position: impl Fn() -> String, out: &mut impl Output) {
+        if bytes.len() > self.plan.max_record_size {
+            return out.rejected(&bytes[..bytes.len().min(KEPT_PREFIX)], position(), self.plan.too_large());
+        }
+        self.set_extra(extra);
+        let result = if self.plan.format == Format::Bytes {
+            emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
+        } else {
+            match self.plan.encoding.unwrap_or(encoding_rs::UTF_8).decode(bytes) {
+                (text, _, false) if self.plan.format == Format::Csv => {
+                    self.record(text.trim_end_matches(['\r', '\n']), None, true, out)
+                }
+                (text, _, false) => self.record(&text, None, true, out),
+                (_, _, true) => Err(self.bad_encoding()),
+            }
+        };
+        if let Err(reason) = result {
+            out.rejected(bytes, position(), reason);
+        }
+    }
+
+    /// Decodes a message without a payload, such as a Kafka tombstone. Every declared field is null.
+    pub fn null_message(&mut self, extra: &[Value], out: &mut impl Output) {
+        self.set_extra(extra);
+        // The conversion cannot fail.
+        let _ = emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Null));
+    }
+
+    fn set_extra(&mut self, extra: &[Value]) {
+        self.row.truncate(self.plan.names.len());
+        self.row.extend_from_slice(extra);
+    }
+
+    /// Decodes the records of a chunk. Blank records are ignored. Rejected ones have the position `NAME:LINE`.
+    pub fn chunk(&mut self, chunk: &Chunk, out: &mut impl Output) {
+        self.set_extra(&[]);
+        let data = chunk.data();
+        // One pass over the chunk is much faster than one for each record.
+        let text = if self.plan.format == Format::Bytes { None } else { str::from_utf8(data).ok() };
+        let escapes = memchr::memchr(b'\\', data).is_some();
+        for (index, record) in chunk.records.iter().enumerate() {
+            let mut bytes = &data[record.range.clone()];
+            let dropped = chunk.oversized.as_deref().filter(|_| index == 0);
+            let result = if dropped.is_some() || bytes.len() > self.plan.max_record_size {
+                bytes = dropped.unwrap_or(&bytes[..bytes.len().min(KEPT_PREFIX)]);
+                Err(self.plan.too_large())
+            } else if self.plan.format == Format::Bytes {
+                emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
+            } else if record.unclosed_quote {
+                Err("a quoted value has no closing quote".to_owned())
+            } else {
+                let line = text.and_then(|text| text.get(record.range.clone())).or_else(|| str::from_utf8(bytes).ok());
+                // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.
+                match line.map(|line| line.strip_prefix('\u{feff}').unwrap_or(line)) {
+                    Some(line) if line.trim_ascii_start().is_empty() || line == "\u{1a}" => Ok(()),
+                    Some(line) => self.record(line, chunk.header.as_deref(), escapes, out),
+                    None => Err(self.bad_encoding()),
+                }
+            };
+            if let Err(reason) = result {
+                out.rejected(bytes, format!("{}:{}", chunk.name, record.line), reason);
+            }
+        }
+    }
+
+    /// Returns a warning for each declared field that no record has had, with the nearest name in the input.
+    ///
+    /// Each warning is returned once among all clones. Call this at the end of the input, or once a live source has
+    /// read a fair sample.
+    pub fn warnings(&self) -> Vec<String> {
+        self.plan.presence.warnings(&self.plan.names, &self.plan.paths)
+    }
+
+    fn bad_encoding(&self) -> String {
+        let name = self.plan.encoding.unwrap_or(encoding_rs::UTF_8).name();
+        format!("the text is not valid {name}; set `encoding` to the input's encoding, such as \"windows-1252\"")
+    }
+
+    #[inline]
+    fn record(&mut self, text: &str, header: Option<&Header>, escapes: bool, out: &mut impl Output) -> Decoded {
+        match self.plan.format {
+            Format::Json => self.json(text, escapes, out),
+            Format::Csv => self.csv(text, header, out),
+            Format::Text | Format::Bytes => emit(&self.plan, &mut self.row, out, |_, converter| converter.text(text)),
+        }
+    }
+
+    #[inline]
+    fn json(&mut self, text: &str, escapes: bool, out: &mut impl Output) -> Decoded {
+        let plan = &*self.plan;
+        plan.tree.scan(text, &mut self.slots)?;
+        let slots = &self.slots;
+        if !self.all_fields_seen {
+            let has = |field: usize| plan.slots[field].iter().any(|&slot| !slots[slot].is_empty());
+            self.all_fields_seen = plan.presence.observe(has, || {
+                let mut names = Vec::new();
+                // A record that is not an object has no names to suggest.
+                let _ = json::leaves(text, 4, &mut Vec::new(), &mut |keys, _| {
+                    names.extend((1..=keys.len()).map(|depth| json::format_path(&keys[..depth])));
+                });
+                names
+            });
+        }
+        emit(plan, &mut self.row, out, |field, converter| {
+            let mut values = plan.slots[field].iter().filter_map(|&slot| text.get(slots[slot].clone()));
+            match values.find(|json| !json.is_empty() && !json.starts_with('n')) {
+                Some(json) => converter.json(json, escapes),
+                None => Ok(Value::Null),
+            }
+        })
+    }
+
+    fn csv(&mut self, text: &str, file_header: Option<&Header>, out: &mut impl Output) -> Decoded {
+        let header = file_header.unwrap_or(&self.plan.message_header);
+        if self.splitter.delimiter != header.delimiter {
+            self.splitter = Splitter::new(header.delimiter);
+        }
+        let cells = self.splitter.split(text);
+        if file_header.is_some() && ((header.width > 1 && text == header.line) || cells.is_blank()) {
+            return Ok(());
+        }
+        header.check(&cells)?;
+        emit(&self.plan, &mut self.row, out, |field, converter| {
+            let cell = header.columns[field].iter().map(|&column| cells.get(column)).find(|cell| !cell.is_empty());
+            cell.map_or(Ok(Value::Null), |cell| converter.text(cell))
+        })
+    }
+}
+
+/// The error is the reason for rejecting the record.
+type Decoded = Result<(), String>;
+
+/// Converts the used fields of a record with `convert`, and passes the row to `out` unless the filter drops it.
+#[inline]
+fn emit(
+    plan: &Plan,
+    row: &mut [Value],
+    out: &mut impl Output,
+    convert: impl Fn(usize, &Converter) -> Result<Value, String>,
+) -> Decoded {
+    let fill = |row: &mut [Value], fields: &[usize]| {
+        for &field in fields {
+            match convert(field, &plan.converters[field]) {
+                Ok(value) => row[field] = value,
+                Err(reason) => return Err(format!("field `{}`: {reason}", plan.names[field])),
+            }
+        }
+        Ok(())
+    };
+    fill(row, &plan.early)?;
+    if plan.filter.as_ref().is_some_and(|filter| !filter(row)) {
+        out.skipped(plan.event_time.and_then(|column| row.get(column)?.as_timestamp()));
+        return Ok(());
+    }
+    fill(row, &plan.late)?;
+    out.row(row.iter_mut().map(mem::take));
+    Ok(())
+}

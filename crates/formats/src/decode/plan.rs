@@ -1,0 +1,166 @@
+//! Validates decoding options and compiles them into the plan that decoders share.
+
+use encoding_rs::Encoding;
+use squall::DataType;
+
+use super::csv::Header;
+use super::json::{self, Node};
+use super::presence::Presence;
+use super::{Filter, Pushdown};
+use crate::convert::{Converter, time};
+use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, options};
+
+pub(crate) struct Plan {
+    pub format: Format,
+    pub delimiter: Option<u8>,
+    pub encoding: Option<&'static Encoding>,
+    pub max_record_size: usize,
+    pub names: Vec<String>,
+    /// The alternative paths or column names of each field.
+    pub paths: Vec<Vec<String>>,
+    /// The `columns` option.
+    pub columns: Vec<String>,
+    pub presence: Presence,
+    pub(super) converters: Vec<Converter>,
+    /// The column order of CSV messages, which have no header.
+    pub(super) message_header: Header,
+    pub(super) tree: Node,
+    /// The slots in `tree` of each field.
+    pub(super) slots: Vec<Vec<usize>>,
+    pub(super) slot_count: usize,
+    /// The fields that are converted before the filter runs.
+    pub(super) early: Vec<usize>,
+    /// The other used fields.
+    pub(super) late: Vec<usize>,
+    pub(super) filter: Option<Filter>,
+    pub(super) event_time: Option<usize>,
+}
+
+impl Plan {
+    pub fn new(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
+        let (format, fields) = (options.format.unwrap_or_default(), options.effective_fields());
+        let mut errors = check(options, format, &fields);
+        let delimiter =
+            options::delimiter(options.delimiter, format).map_err(|error| errors.push(error)).ok().flatten();
+        let zone = options.timezone.as_deref().map(time::zone).transpose();
+        let zone = zone.map_err(|reason| errors.push(FormatError::new("timezone", reason))).ok().flatten();
+        let encoding = options.encoding.as_deref().map(encoding).transpose();
+        let encoding = encoding.map_err(|error| errors.push(error)).ok().flatten();
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+
+        let (mut tree, mut slot_count) = (Node::default(), 0);
+        let slots = fields.iter().map(|(name, field)| {
+            let own = field.path.is_empty().then(|| vec![name.to_owned()]);
+            let paths = field.path.iter().filter_map(|path| json::parse_path(path)).chain(own);
+            paths.map(|keys| tree.insert(&keys, &mut slot_count)).collect()
+        });
+        let slots = slots.collect();
+        let converter = |(_, field): (&str, &Field)| Converter {
+            data_type: DataType::from(field.kind),
+            format: field.format.clone(),
+            unit: field.unit,
+            zone: zone.clone(),
+            decimal: options.decimal_separator,
+            null_values: options.null_values.clone(),
+        };
+        let alternatives =
+            |(name, field): (&str, &Field)| if field.path.is_empty() { vec![name.into()] } else { field.path.clone() };
+        let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
+        let declared: Vec<String> = paths.iter().map(|paths| paths[0].clone()).collect();
+        let order = if options.columns.is_empty() { &declared } else { &options.columns };
+        let is_early = |field: &usize| {
+            pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
+        };
+        let is_used = |field: &usize| is_early(field) || pushdown.used.as_ref().is_none_or(|it| it.contains(field));
+        let (early, late) = (0..paths.len()).filter(is_used).partition(is_early);
+        Ok(Self {
+            format,
+            delimiter,
+            encoding: encoding.filter(|&it| it != encoding_rs::UTF_8),
+            max_record_size: options.max_record_size.0 as usize,
+            names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
+            columns: options.columns.clone(),
+            presence: Presence::new(paths.len()),
+            converters: fields.iter().map(converter).collect(),
+            message_header: Header::new(delimiter.unwrap_or(b','), "", order.iter().map(String::as_str), &paths),
+            paths,
+            tree,
+            slots,
+            slot_count,
+            early,
+            late,
+            filter: pushdown.filter.as_ref().map(|(_, filter)| filter.clone()),
+            event_time: pushdown.event_time,
+        })
+    }
+
+    /// Returns the reason for rejecting a record over the size limit.
+    pub fn too_large(&self) -> String {
+        let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
+        format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
+    }
+}
+
+fn encoding(label: &str) -> Result<&'static Encoding, FormatError> {
+    let label = if label.eq_ignore_ascii_case("latin-1") { "latin1" } else { label };
+    Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
+        let examples = "\"windows-1252\", \"utf-16le\" or \"shift_jis\"";
+        FormatError::new("encoding", format!("unknown encoding {label:?}; use a name such as {examples}"))
+    })
+}
+
+fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<FormatError> {
+    let mut errors = Vec::new();
+    let mut require = |holds: bool, key: &str, message: &str| {
+        if !holds {
+            errors.push(FormatError::new(key, message));
+        }
+    };
+    let kinds: Vec<FieldType> = fields.iter().map(|(_, field)| field.kind).collect();
+    let example = "no fields are declared; add them, such as `fields = { device = \"text\", temp = \"float\" }`";
+    require(!kinds.is_empty(), "fields", example);
+    require(format != Format::Text || kinds.len() == 1, "fields", "the text format has one field; declare only one");
+    let one_bytes = "the bytes format has one field; declare only one, of type bytes";
+    require(format != Format::Bytes || kinds == [FieldType::Bytes], "fields", one_bytes);
+    let no_encoding = "the bytes format has no encoding; remove `encoding` or set `format = \"text\"`";
+    require(format != Format::Bytes || options.encoding.is_none(), "encoding", no_encoding);
+    let separator = "`decimal_separator` must be \".\" or \",\"";
+    require(matches!(options.decimal_separator, None | Some('.' | ',')), "decimal_separator", separator);
+    let size = "`max_record_size` must be between 1B and 1GiB";
+    require((1..=1 << 30).contains(&options.max_record_size.0), "max_record_size", size);
+    if format != Format::Csv && !options.columns.is_empty() {
+        errors.push(options::csv_only("columns"));
+    }
+    for (at, (name, field)) in fields.iter().enumerate() {
+        let problem = if fields.iter().take(at).any(|(other, _)| other == name) {
+            Err("the name is declared twice".to_owned())
+        } else {
+            check_field(field, format)
+        };
+        if let Err(problem) = problem {
+            errors.push(FormatError::new("fields", format!("field `{name}`: {problem}")));
+        }
+    }
+    errors
+}
+
+fn check_field(field: &Field, format: Format) -> Result<(), String> {
+    if field.kind != FieldType::Timestamp && (field.format.is_some() || field.unit.is_some()) {
+        return Err("`format` and `unit` apply only to timestamps; remove them or change the type".to_owned());
+    }
+    if let Some(pattern) = &field.format {
+        time::check_format(pattern).map_err(|error| {
+            format!("invalid `format` {pattern:?}: {error}; write a whole date, such as \"%d/%m/%Y %H:%M\"")
+        })?;
+    }
+    let is_invalid = |path: &&String| json::parse_path(path).is_none_or(|keys| keys.len() > squall_types::MAX_DEPTH);
+    match (format, field.path.iter().find(is_invalid)) {
+        (Format::Json, Some(path)) => Err(format!("invalid `path` {path:?}; write it like `user.name` or `tags[0]`")),
+        (Format::Text | Format::Bytes, _) if !field.path.is_empty() => {
+            Err("`path` applies only to JSON and CSV; remove it".to_owned())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,260 @@
+//! Turns rows into JSON, CSV, text or bytes, without allocating for each row.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use jiff::tz::Offset;
+use squall::{Column, DataType, Timestamp, Value};
+
+use crate::{EncodeError, EncodeOptions, Format, FormatError, options};
+
+/// Encodes rows.
+#[derive(Clone, Debug)]
+pub struct Encoder {
+    format: Format,
+    columns: Vec<Column>,
+    /// The JSON text before each value, such as `,"name":`.
+    keys: Vec<Vec<u8>>,
+    delimiter: u8,
+    header: bool,
+    escape_formulas: bool,
+}
+
+impl Encoder {
+    /// Creates an encoder for rows with these columns.
+    ///
+    /// # Errors
+    /// Fails if an option is invalid, or if the format cannot hold the columns.
+    pub fn new(options: &EncodeOptions, columns: &[Column]) -> Result<Self, FormatError> {
+        let format = options.format.unwrap_or_default();
+        let delimiter = options::delimiter(options.delimiter, format)?.unwrap_or(b',');
+        if options.escape_formulas && format != Format::Csv {
+            return Err(options::csv_only("escape_formulas"));
+        }
+        if matches!(format, Format::Text | Format::Bytes) && columns.len() != 1 {
+            let count = columns.len();
+            let message = format!("this format writes one column, but the input has {count}; select one, or use JSON");
+            return Err(FormatError::new("format", message));
+        }
+        let key = |(index, column): (usize, &Column)| {
+            let mut key = if index == 0 { Vec::new() } else { vec![b','] };
+            json_string(&column.name, &mut key);
+            key.push(b':');
+            key
+        };
+        let keys = columns.iter().enumerate().map(key).collect();
+        let (header, escape_formulas) = (options.header, options.escape_formulas);
+        Ok(Self { format, columns: columns.to_vec(), keys, delimiter, header, escape_formulas })
+    }
+
+    /// Returns the format.
+    pub fn format(&self) -> Format {
+        self.format
+    }
+
+    /// Returns the line that starts a file, without a line ending. Only CSV has one.
+    pub fn header(&self) -> Option<Vec<u8>> {
+        (self.format == Format::Csv && self.header).then(|| {
+            let names: Vec<Value> = self.columns.iter().map(|it| Value::Str(it.name.as_str().into())).collect();
+            let mut line = Vec::new();
+            self.csv(&names, false, &mut line);
+            line
+        })
+    }
+
+    /// Appends a row to `out`, without a line ending.
+    ///
+    /// # Errors
+    /// Fails, and appends nothing, if the row does not have one value for each column.
+    pub fn row(&self, row: &[Value], out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        if row.len() != self.columns.len() {
+            return Err(EncodeError(format!("expected {} values, found {}", self.columns.len(), row.len())));
+        }
+        match (self.format, row) {
+            (Format::Csv, _) => self.csv(row, true, out),
+            (Format::Bytes, [Value::Bytes(bytes)]) => out.extend_from_slice(bytes),
+            (Format::Text | Format::Bytes, [value]) => plain(value, self.columns[0].data_type == DataType::Json, out),
+            _ => {
+                out.push(b'{');
+                for (key, value) in self.keys.iter().zip(row) {
+                    out.extend_from_slice(key);
+                    write_json(value, out);
+                }
+                out.push(b'}');
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends a row and a line feed to `out`.
+    ///
+    /// # Errors
+    /// Fails as [`row`](Self::row) does, or if a text or bytes value would be read back as several lines.
+    pub fn line(&self, row: &[Value], out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let start = out.len();
+        self.row(row, out)?;
+        let line_break = match self.format {
+            Format::Text => memchr::memchr2(b'\n', b'\r', &out[start..]),
+            Format::Bytes => memchr::memchr(b'\n', &out[start..]),
+            Format::Json | Format::Csv => None,
+        };
+        if line_break.is_some() {
+            out.truncate(start);
+            return Err(EncodeError("the value contains a line break; replace it, or use JSON or CSV".to_owned()));
+        }
+        out.push(b'\n');
+        Ok(())
+    }
+
+    fn csv(&self, row: &[Value], typed: bool, out: &mut Vec<u8>) {
+        for (index, (value, column)) in row.iter().zip(&self.columns).enumerate() {
+            if index > 0 {
+                out.push(self.delimiter);
+            }
+            let (start, is_json) = (out.len(), typed && column.data_type == DataType::Json);
+            plain(value, is_json, out);
+            if self.escape_formulas && matches!(value, Value::Str(_) | Value::Bytes(_)) && is_formula(&out[start..]) {
+                out.insert(start, b'\'');
+            }
+            let cell = &out[start..];
+            // Quotes tell an empty string from null, and keep a row of one null from being a blank line.
+            let is_empty = cell.is_empty() && (!value.is_null() || row.len() == 1);
+            // A spreadsheet may split at a delimiter other than ours, and find a formula after it.
+            let splits = self.escape_formulas && any(cell, |byte| matches!(byte, b',' | b';' | b'\t'));
+            if is_empty || splits || any(cell, |byte| matches!(byte, b'"' | b'\n' | b'\r') || byte == self.delimiter) {
+                quote_in_place(out, start);
+            }
+        }
+    }
+}
+
+fn is_formula(cell: &[u8]) -> bool {
+    matches!(cell.first(), Some(b'\t' | b'\r' | b'\n'))
+        || matches!(cell.trim_ascii_start().first(), Some(b'=' | b'+' | b'-' | b'@'))
+}
+
+/// Tests every byte without stopping early, which lets the compiler use vector instructions.
+#[inline]
+fn any(bytes: &[u8], test: impl Fn(u8) -> bool) -> bool {
+    bytes.iter().fold(false, |found, &byte| found | test(byte))
+}
+
+/// Puts `out[start..]` in quotes and doubles the quotes inside.
+fn quote_in_place(out: &mut Vec<u8>, start: usize) {
+    let end = out.len();
+    out.resize(end + 2 + memchr::memchr_iter(b'"', &out[start..]).count(), b'"');
+    let mut to = out.len() - 1;
+    for from in (start..end).rev() {
+        let byte = out[from];
+        let width = 1 + usize::from(byte == b'"');
+        out[to - width..to].fill(byte);
+        to -= width;
+    }
+    out[start] = b'"';
+}
+
+/// Writes a value without JSON's quotes, unless its column is JSON. Null is empty.
+fn plain(value: &Value, is_json: bool, out: &mut Vec<u8>) {
+    match value {
+        Value::Null => {}
+        _ if is_json => write_json(value, out),
+        Value::Str(text) => out.extend_from_slice(text.as_bytes()),
+        Value::Float(number) if !number.is_finite() => out.extend_from_slice(non_finite(*number).as_bytes()),
+        Value::Timestamp(time) => timestamp(*time, out),
+        Value::Bytes(bytes) => base64(bytes, out),
+        _ => write_json(value, out),
+    }
+}
+
+/// Appends a value as JSON. Timestamps, bytes and floats that are not finite become strings.
+pub fn write_json(value: &Value, out: &mut Vec<u8>) {
+    match value {
+        Value::Null => out.extend_from_slice(b"null"),
+        Value::Bool(truth) => out.extend_from_slice(if *truth { b"true" } else { b"false" }),
+        Value::Int(number) => out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes()),
+        Value::Float(number) if number.is_finite() => serialize(number, out),
+        Value::Str(text) => json_string(text, out),
+        Value::Float(_) | Value::Timestamp(_) | Value::Bytes(_) => {
+            out.push(b'"');
+            plain(value, false, out);
+            out.push(b'"');
+        }
+        Value::List(items) => {
+            out.push(b'[');
+            for (index, item) in items.iter().enumerate() {
+                out.extend((index > 0).then_some(b','));
+                write_json(item, out);
+            }
+            out.push(b']');
+        }
+        Value::Map(entries) => {
+            out.push(b'{');
+            for (index, (key, item)) in entries.iter().enumerate() {
+                out.extend((index > 0).then_some(b','));
+                json_string(key, out);
+                out.push(b':');
+                write_json(item, out);
+            }
+            out.push(b'}');
+        }
+    }
+}
+
+#[inline]
+fn json_string(text: &str, out: &mut Vec<u8>) {
+    if any(text.as_bytes(), |byte| (byte < 0x20) | (byte == b'"') | (byte == b'\\')) {
+        return serialize(text, out);
+    }
+    out.reserve(text.len() + 2);
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
+}
+
+fn serialize(value: &(impl serde::Serialize + ?Sized), out: &mut Vec<u8>) {
+    // Writing a string or a finite float to a vector cannot fail.
+    let _ = serde_json::to_writer(out, value);
+}
+
+fn non_finite(number: f64) -> &'static str {
+    match number {
+        f64::INFINITY => "Infinity",
+        f64::NEG_INFINITY => "-Infinity",
+        _ => "NaN",
+    }
+}
+
+fn base64(bytes: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    // The slice has exactly the encoded length.
+    let _ = BASE64_STANDARD.encode_slice(bytes, &mut out[start..]);
+}
+
+/// Writes the same text as `Display`, without the cost of the formatting machinery.
+fn timestamp(time: Timestamp, out: &mut Vec<u8>) {
+    let civil = jiff::Timestamp::from_microsecond(time.micros()).map(|it| Offset::UTC.to_datetime(it));
+    let Some(civil) = civil.ok().filter(|it| it.year() >= 0) else {
+        return out.extend_from_slice(time.to_string().as_bytes());
+    };
+    let mut text = *b"0000-00-00T00:00:00.000000";
+    let micros = civil.subsec_nanosecond() / 1_000;
+    let mut put = |start: usize, width: usize, mut number: i32| {
+        for digit in text[start..start + width].iter_mut().rev() {
+            *digit = b'0' + (number % 10) as u8;
+            number /= 10;
+        }
+    };
+    put(0, 4, civil.year().into());
+    put(5, 2, civil.month().into());
+    put(8, 2, civil.day().into());
+    put(11, 2, civil.hour().into());
+    put(14, 2, civil.minute().into());
+    put(17, 2, civil.second().into());
+    put(20, 6, micros);
+    let length = match micros {
+        0 => 19,
+        _ if micros % 1_000 == 0 => 23,
+        _ => 26,
+    };
+    out.extend_from_slice(&text[..length]);
+    out.push(b'Z');
+}

@@ -1,0 +1,245 @@
+//! Field declarations: the name, type and location of each column of a source.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, IntoDeserializer, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use squall::{Column, DataType};
+
+/// The type of a declared field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum FieldType {
+    /// `true` or `false`.
+    Bool,
+    /// A signed 64-bit integer.
+    Int,
+    /// A 64-bit floating-point number.
+    Float,
+    /// A UTF-8 string.
+    Text,
+    /// A byte string. JSON and CSV hold it as base64.
+    Bytes,
+    /// An instant, in microseconds.
+    Timestamp,
+    /// Any JSON value.
+    Json,
+}
+
+impl From<FieldType> for DataType {
+    fn from(kind: FieldType) -> Self {
+        match kind {
+            FieldType::Bool => Self::Bool,
+            FieldType::Int => Self::Int,
+            FieldType::Float => Self::Float,
+            FieldType::Text => Self::Text,
+            FieldType::Bytes => Self::Bytes,
+            FieldType::Timestamp => Self::Timestamp,
+            FieldType::Json => Self::Json,
+        }
+    }
+}
+
+/// The unit of a timestamp that is written as a number since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum TimeUnit {
+    /// Seconds.
+    #[serde(rename = "s")]
+    Seconds,
+    /// Milliseconds.
+    #[serde(rename = "ms")]
+    Millis,
+    /// Microseconds.
+    #[serde(rename = "us")]
+    Micros,
+    /// Nanoseconds.
+    #[serde(rename = "ns")]
+    Nanos,
+}
+
+/// The declaration of one field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Field {
+    /// The field's type.
+    #[serde(rename = "type")]
+    pub kind: FieldType,
+    /// The JSON path, such as `user.name`, or the CSV column. With a list, the first that is present wins.
+    /// The default is the field's name.
+    #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Paths")]
+    pub path: Vec<String>,
+    /// The `strptime` format of a timestamp, such as `%d/%m/%Y %H:%M`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<String>,
+    /// The unit of a timestamp that is written as a number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unit: Option<TimeUnit>,
+}
+
+impl Field {
+    /// Declares a field that is found by its name.
+    pub fn new(kind: FieldType) -> Self {
+        Self { kind, path: Vec::new(), format: None, unit: None }
+    }
+
+    /// Sets the alternative paths. The first that is present and not null wins.
+    #[must_use]
+    pub fn paths(mut self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.path = paths.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Sets the `strptime` format of a timestamp.
+    #[must_use]
+    pub fn format(mut self, format: impl Into<String>) -> Self {
+        self.format = Some(format.into());
+        self
+    }
+
+    /// Sets the unit of a timestamp that is written as a number.
+    #[must_use]
+    pub fn unit(mut self, unit: TimeUnit) -> Self {
+        self.unit = Some(unit);
+        self
+    }
+}
+
+impl From<FieldType> for Field {
+    fn from(kind: FieldType) -> Self {
+        Self::new(kind)
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "`path` must be a string or a list of strings")]
+#[schemars(inline)]
+enum Paths {
+    One(String),
+    Many(Vec<String>),
+}
+
+fn one_or_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    Ok(match Paths::deserialize(deserializer)? {
+        Paths::One(path) => vec![path],
+        Paths::Many(paths) => paths,
+    })
+}
+
+/// A field's type, or a table with its type and options.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+enum FieldDeclaration {
+    Type(FieldType),
+    Table(Field),
+}
+
+// A derived implementation would replace every error with "did not match any variant".
+impl<'de> Deserialize<'de> for FieldDeclaration {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = FieldDeclaration;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a type such as \"text\", or a table such as { type = \"text\", path = \"user.name\" }")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+                FieldType::deserialize(text.into_deserializer()).map(FieldDeclaration::Type)
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+                Field::deserialize(MapAccessDeserializer::new(map)).map(FieldDeclaration::Table)
+            }
+        }
+        deserializer.deserialize_any(Either)
+    }
+}
+
+/// The declared fields of a source, in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fields(Vec<(String, Field)>);
+
+impl Fields {
+    /// Creates an empty list.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Appends a field.
+    #[must_use]
+    pub fn with(mut self, name: impl Into<String>, field: impl Into<Field>) -> Self {
+        self.0.push((name.into(), field.into()));
+        self
+    }
+
+    /// Returns the names and declarations.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Field)> {
+        self.0.iter().map(|(name, field)| (name.as_str(), field))
+    }
+
+    /// Returns `true` if no field is declared.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns one column for each field.
+    pub fn columns(&self) -> Vec<Column> {
+        self.iter().map(|(name, field)| Column::new(name, field.kind.into())).collect()
+    }
+}
+
+impl Serialize for Fields {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter().map(|(name, field)| {
+            if *field == Field::new(field.kind) {
+                (name, FieldDeclaration::Type(field.kind))
+            } else {
+                (name, FieldDeclaration::Table(field.clone()))
+            }
+        }))
+    }
+}
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct InOrder;
+        impl<'de> Visitor<'de> for InOrder {
+            type Value = Fields;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a table of fields, such as { device = \"text\", temp = \"float\" }")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
+                let mut fields = Fields::new();
+                while let Some((name, declaration)) = map.next_entry::<String, _>()? {
+                    fields = match declaration {
+                        FieldDeclaration::Type(kind) => fields.with(name, kind),
+                        FieldDeclaration::Table(field) => fields.with(name, field),
+                    };
+                }
+                Ok(fields)
+            }
+        }
+        deserializer.deserialize_map(InOrder)
+    }
+}
+
+impl JsonSchema for Fields {
+    fn schema_name() -> Cow<'static, str> {
+        "Fields".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        BTreeMap::<String, FieldDeclaration>::json_schema(generator)
+    }
+}

@@ -1,0 +1,177 @@
+//! The options that connectors embed to choose and configure a format.
+
+use std::borrow::Cow;
+use std::path::Path;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::Column;
+
+use crate::{Decoder, FieldType, Fields, FormatError, Pushdown, Size};
+
+/// The format of records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Format {
+    /// JSON objects.
+    #[default]
+    Json,
+    /// Delimiter-separated values.
+    Csv,
+    /// One field of text for each line or message.
+    Text,
+    /// One field of bytes for each line or message.
+    Bytes,
+}
+
+impl Format {
+    /// Returns the format that a file name implies, ignoring `.gz` and `.zst`.
+    pub fn of_path(path: &Path) -> Option<Self> {
+        match extension(path)?.as_str() {
+            "csv" | "tsv" => Some(Self::Csv),
+            "json" | "jsonl" | "ndjson" => Some(Self::Json),
+            _ => None,
+        }
+    }
+}
+
+fn extension(path: &Path) -> Option<String> {
+    let name = path.file_name()?.to_string_lossy().to_lowercase();
+    let name = name.strip_suffix(".gz").or(name.strip_suffix(".zst")).unwrap_or(&name);
+    name.rsplit_once('.').map(|(_, extension)| extension.to_owned())
+}
+
+/// Options for decoding records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DecodeOptions {
+    /// The format of the records. The default is `csv` for `.csv` and `.tsv` files, and otherwise `json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format: Option<Format>,
+    /// The names and types of the fields. Required for `json` and `csv`.
+    #[serde(skip_serializing_if = "Fields::is_empty")]
+    pub fields: Fields,
+    /// The time zone of timestamps that have none, such as `Europe/Paris` or `+02:00`. The default is UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
+    /// The CSV delimiter. By default, a file's header decides between comma, semicolon, tab and `|`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delimiter: Option<char>,
+    /// The names of the CSV columns in order, for input that has no header.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// The decimal separator of numbers in text, `.` or `,`. Setting it also allows thousands separators.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decimal_separator: Option<char>,
+    /// Text values that mean null, such as `["NA", "-"]`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub null_values: Vec<String>,
+    /// The character encoding, such as `windows-1252`. The default is UTF-8, or UTF-16 after a byte order mark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+    /// The size above which a record is rejected.
+    pub max_record_size: Size,
+}
+
+impl Default for DecodeOptions {
+    fn default() -> Self {
+        Self {
+            format: None,
+            fields: Fields::new(),
+            timezone: None,
+            delimiter: None,
+            columns: Vec::new(),
+            decimal_separator: None,
+            null_values: Vec::new(),
+            encoding: None,
+            max_record_size: Size(16 << 20),
+        }
+    }
+}
+
+impl DecodeOptions {
+    /// Creates options with defaults for everything but the format and the fields.
+    pub fn new(format: Format, fields: Fields) -> Self {
+        Self { format: Some(format), fields, ..Self::default() }
+    }
+
+    /// Returns these options with the format that `path` implies, unless one is set.
+    #[must_use]
+    pub fn for_path(&self, path: &Path) -> Self {
+        Self { format: self.format.or_else(|| Format::of_path(path)), ..self.clone() }
+    }
+
+    /// Validates the options and returns the columns of decoded rows.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    pub fn check(&self) -> Result<Vec<Column>, Vec<FormatError>> {
+        Decoder::build(self, &Pushdown::default()).map(|_| self.effective_fields().columns())
+    }
+
+    /// Returns the declared fields, or the format's default field.
+    pub(crate) fn effective_fields(&self) -> Cow<'_, Fields> {
+        match self.format {
+            Some(Format::Text) if self.fields.is_empty() => Cow::Owned(Fields::new().with("line", FieldType::Text)),
+            Some(Format::Bytes) if self.fields.is_empty() => Cow::Owned(Fields::new().with("data", FieldType::Bytes)),
+            _ => Cow::Borrowed(&self.fields),
+        }
+    }
+}
+
+/// Options for encoding rows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct EncodeOptions {
+    /// The format of the records. The default is `csv` for `.csv` and `.tsv` files, and otherwise `json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format: Option<Format>,
+    /// The CSV delimiter. The default is a tab for `.tsv` files, and otherwise a comma.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delimiter: Option<char>,
+    /// Whether CSV files start with a row of column names.
+    pub header: bool,
+    /// Whether to put `'` before CSV text that a spreadsheet would run as a formula.
+    pub escape_formulas: bool,
+}
+
+impl Default for EncodeOptions {
+    fn default() -> Self {
+        Self { format: None, delimiter: None, header: true, escape_formulas: false }
+    }
+}
+
+impl EncodeOptions {
+    /// Creates options with defaults for everything but the format.
+    pub fn new(format: Format) -> Self {
+        Self { format: Some(format), ..Self::default() }
+    }
+
+    /// Returns these options with the format and delimiter that `path` implies, unless they are set.
+    #[must_use]
+    pub fn for_path(&self, path: &Path) -> Self {
+        let format = self.format.or_else(|| Format::of_path(path));
+        let tabs = format == Some(Format::Csv) && extension(path).is_some_and(|it| it == "tsv");
+        Self { format, delimiter: self.delimiter.or(tabs.then_some('\t')), ..self.clone() }
+    }
+}
+
+/// Validates the `delimiter` option.
+pub(crate) fn delimiter(delimiter: Option<char>, format: Format) -> Result<Option<u8>, FormatError> {
+    match delimiter {
+        None => Ok(None),
+        Some(_) if format != Format::Csv => Err(csv_only("delimiter")),
+        Some(c) if c.is_ascii() && !matches!(c, '"' | '\r' | '\n') => Ok(Some(c as u8)),
+        Some(c) => Err(FormatError::new(
+            "delimiter",
+            format!("{c:?} cannot be the delimiter; use an ASCII character other than a quote or a line break"),
+        )),
+    }
+}
+
+pub(crate) fn csv_only(key: &str) -> FormatError {
+    FormatError::new(key, format!("`{key}` applies only to CSV; remove it or set `format = \"csv\"`"))
+}

@@ -1,0 +1,155 @@
+//! Decompresses an input and converts it to UTF-8, as its first bytes require.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::mem;
+use std::sync::Arc;
+
+use encoding_rs::{DecoderResult, Encoding};
+
+/// The largest zstd window, as a power of two. It bounds the memory that a file can demand.
+const ZSTD_WINDOW_LOG: u32 = 27;
+const GZIP: &[u8] = &[0x1F, 0x8B];
+const ZSTD: &[u8] = &[0x28, 0xB5, 0x2F, 0xFD];
+/// The skippable frame with which `pzstd` starts its output.
+const PZSTD: &[u8] = &[0x50, 0x2A, 0x4D, 0x18];
+const ZIP: &[u8] = b"PK\x03\x04";
+const XZ: &[u8] = b"\xFD7zX";
+const PARQUET: &[u8] = b"PAR1\x15";
+const MARKS: [&[u8]; 9] = [GZIP, ZSTD, PZSTD, ZIP, XZ, PARQUET, b"\xFF\xFE", b"\xFE\xFF", b"\xEF\xBB\xBF"];
+
+type Stream = Box<dyn Read + Send>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Compression,
+    Encoding,
+    Ready,
+}
+
+/// A byte stream that may grow after it has reported its end.
+pub(crate) struct Input {
+    stream: Stream,
+    /// The file, while `stream` returns its bytes unchanged.
+    seekable: Option<Arc<File>>,
+    stage: Stage,
+    head: Vec<u8>,
+    encoding: Option<&'static Encoding>,
+    is_text: bool,
+}
+
+impl Input {
+    pub fn new(
+        stream: Stream,
+        seekable: Option<Arc<File>>,
+        encoding: Option<&'static Encoding>,
+        is_text: bool,
+    ) -> Self {
+        Self { stream, seekable, stage: Stage::Compression, head: Vec::new(), encoding, is_text }
+    }
+
+    /// Reads once. With `follow`, returns 0 while the first bytes are too few to identify the content.
+    pub fn read(&mut self, buffer: &mut [u8], follow: bool) -> io::Result<usize> {
+        while self.stage != Stage::Ready {
+            while MARKS.iter().any(|mark| mark.len() > self.head.len() && mark.starts_with(&self.head)) {
+                let mut bytes = [0; 8];
+                match retry(&mut self.stream, &mut bytes)? {
+                    0 if follow => return Ok(0),
+                    0 => break,
+                    count => self.head.extend_from_slice(&bytes[..count]),
+                }
+            }
+            self.add_layer()?;
+        }
+        retry(&mut self.stream, buffer)
+    }
+
+    fn add_layer(&mut self) -> io::Result<()> {
+        let head = mem::take(&mut self.head);
+        let rest = io::Cursor::new(head.clone()).chain(mem::replace(&mut self.stream, Box::new(io::empty())));
+        let starts = |mark| head.starts_with(mark);
+        let (stream, unchanged): (Stream, bool) = if self.stage == Stage::Encoding {
+            let marked = Encoding::for_bom(&head).map(|(encoding, _)| encoding);
+            match marked.or(self.encoding).filter(|&it| self.is_text && it != encoding_rs::UTF_8) {
+                Some(encoding) => (Box::new(Transcoder::new(Box::new(rest), encoding)), false),
+                None => (Box::new(rest), true),
+            }
+        } else if starts(GZIP) {
+            (Box::new(flate2::read::MultiGzDecoder::new(rest)), false)
+        } else if starts(ZSTD) || starts(PZSTD) {
+            let mut decoder = zstd::Decoder::new(rest)?;
+            decoder.window_log_max(ZSTD_WINDOW_LOG)?;
+            (Box::new(decoder), false)
+        } else if self.is_text && (starts(ZIP) || starts(XZ) || starts(PARQUET)) {
+            let reason = "zip, Excel, xz and Parquet files are not supported; extract it, or export it as CSV or JSON";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        } else {
+            (Box::new(rest), true)
+        };
+        self.stream = stream;
+        self.seekable.take_if(|_| !unchanged);
+        self.stage = if self.stage == Stage::Compression { Stage::Encoding } else { Stage::Ready };
+        Ok(())
+    }
+
+    /// Moves forward from offset `from` to offset `to`. Call it only after a successful read.
+    pub fn skip(&mut self, from: u64, to: u64) -> io::Result<()> {
+        if let Some(mut file) = self.seekable.clone() {
+            file.seek(SeekFrom::Start(to))?;
+            self.stream = Box::new(file);
+        } else if io::copy(&mut self.stream.by_ref().take(to - from), &mut io::sink())? < to - from {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the input ends before the saved position"));
+        }
+        Ok(())
+    }
+}
+
+fn retry(stream: &mut Stream, buffer: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match stream.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+/// Converts a stream to UTF-8. A malformed sequence becomes the byte 0xFF, so that its record is rejected.
+struct Transcoder {
+    stream: Stream,
+    decoder: encoding_rs::Decoder,
+    input: Vec<u8>,
+    output: io::Cursor<Vec<u8>>,
+}
+
+impl Transcoder {
+    fn new(stream: Stream, encoding: &'static Encoding) -> Self {
+        let decoder = encoding.new_decoder_with_bom_removal();
+        Self { stream, decoder, input: vec![0; 64 << 10], output: io::Cursor::default() }
+    }
+}
+
+impl Read for Transcoder {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.output.position() == self.output.get_ref().len() as u64 {
+            let count = self.stream.read(&mut self.input)?;
+            if count == 0 {
+                return Ok(0);
+            }
+            self.output.set_position(0);
+            let (mut input, output) = (&self.input[..count], self.output.get_mut());
+            output.clear();
+            let mut piece = [0; 4096];
+            loop {
+                let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(input, &mut piece, false);
+                output.extend_from_slice(&piece[..written]);
+                input = &input[read..];
+                match result {
+                    DecoderResult::InputEmpty => break,
+                    DecoderResult::OutputFull => {}
+                    DecoderResult::Malformed(..) => output.push(0xFF),
+                }
+            }
+        }
+        self.output.read(buffer)
+    }
+}

@@ -1,0 +1,242 @@
+//! Cuts a file or stream into chunks of whole records, which can be decoded in parallel.
+
+mod buffer;
+pub(crate) mod input;
+pub(crate) mod layout;
+pub(crate) mod scan;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use squall::{Timestamp, Value};
+
+use self::buffer::Buffer;
+use self::input::Input;
+use self::scan::{Record, Scanner};
+use crate::decode::KEPT_PREFIX;
+use crate::decode::csv::Header;
+use crate::decode::plan::Plan;
+use crate::{DecodeOptions, Decoder, Format, Output, Pushdown, ReadError};
+
+const MAX_RECORDS: usize = 4096;
+
+/// A position between two records. The default is the start of the input.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Cursor {
+    /// The number of bytes before the position, after decompression and conversion to UTF-8.
+    pub offset: u64,
+    /// The number of line breaks before the position.
+    pub lines: u64,
+}
+
+/// Consecutive whole records of one input. [`Decoder::chunk`] decodes them.
+pub struct Chunk {
+    buffer: Buffer,
+    end: Cursor,
+    width: usize,
+    pub(crate) name: Arc<str>,
+    pub(crate) records: Vec<Record>,
+    pub(crate) header: Option<Arc<Header>>,
+    /// The start of the first record, if that was too large to keep.
+    pub(crate) oversized: Option<Vec<u8>>,
+}
+
+impl Chunk {
+    /// Returns the position after the last record.
+    pub fn end(&self) -> Cursor {
+        self.end
+    }
+
+    /// Estimates the bytes that the chunk and its decoded rows occupy.
+    pub fn memory(&self) -> usize {
+        self.buffer.capacity() + self.records.len() * (size_of::<Record>() + self.width * size_of::<Value>())
+    }
+
+    pub(crate) fn data(&self) -> &[u8] {
+        self.buffer.bytes()
+    }
+}
+
+/// The result of [`Reader::next`].
+pub enum Step {
+    /// At least one record was read.
+    Chunk(Chunk),
+    /// The input has no further complete record.
+    End,
+}
+
+/// Reads an input as chunks. It detects compression, the encoding, the JSON layout and the CSV header.
+pub struct Reader {
+    input: Input,
+    name: Arc<str>,
+    plan: Arc<Plan>,
+    buffer: Buffer,
+    /// The offset of the buffer's first byte.
+    offset: u64,
+    resume: Cursor,
+    /// `None` until the layout is known.
+    scanner: Option<Scanner>,
+    header: Option<Arc<Header>>,
+    oversized: Option<Vec<u8>>,
+    ended: bool,
+}
+
+impl Reader {
+    /// Reads a stream. `name` appears in the positions of rejected records.
+    pub fn new(stream: impl Read + Send + 'static, name: &str, decoder: &Decoder) -> Self {
+        Self::build(Box::new(stream), None, name, decoder, Cursor::default())
+    }
+
+    /// Reads a regular file, whose own offset must be 0, from a position that [`Chunk::end`] returned.
+    ///
+    /// A plain file is entered by seeking. A compressed or converted one is read up to the position.
+    pub fn resume(file: Arc<File>, name: &str, decoder: &Decoder, from: Cursor) -> Self {
+        Self::build(Box::new(file.clone()), Some(file), name, decoder, from)
+    }
+
+    fn build(
+        stream: Box<dyn Read + Send>,
+        file: Option<Arc<File>>,
+        name: &str,
+        decoder: &Decoder,
+        from: Cursor,
+    ) -> Self {
+        let plan = decoder.plan.clone();
+        Self {
+            input: Input::new(stream, file, plan.encoding, plan.format != Format::Bytes),
+            name: name.into(),
+            plan,
+            buffer: Buffer::default(),
+            offset: 0,
+            resume: from,
+            scanner: None,
+            header: None,
+            oversized: None,
+            ended: false,
+        }
+    }
+
+    /// Reads until at least one record is complete or the input ends.
+    ///
+    /// With `follow`, the input may still grow: an unfinished last record is held back, and `next` may be called
+    /// again after [`Step::End`]. Without it, the end of the input completes the last record.
+    ///
+    /// # Errors
+    /// Fails if reading or decompressing fails, or if CSV input has no usable header. The reader is then unusable.
+    pub fn next(&mut self, follow: bool) -> Result<Step, ReadError> {
+        loop {
+            if self.scanner.is_none() {
+                self.detect()?;
+            }
+            if let Some(chunk) = self.cut() {
+                return Ok(Step::Chunk(chunk));
+            }
+            if self.ended {
+                return Ok(Step::End);
+            }
+            let count = self.input.read(self.buffer.room(), follow).map_err(|error| self.io(error))?;
+            self.buffer.len += count;
+            if count == 0 && follow {
+                self.buffer.shrink();
+                return Ok(Step::End);
+            }
+            self.ended = count == 0;
+        }
+    }
+
+    fn io(&self, error: io::Error) -> ReadError {
+        ReadError::Io { name: self.name.to_string(), error }
+    }
+
+    /// Detects the layout if enough bytes are buffered, and moves to the first record to read.
+    fn detect(&mut self) -> Result<(), ReadError> {
+        if self.buffer.len == 0 {
+            return Ok(());
+        }
+        let layout = layout::detect(&self.plan, self.buffer.bytes(), self.ended)
+            .map_err(|reason| ReadError::Content { position: self.name.to_string(), reason })?;
+        let Some(layout) = layout else { return Ok(()) };
+        let (start, line) = (layout.start as u64, layout.line).max((self.resume.offset, self.resume.lines + 1));
+        let buffered = self.buffer.len as u64;
+        if start > buffered {
+            self.input.skip(buffered, start).map_err(|error| self.io(error))?;
+            (self.buffer.len, self.offset) = (0, start);
+        }
+        self.scanner = Some(Scanner::new(layout.framing, (start - self.offset) as usize, line));
+        self.header = layout.header;
+        Ok(())
+    }
+
+    /// Removes the complete records from the buffer. Discards the bytes of a record that is too large.
+    fn cut(&mut self) -> Option<Chunk> {
+        let scanner = self.scanner.as_mut()?;
+        let data = self.buffer.bytes();
+        let mut records = Vec::with_capacity((data.len() / 128).min(MAX_RECORDS));
+        while records.len() < MAX_RECORDS
+            && let Some(record) = scanner.next(data, self.ended)
+        {
+            records.push(record);
+        }
+        let mut count = scanner.start;
+        if records.is_empty() && (self.oversized.is_some() || scanner.at - scanner.start > self.plan.max_record_size) {
+            self.oversized.get_or_insert_with(|| data[count..scanner.at.min(count + KEPT_PREFIX)].to_vec());
+            // The scanner needs the previous byte.
+            count = scanner.at.saturating_sub(1);
+        }
+        if count == 0 {
+            return None;
+        }
+        scanner.shift(count);
+        self.offset += count as u64;
+        let buffer = self.buffer.take(count);
+        (!records.is_empty()).then(|| Chunk {
+            buffer,
+            end: Cursor { offset: self.offset, lines: scanner.start_line - 1 },
+            width: self.plan.names.len(),
+            name: self.name.clone(),
+            records,
+            header: self.header.clone(),
+            oversized: self.oversized.take(),
+        })
+    }
+}
+
+/// Reads all rows of a file into memory.
+///
+/// # Errors
+/// Fails if the options are invalid, the file cannot be read, or any record is bad.
+pub fn read_all(path: &Path, options: &DecodeOptions) -> Result<Vec<Vec<Value>>, ReadError> {
+    #[derive(Default)]
+    struct Table(Vec<Vec<Value>>, Option<ReadError>);
+
+    impl Output for Table {
+        fn row(&mut self, values: impl Iterator<Item = Value>) {
+            self.0.push(values.collect());
+        }
+
+        fn skipped(&mut self, _: Option<Timestamp>) {}
+
+        fn rejected(&mut self, _: &[u8], position: String, reason: String) {
+            self.1.get_or_insert(ReadError::Content { position, reason });
+        }
+    }
+
+    let mut decoder = Decoder::new(&options.for_path(path), &Pushdown::default())?;
+    let name = path.display().to_string();
+    let file = File::open(path).map_err(|error| ReadError::Io { name: name.clone(), error })?;
+    let (mut reader, mut table) = (Reader::new(file, &name, &decoder), Table::default());
+    while let Step::Chunk(chunk) = reader.next(false)? {
+        decoder.chunk(&chunk, &mut table);
+        if let Some(error) = table.1 {
+            return Err(error);
+        }
+    }
+    for warning in decoder.warnings() {
+        tracing::warn!("{name}: {warning}");
+    }
+    Ok(table.0)
+}
