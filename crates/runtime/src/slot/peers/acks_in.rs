@@ -110,6 +110,9 @@ impl Drop for AcksIn {
     fn drop(&mut self) {
         self.pause();
         self.channel.into_iter().for_each(|channel| _ = self.common.shuts(channel));
-        lost_acks(&self.common, &self.from);
+        // The process of an emptied slot may exit after the next migration has named that slot again.
+        if !self.common.close_unused_acks(&self.from.from, self.from.incarnation) {
+            lost_acks(&self.common, &self.from);
+        }
     }
 }

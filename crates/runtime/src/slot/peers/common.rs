@@ -9,7 +9,7 @@ use bytes::Bytes;
 use squall_engine::fencing::{Fence, Identity};
 use squall_engine::losses::Word;
 use squall_engine::reach::Reach;
-use squall_types::cluster::{AssignmentVersion, Placement, Refusal, Revision, SlotId, SlotIncarnation};
+use squall_types::cluster::{AssignmentVersion, Placement, Refusal, Revision, SlotId, SlotIncarnation, Step};
 use squall_types::topology::{Checked, Delivery};
 use squall_types::{Batch, KeyGroup, TaskId};
 use tokio::sync::{Notify, mpsc, watch};
@@ -22,7 +22,7 @@ use crate::lane::LaneEvent;
 use crate::output::{AckOut, SharedRoutes};
 use crate::slot::lanes::Lanes;
 use crate::slot::registry::AnyInbox;
-use crate::transport::LaneNumber;
+use crate::transport::{Hello, LaneNumber};
 
 /// Exact counts of what has crossed to other slots, and come from them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -140,6 +140,8 @@ struct Inlets {
     open: BTreeMap<u64, Open>,
     /// Lanes that let tasks go: who has no channel there gets none.
     closing: BTreeSet<LaneNumber>,
+    /// Ack channels that closed while their slot ran nothing, with the assignment at that time.
+    closed_unused: BTreeMap<SlotId, (SlotIncarnation, AssignmentVersion)>,
 }
 
 /// The latest lives of slots that are known.
@@ -382,6 +384,24 @@ impl Common {
     /// Whether a slot has an ack channel here.
     pub fn has_ack_channel(&self, slot: &SlotId) -> bool {
         lock(&self.inlets).open.values().any(|open| open.lane.is_none() && open.from == *slot)
+    }
+
+    /// Records that an ack channel closed, and returns `true`, if its slot only waits for a migration to switch.
+    pub fn close_unused_acks(&self, slot: &SlotId, incarnation: SlotIncarnation) -> bool {
+        let unused_at = self.ask(|fence| {
+            let placement = fence.placement();
+            let is_empty = placement.slots.get(slot).is_some_and(|peer| peer.executors.is_empty());
+            (is_empty && placement.step() == Some(Step::Prepare)).then_some(placement.version)
+        });
+        let Some(version) = unused_at else { return false };
+        lock(&self.inlets).closed_unused.insert(slot.clone(), (incarnation, version));
+        true
+    }
+
+    /// Returns `true` if a channel that seemed unused may have held acks: its sender knows a later assignment.
+    pub fn unused_acks_may_be_lost(&self, from: &Hello) -> bool {
+        let closed = lock(&self.inlets).closed_unused.remove(&from.from);
+        closed.is_some_and(|(incarnation, version)| incarnation == from.incarnation && version < from.version)
     }
 
     /// Whether the last change has been carried out, and no other has begun.

@@ -35,6 +35,8 @@ pub struct Source {
     /// Counters say what they have counted.
     tell: AtomicBool,
     counts: Log<(i64, i64)>,
+    /// While set, counters keep their tuples pending here.
+    held: Mutex<Option<Vec<squall::Token>>>,
 }
 
 struct Numbers(Arc<Source>);
@@ -98,6 +100,9 @@ impl Bolt for Counts {
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         *out.state(self.counts.as_ref().expect("prepared")).get_or_default(&tuple.get::<i64>(0)?) += 1;
+        if let Some(held) = &mut *self.source.held.lock().expect("whole") {
+            held.push(out.keep());
+        }
         Ok(())
     }
 
@@ -284,6 +289,48 @@ async fn spouts_and_what_is_chained_to_them_move_once_their_trees_are_done() {
         goes_on(&source).await;
     }
     ends_whole(cluster, &source, false).await;
+}
+
+#[tokio::test]
+async fn no_root_fails_when_an_emptied_slot_exits_after_the_next_migration_has_named_it() {
+    let source = Arc::new(Source::default());
+    let mut cluster = Cluster::start(topology(&source, 4), &two_cores(), 2, &homes(SPREAD)).await;
+    goes_on(&source).await;
+    let all_in_one: Place = Arc::new(|_, _| Some(0));
+    cluster.begin_change(&all_in_one, None);
+    cluster.apply_all().await;
+    cluster.all_done().await;
+    cluster.switch_change();
+    cluster.apply_all().await;
+    cluster.all_done().await;
+
+    // Slot 0 learns of the next migration while the old process of slot 1 is still exiting.
+    let emptied = cluster.slots.remove(&1).expect("it runs");
+    cluster.undo_change();
+    cluster.begin_change(&homes(SPREAD), None);
+    cluster.apply_all().await;
+    goes_on(&source).await;
+    *source.held.lock().expect("whole") = Some(Vec::new());
+    until("a root is pending", || source.held.lock().expect("whole").iter().flatten().next().is_some()).await;
+    cluster.network.vanish(&address(1));
+    emptied.kill().await;
+    // A loss would take effect after this grace period.
+    tokio::time::sleep(4 * Duration::from_nanos(squall_engine::losses::GRACE_NS)).await;
+    source.held.lock().expect("whole").take().into_iter().flatten().for_each(squall::Token::ack);
+    goes_on(&source).await;
+    assert_eq!(source.failed.all(), []);
+
+    cluster.start_missing().await;
+    cluster.apply_all().await;
+    cluster.all_done().await;
+    cluster.switch_change();
+    cluster.apply_all().await;
+    cluster.all_done().await;
+    cluster.end_change().await;
+    goes_on(&source).await;
+    is_all_acked(&cluster, &source).await;
+    assert_eq!(source.failed.all(), []);
+    cluster.finish_in_doubt().await;
 }
 
 #[tokio::test]
