@@ -22,7 +22,10 @@ pub mod metrics;
 mod output;
 mod panics;
 mod replay;
+mod sink;
 mod slot;
+mod source;
+pub mod store;
 mod tap;
 mod token;
 pub mod transport;
@@ -42,9 +45,14 @@ pub use clock::Clock;
 pub use health::{Health, Issue};
 pub use output::{AckBatch, CustomGrouping};
 pub use replay::{DeadLetter, Replay, Undelivered};
+pub use sink::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
 pub use slot::{
     Applied, Code, DeliveryStats, Fault, GroupingFactory, Injector, Instead, Look, Membership, Misread, Monitor,
     Options, Program, Slot, StartError, Traffic,
+};
+pub use source::{
+    Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Source, SourceCollector, SourceSettings, Split,
+    SplitHandle, declare_source,
 };
 pub use tap::Tap;
 pub use token::Token;

@@ -7,6 +7,7 @@ use std::time::Duration;
 #[cfg(unix)]
 use squall_runtime::host::Misfit;
 use squall_runtime::{AsyncBolt, Bolt, Code, CustomGrouping, Declarer, GroupingFactory, Program, Spout};
+use squall_runtime::{OnError, Sink, Source, SourceSettings, declare_source};
 use squall_types::topology::{
     Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent, Topology,
 };
@@ -110,6 +111,32 @@ impl TopologyBuilder {
         let mut streams = Declarer::new();
         make().declare(&mut streams);
         SpoutDeclarer { component: self.add(id, Kind::Spout, streams, Code::spout(make)) }
+    }
+
+    /// Adds a source, with the streams `default`, [`late`](crate::LATE) and [`rejected`](crate::REJECTED).
+    pub fn source<S: Source>(
+        &mut self,
+        id: &str,
+        settings: SourceSettings,
+        make: impl Fn() -> S + Send + Sync + 'static,
+    ) -> SpoutDeclarer<'_> {
+        let mut streams = Declarer::new();
+        declare_source(&make(), &mut streams);
+        SpoutDeclarer { component: self.add(id, Kind::Spout, streams, Code::source(settings, make)) }
+    }
+
+    /// Adds a sink, with the stream [`rejected`](crate::REJECTED). `on_error` applies to the rows that it refuses.
+    pub fn sink<S: Sink>(
+        &mut self,
+        id: &str,
+        on_error: OnError,
+        make: impl Fn() -> S + Send + Sync + 'static,
+    ) -> BoltDeclarer<'_> {
+        let mut streams = Declarer::new();
+        streams.rejected(on_error);
+        self.add(id, Kind::Bolt, streams, Code::sink(make)).execution =
+            Execution::Async { in_flight: 1, ordered: true };
+        self.last()
     }
 
     /// Adds a synchronous bolt. Declare it [`blocking`](BoltDeclarer::blocking) if its calls can block.

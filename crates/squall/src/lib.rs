@@ -42,6 +42,10 @@ pub use squall_runtime::{
     Undelivered, metrics,
 };
 pub use squall_runtime::{HealthReporter, OnError, REJECTED, rejected_columns};
+pub use squall_runtime::{
+    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rows, Sink, SinkError, Source,
+    SourceCollector, SourceSettings, Split, SplitHandle, store,
+};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,

@@ -1,5 +1,6 @@
 //! The [`Spout`] trait, for sources of tuples.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,6 +83,33 @@ pub trait Spout: Send + 'static {
 
     /// Called once on graceful shutdown.
     fn close(&mut self) {}
+
+    /// Returns work that the lane must await after [`close`](Self::close).
+    #[doc(hidden)]
+    fn closing(&mut self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        None
+    }
+
+    /// Returns the number of rows that share the root with this ID. Admission and metrics count each as a root.
+    #[doc(hidden)]
+    fn root_rows(_id: &Self::Id) -> usize
+    where
+        Self: Sized,
+    {
+        1
+    }
+
+    /// Returns the sum of [`root_rows`](Self::root_rows) over the pending roots, if roots can have several rows.
+    #[doc(hidden)]
+    fn pending_rows(&self) -> Option<usize> {
+        None
+    }
+
+    /// Returns `false` if the spout's roots are exempt from the message timeout.
+    #[doc(hidden)]
+    fn times_out(&self) -> bool {
+        true
+    }
 
     /// Returns the number of failed rows that the spout has stopped retrying. Override this if the spout replays rows.
     ///

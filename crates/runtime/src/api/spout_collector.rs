@@ -103,6 +103,18 @@ impl<Id> SpoutCollector<'_, Id> {
         }
     }
 
+    /// Emits rows that share one root. Only a spout that runs in its lane may call this.
+    pub(crate) fn emit_root<R: IntoRow>(&mut self, stream: StreamHandle, id: Id, rows: impl Iterator<Item = R>) {
+        let Sink::Lane(lane) = &mut self.sink else { unreachable!("sources have no thread of their own") };
+        let before = lane.outputs.appended;
+        let append = |outputs: &mut Outputs, origin: &mut Origin<'_>| {
+            rows.for_each(|row| _ = outputs.append(stream, row, false, || origin.again()));
+            true
+        };
+        lane.emit(Some(id), append, stream);
+        self.room = self.room.saturating_sub(lane.outputs.appended - before);
+    }
+
     #[inline]
     fn emit_row<R: IntoRow>(&mut self, stream: StreamHandle, row: R, id: Option<Id>) {
         self.room = self.room.saturating_sub(1);

@@ -116,6 +116,15 @@ impl SpoutHead {
     fn record(&mut self) {
         self.cells.iter_mut().for_each(|cell| cell.record());
     }
+
+    /// Closes the selected tasks, and waits until sources have saved their positions.
+    async fn close_cells(&mut self, selected: impl Fn(TaskId) -> bool) {
+        self.cells.iter_mut().filter(|cell| selected(cell.task())).for_each(|cell| cell.close());
+        self.record();
+        let cells = self.cells.iter_mut().filter(|cell| selected(cell.task()));
+        let closing: Vec<_> = cells.filter_map(|cell| cell.closing()).collect();
+        futures_util::future::join_all(closing).await;
+    }
 }
 
 impl Head for SpoutHead {
@@ -213,7 +222,7 @@ impl Head for SpoutHead {
     }
 
     async fn release(lane: &mut Lane<Self>, tasks: &BTreeSet<TaskId>) -> bool {
-        lane.head.cells.iter_mut().filter(|cell| tasks.contains(&cell.task())).for_each(|cell| cell.close());
+        lane.head.close_cells(|task| tasks.contains(&task)).await;
         if lane.head.cells.iter().all(|cell| cell.is_gone()) {
             // The input continues elsewhere, so receivers must not see a final watermark.
             return true;
@@ -227,8 +236,7 @@ impl Head for SpoutHead {
     }
 
     async fn close(lane: &mut Lane<Self>) {
-        lane.head.cells.iter_mut().for_each(|cell| cell.close());
-        lane.head.record();
+        lane.head.close_cells(|_| true).await;
         if !lane.head.ended {
             lane.control.spout_lane_ended();
         }
@@ -251,7 +259,7 @@ impl Lane<SpoutHead> {
                 if head.quiesce(&tasks, self.chain.now_ns()) {
                     self.send(FlushPolicy::All).await;
                     let _call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Cleanup);
-                    self.head.cells.iter_mut().for_each(|cell| cell.close());
+                    self.head.close_cells(|_| true).await;
                     self.head.state = SpoutState::Closed;
                     self.control.spout_lane_closed();
                 }

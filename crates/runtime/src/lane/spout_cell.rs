@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use squall_types::{EdgeId, Mark, RootId, TaskId};
 
-use crate::api::{Failure, TaskInfo};
+use crate::api::{Boxed, Failure, TaskInfo};
 use crate::clock::Clock;
 use crate::output::{Heads, Outputs};
 
@@ -84,7 +84,7 @@ pub trait SpoutCell: Send {
     fn ack(&mut self, records: &[(RootId, EdgeId)], now_ns: u64);
     /// Fails a root, with the bolt's error message if it is known.
     fn fail(&mut self, root: RootId, error: Option<Arc<str>>, now_ns: u64);
-    /// Restarts a root's timeout, or records a demand marker.
+    /// Restarts a root's timeout, or records a demand or stall marker.
     fn extend(&mut self, root: RootId, now_ns: u64);
     /// Adapts the admission limit and fails the roots that have timed out.
     fn expire(&mut self, now_ns: u64);
@@ -102,4 +102,6 @@ pub trait SpoutCell: Send {
     fn kill(&mut self, env: &mut SpoutEnv<'_>);
     /// Closes the spout.
     fn close(&mut self);
+    /// Takes the work that must be awaited after [`close`](Self::close).
+    fn closing(&mut self) -> Option<Boxed<'static, ()>>;
 }

@@ -23,15 +23,15 @@ pub struct SpoutRun {
 }
 
 impl SpoutRun {
-    /// A root was acked after so long.
+    /// Records that a root of `rows` rows was acked.
     #[inline]
-    pub fn acked(&mut self, latency_ns: u64) {
-        self.acked += 1;
+    pub fn acked(&mut self, latency_ns: u64, rows: u64) {
+        self.acked += rows;
         if self.same.0 == latency_ns {
-            self.same.1 += 1;
+            self.same.1 += rows;
         } else {
             self.record_same();
-            self.same = (latency_ns, 1);
+            self.same = (latency_ns, rows);
         }
     }
 

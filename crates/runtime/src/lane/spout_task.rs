@@ -12,7 +12,7 @@ use squall_types::{EdgeId, Mark, RootId, TaskId};
 use super::room::Room;
 use super::spout_cell::{Due, SpoutCell, SpoutEnv};
 use super::spout_run::SpoutRun;
-use crate::api::{Failure, LaneSink, Next, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
+use crate::api::{Boxed, Failure, LaneSink, Next, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
 use crate::clock::Clock;
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::AckBatch;
@@ -30,6 +30,9 @@ pub struct SpoutTask<S: Spout> {
     make: MakeSpout<S>,
     ledger: Option<Ledger<Option<S::Id>>>,
     admission: Admission,
+    timeout_ns: u64,
+    /// No root times out before this time, because a slow sink holds up the task's rows.
+    stalled_until_ns: u64,
     /// The number of rows without an id that the last call emitted.
     untracked: usize,
     waker: SpoutWaker,
@@ -80,8 +83,11 @@ impl<S: Spout> SpoutTask<S> {
             Ledger::starting_at(LedgerConfig { task: info.task, incarnation, timeout_ns, max_pending }, first)
         });
         let (timeout_ns, max_pending) = tracking.unwrap_or((u64::MAX, usize::MAX));
+        let spout = make();
         Self {
-            spout: make(),
+            timeout_ns,
+            stalled_until_ns: if spout.times_out() { 0 } else { u64::MAX },
+            spout,
             admission: Admission::new(timeout_ns, max_pending, info.tasks),
             untracked: 0,
             info,
@@ -106,15 +112,17 @@ impl<S: Spout> SpoutTask<S> {
         }
     }
 
+    /// Returns the number of rows in pending roots.
     fn pending(&self) -> usize {
-        self.ledger.as_ref().map_or(0, Ledger::pending)
+        let rows = self.spout.pending_rows().filter(|_| self.opened);
+        self.ledger.as_ref().map_or(0, |ledger| rows.unwrap_or_else(|| ledger.pending()))
     }
 
     /// Returns the number of rows to ask the spout for.
     fn capacity(&self) -> usize {
         let Some(ledger) = &self.ledger else { return self.room.rows() };
         // Rows without an id never complete, so the limit alone would keep their batches small forever.
-        let admitted = self.admission.capacity(ledger.pending()).saturating_add(2 * self.untracked);
+        let admitted = self.admission.capacity(self.pending()).saturating_add(2 * self.untracked);
         admitted.min(ledger.room()).min(self.room.rows())
     }
 
@@ -167,8 +175,9 @@ impl<S: Spout> SpoutTask<S> {
             // The ids were the old instance's: nobody is left to tell.
             let (tap, task) = (&self.tap, self.info.task);
             ledger.restart(&mut |settled| {
-                lost += 1;
-                self.admission.lost(settled.emitted_ns);
+                let rows = settled.id.as_ref().map_or(1, S::root_rows);
+                lost += rows as u64;
+                (0..rows).for_each(|_| self.admission.lost(settled.emitted_ns));
                 if let Some(tap) = tap {
                     tap.settled(task, settled.outcome, settled.emitted_ns);
                 }
@@ -279,25 +288,26 @@ impl<S: Spout> Settle<'_, S> {
         if let Some(tap) = self.tap {
             tap.settled(self.task, settled.outcome, settled.emitted_ns);
         }
+        let rows = S::root_rows(&id) as u64;
         match settled.outcome {
             Outcome::Acked => {
-                self.admission.completed(settled.emitted_ns);
-                self.run.acked(self.now_ns.saturating_sub(settled.emitted_ns));
+                (0..rows).for_each(|_| self.admission.completed(settled.emitted_ns));
+                self.run.acked(self.now_ns.saturating_sub(settled.emitted_ns), rows);
                 self.spout.ack(id);
             }
             Outcome::Failed(kind) => {
                 match kind {
                     FailureKind::Failed => {
-                        self.run.failed += 1;
-                        self.admission.completed(settled.emitted_ns);
+                        self.run.failed += rows;
+                        (0..rows).for_each(|_| self.admission.completed(settled.emitted_ns));
                     }
                     FailureKind::TimedOut => {
-                        self.run.timed_out += 1;
-                        self.admission.timed_out(settled.emitted_ns, self.now_ns);
+                        self.run.timed_out += rows;
+                        (0..rows).for_each(|_| self.admission.timed_out(settled.emitted_ns, self.now_ns));
                     }
                     FailureKind::Lost => {
-                        self.run.lost_elsewhere += 1;
-                        self.admission.lost(settled.emitted_ns);
+                        self.run.lost_elsewhere += rows;
+                        (0..rows).for_each(|_| self.admission.lost(settled.emitted_ns));
                     }
                 }
                 self.spout.fail_with(id, kind, self.error.take());
@@ -466,6 +476,8 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     fn extend(&mut self, root: RootId, now_ns: u64) {
         if root == AckBatch::demand_marker(self.info.task) {
             self.admission.demand();
+        } else if root == AckBatch::stall_marker(self.info.task) {
+            self.stalled_until_ns = self.stalled_until_ns.max(now_ns.saturating_add(self.timeout_ns));
         } else if let Some(ledger) = &mut self.ledger {
             ledger.extend(root, now_ns);
         }
@@ -473,7 +485,10 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
 
     fn expire(&mut self, now_ns: u64) {
         let Some(ledger) = &self.ledger else { return };
-        self.admission.update(ledger.pending(), now_ns);
+        self.admission.update(self.pending(), now_ns);
+        if now_ns < self.stalled_until_ns {
+            return;
+        }
         let up_to_ns = self.admission.expired_up_to(now_ns);
         if ledger.next_deadline().is_some_and(|deadline_ns| deadline_ns <= up_to_ns) {
             self.with_ledger(now_ns, |ledger, settle| ledger.expire(up_to_ns, &mut |settled| settle.on(settled)));
@@ -493,10 +508,12 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     fn next_deadline(&self) -> Option<u64> {
         let ledger = self.ledger.as_ref()?;
         let timeout_ns = ledger.next_deadline().map(|deadline_ns| self.admission.expires_at(deadline_ns));
-        timeout_ns.into_iter().chain(self.admission.next_probe(ledger.pending())).min()
+        let timeout_ns = timeout_ns.map(|ns| ns.max(self.stalled_until_ns)).filter(|ns| *ns != u64::MAX);
+        timeout_ns.into_iter().chain(self.admission.next_probe(self.pending())).min()
     }
 
     fn record_counts(&mut self) {
+        let pending = self.pending() as u64;
         let mut metrics = self.metrics.tasks();
         let task = &mut metrics[usize::from(self.index)];
         task.executed += std::mem::take(&mut self.run.calls);
@@ -507,7 +524,6 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         task.failed += std::mem::take(&mut self.run.failed);
         task.timed_out += std::mem::take(&mut self.run.timed_out);
         task.lost += std::mem::take(&mut self.run.lost) + std::mem::take(&mut self.run.lost_elsewhere);
-        let pending = self.ledger.as_ref().map_or(0, |ledger| ledger.pending() as u64);
         // What it still has to emit again keeps the topology from its end.
         task.pending = pending.max(u64::from((self.drains || self.leaves) && self.due != Due::Never));
     }
@@ -548,5 +564,9 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
             self.record();
             self.opened = false;
         }
+    }
+
+    fn closing(&mut self) -> Option<Boxed<'static, ()>> {
+        self.spout.closing()
     }
 }

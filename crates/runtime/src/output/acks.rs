@@ -13,7 +13,7 @@ pub struct AckBatch {
     pub acked: Vec<(RootId, EdgeId)>,
     /// Roots that will not be done, with what the error said where it is known. That isn't sent to other slots.
     pub failed: Vec<(RootId, Option<Arc<str>>)>,
-    /// Roots whose timeout restarts, and demand markers.
+    /// Roots whose timeout restarts, and demand and stall markers.
     pub extended: Vec<RootId>,
 }
 
@@ -45,6 +45,12 @@ impl AckBatch {
     /// be extended.
     pub(crate) const fn demand_marker(spout: TaskId) -> RootId {
         RootId::new(spout, Incarnation::new(u16::MAX), Sequence::new(u64::MAX))
+    }
+
+    /// Returns the entry of `extended` that tells a spout task that a slow sink holds up its rows, so that none of its
+    /// roots may time out yet.
+    pub(crate) const fn stall_marker(spout: TaskId) -> RootId {
+        RootId::new(spout, Incarnation::new(u16::MAX), Sequence::new(u64::MAX - 1))
     }
 
     #[inline]

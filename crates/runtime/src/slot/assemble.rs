@@ -11,7 +11,7 @@ use squall_engine::plan::Place as LanePlace;
 use squall_engine::shuffle::Dealer;
 use squall_engine::state::StateStore;
 use squall_types::cluster::AssignmentVersion;
-use squall_types::topology::{Component, Config, Delivery, Execution, Grouping, Input};
+use squall_types::topology::{Component, Config, Delivery, Execution, Grouping, Input, Kind};
 use squall_types::{Batch, ComponentId, Schema, TaskId};
 use tokio::sync::watch;
 
@@ -26,12 +26,15 @@ use crate::clock::Clock;
 use crate::control::Control;
 use crate::inbox::Inbox;
 use crate::lane::{
-    AsyncHead, BatchInput, BoltHead, Chain, Intake, Lane, Marks, Node, SpoutHead, TaskCell, Tick, Transfer,
+    AsyncHead, BatchInput, BoltHead, Chain, Intake, Lane, Marks, Node, SinkHead, SinkParts, SpoutHead, TaskCell, Tick,
+    Transfer,
 };
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::{
     AckBatch, AckOut, Edge, OutStream, Outputs, RouteSubscriber, Router, RoutingTable, SharedRoutes, Subscribed,
 };
+use crate::sink::SinkFactory;
+use crate::source::{SourceRegistry, nanos};
 use crate::token::Returns;
 
 /// Simulated time moves only while every lane waits, so there a spout that always has more is called once a millisecond.
@@ -55,6 +58,7 @@ pub struct Assembler {
     shared_routes: Arc<SharedRoutes>,
     user_metrics: Vec<UserMetrics>,
     configs: Vec<Arc<Config>>,
+    sources: Arc<SourceRegistry>,
     directory: Arc<[(ComponentId, Box<[TaskId]>)]>,
 }
 
@@ -82,6 +86,7 @@ impl Assembler {
         Self {
             directory: topology.components().iter().enumerate().map(tasks_of).collect(),
             configs: configs.collect(),
+            sources: Arc::new(SourceRegistry::new(program.store.clone(), control.failed.subscribe())),
             user_metrics: topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect(),
             program: program.clone(),
             options: options.clone(),
@@ -157,9 +162,32 @@ impl Assembler {
                 // All calls share the lane's tokio task, whose budget would let only 128 of them finish per turn.
                 (Box::pin(tokio::task::coop::unconstrained(lane)), inbox.clone())
             }
+            (Inlet::Batches(inbox), CodeKind::Sink(factory)) => {
+                let head = SinkHead::new(self.input(lane, inbox), self.sink_parts(lane, factory));
+                (Box::pin(run(Lane::new(head, chain, control, ticks, transfer), prepared)), inbox.clone())
+            }
             _ => unreachable!("a lane's inbox is made by its component's kind"),
         };
         Ok((future, LaneEntry { lane: lane.clone(), inbox, nodes: entries }))
+    }
+
+    fn sink_parts(&self, lane: &LocalLane, factory: &SinkFactory) -> SinkParts {
+        let (topology, head) = (&self.program.topology, lane.head());
+        let (mut upstream, mut unvisited) = (BTreeSet::new(), vec![head.component]);
+        while let Some(component) = unvisited.pop() {
+            let inputs = 0..topology.component(component).inputs.len();
+            let senders = inputs.map(|input| topology.source(component, input).component);
+            unvisited.extend(senders.filter(|sender| upstream.insert(*sender)));
+        }
+        let spouts = upstream.into_iter().filter(|component| topology.component(*component).kind == Kind::Spout);
+        SinkParts {
+            factory: factory.clone(),
+            infos: head.tasks.iter().map(|task| self.info(lane, head.component, *task)).collect(),
+            schemas: (0..lane.senders.len()).map(|input| self.intake(lane, input).schema).collect(),
+            spouts: spouts.filter(|_| self.tracked()).flat_map(|spout| topology.tasks_of(spout).iter()).collect(),
+            timeout_ns: nanos(topology.topology().message_timeout),
+            simulated: self.options.one_thread,
+        }
     }
 
     fn info(&self, lane: &LocalLane, component: usize, task: TaskId) -> TaskInfo {
@@ -369,6 +397,7 @@ impl Assembler {
                 id_space: starting.id_space.of(lane.number, *task),
                 running: starting.running.clone(),
                 health: self.control.health.clone(),
+                sources: self.sources.clone(),
             };
             make(parts, own_thread)
         };

@@ -42,7 +42,7 @@ impl Code {
             CodeKind::Async(make) => Self(CodeKind::Async(Arc::new(move || {
                 Box::new(FaultyAsync { inner: make(), injector: injector.clone() })
             }))),
-            spout @ CodeKind::Spout(_) => Self(spout),
+            other @ (CodeKind::Spout(_) | CodeKind::Sink(_)) => Self(other),
         }
     }
 }

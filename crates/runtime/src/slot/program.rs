@@ -12,6 +12,10 @@ use crate::health::Health;
 use crate::lane::{AsyncFactory, BoltFactory, MakeSpout, Owner, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout};
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::CustomGrouping;
+use crate::output::outputs::BATCH;
+use crate::sink::{Sink, SinkFactory};
+use crate::source::{Source, SourceRegistry, SourceSettings, SourceSpout};
+use crate::store::Store;
 use crate::tap::Tap;
 
 /// Makes a custom grouping, for each sending lane.
@@ -28,6 +32,7 @@ pub(crate) struct CellParts {
     pub tap: Option<Arc<dyn Tap>>,
     pub pace_ns: u64,
     pub health: Health,
+    pub sources: Arc<SourceRegistry>,
     pub id_space: RootIdSpace,
     /// For a thread of its own to hold until it ends.
     pub running: watch::Receiver<()>,
@@ -44,6 +49,7 @@ pub(crate) enum CodeKind {
     Spout(CellFactory),
     Bolt(BoltFactory),
     Async(AsyncFactory),
+    Sink(SinkFactory),
 }
 
 impl std::fmt::Debug for Code {
@@ -52,6 +58,7 @@ impl std::fmt::Debug for Code {
             CodeKind::Spout(_) => "Spout",
             CodeKind::Bolt(_) => "Bolt",
             CodeKind::Async(_) => "AsyncBolt",
+            CodeKind::Sink(_) => "Sink",
         })
     }
 }
@@ -77,6 +84,28 @@ impl Code {
                 Box::new(SpoutTask::new(with(parts, make.clone())))
             }
         })))
+    }
+
+    /// Creates the code of a source. `make` is called for each task and each restart.
+    pub fn source<S: Source>(settings: SourceSettings, make: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        let make = Arc::new(make);
+        Self(CodeKind::Spout(Arc::new(move |mut parts, _| {
+            // Admission counts rows, and a root of a source has up to a batch of them.
+            parts.tracking = parts.tracking.map(|(timeout_ns, roots)| (timeout_ns, roots.saturating_mul(BATCH)));
+            let (make, settings, shared) = (make.clone(), settings.clone(), parts.sources.get(&parts.info.component));
+            let make = Arc::new(move || SourceSpout::new(make(), settings.clone(), shared.clone()));
+            Box::new(SpoutTask::new(with(parts, make)))
+        })))
+    }
+
+    /// Creates the code of a sink. Its component must be asynchronous or blocking, so that it is never chained.
+    pub fn sink<S: Sink>(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self(CodeKind::Sink(Arc::new(move || Box::new(make()))))
+    }
+
+    /// Returns `true` if this is the code of a sink.
+    pub fn is_sink(&self) -> bool {
+        matches!(self.0, CodeKind::Sink(_))
     }
 
     /// A bolt that computes or blocks, made anew for each task and each start.
@@ -106,6 +135,7 @@ pub struct Program {
     pub(crate) topology: Arc<Checked>,
     pub(crate) codes: Vec<Code>,
     pub(crate) groupings: BTreeMap<Arc<str>, GroupingFactory>,
+    pub(crate) store: Option<Arc<dyn Store>>,
 }
 
 impl Program {
@@ -117,9 +147,20 @@ impl Program {
         assert_eq!(topology.components().len(), codes.len(), "every component has its code");
         for (component, code) in topology.components().iter().zip(&codes) {
             let is_async = matches!(component.execution, Execution::Async { .. });
-            assert_eq!(matches!(code.0, CodeKind::Async(_)), is_async, "{} has code of its kind", component.id);
+            let fits = match code.0 {
+                CodeKind::Spout(_) | CodeKind::Bolt(_) => !is_async,
+                CodeKind::Async(_) => is_async,
+                CodeKind::Sink(_) => component.execution != Execution::Sync,
+            };
+            assert!(fits, "{} has code of its kind", component.id);
         }
-        Self { topology: Arc::new(topology), codes, groupings }
+        Self { topology: Arc::new(topology), codes, groupings, store: None }
+    }
+
+    /// Sets the store in which sources save their positions. Without one, each run reads from the start.
+    #[must_use]
+    pub fn with_store(self, store: Arc<dyn Store>) -> Self {
+        Self { store: Some(store), ..self }
     }
 
     /// The topology.

@@ -1,6 +1,7 @@
 //! Parses the command line of a topology binary.
 
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
@@ -40,6 +41,9 @@ pub struct Args {
     /// Override the topology's delivery guarantee
     #[arg(long, value_enum, value_name = "GUARANTEE")]
     pub delivery: Option<DeliveryArg>,
+    /// Save the positions of sources in this directory, and resume from them
+    #[arg(long, value_name = "DIR")]
+    pub state: Option<PathBuf>,
     /// Drain and exit after this duration
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub run_for: Option<Duration>,

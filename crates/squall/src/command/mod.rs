@@ -79,6 +79,9 @@ fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandEr
     log(filter(args.log));
     let mut table = Table::default();
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
+    if let Some(path) = &args.state {
+        runner = runner.state_dir(path);
+    }
     if let Some(time) = args.run_for {
         runner = runner.run_for(time);
     }

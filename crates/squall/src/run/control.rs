@@ -1,10 +1,14 @@
 //! Supervises a local run: starts the slot, reports progress and drains it.
 
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use squall_runtime::{DeliveryStats, Monitor, Slot};
+use squall_runtime::store::DirectoryStore;
+use squall_runtime::{DeliveryStats, Monitor, Program, Slot, StartError};
+use squall_types::TaskId;
 use squall_types::topology::Delivery;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
@@ -16,7 +20,10 @@ use crate::command::fatal;
 const FATAL_DRAIN: Duration = Duration::from_secs(1);
 
 impl Runner<'_> {
-    pub(super) async fn control(self) -> Result<Outcome, RunError> {
+    pub(super) async fn control(mut self) -> Result<Outcome, RunError> {
+        if let Some(path) = self.state_dir {
+            self.program = with_state_dir(self.program, path)?;
+        }
         let mut stops = Stops::listen(self.signals, self.stopper).map_err(RunError::NoSignals)?;
         let topology = self.program.topology().topology();
         tracing::info!(topology = %topology.name, cores = self.options.cores, "running; press Ctrl-C to drain");
@@ -33,6 +40,17 @@ impl Runner<'_> {
         watch.draining = Some(Instant::now());
         let drained = watch.during(drain(slot, &mut stops, timeout)).await;
         Ok(watch.outcome(cause, drained))
+    }
+}
+
+/// Attaches a directory store. The error names the first component, since the store serves all.
+fn with_state_dir(program: Program, path: PathBuf) -> Result<Program, StartError> {
+    match DirectoryStore::open(path) {
+        Ok(store) => Ok(program.with_store(Arc::new(store))),
+        Err(error) => {
+            let component = program.topology().component(0).id.clone();
+            Err(StartError::Prepare { component, task: TaskId::new(1), what: error.to_string(), code: None })
+        }
     }
 }
 

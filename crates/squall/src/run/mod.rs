@@ -5,6 +5,7 @@ mod error;
 mod outcome;
 mod stops;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use squall_runtime::metrics::Snapshot;
@@ -41,6 +42,7 @@ pub struct Runner<'a> {
     options: Options,
     drain_timeout: Duration,
     run_for: Option<Duration>,
+    state_dir: Option<PathBuf>,
     signals: bool,
     stopper: Stopper,
     display: Option<(Duration, Show<'a>)>,
@@ -57,6 +59,7 @@ impl<'a> Runner<'a> {
             options: Options::default(),
             drain_timeout: Self::DRAIN_TIMEOUT,
             run_for: None,
+            state_dir: None,
             signals: true,
             stopper: Stopper::default(),
             display: None,
@@ -78,6 +81,13 @@ impl<'a> Runner<'a> {
     /// Drains the topology after it has run for `time`.
     pub fn run_for(mut self, time: Duration) -> Self {
         self.run_for = Some(time);
+        self
+    }
+
+    /// Saves the positions of sources in this directory, and resumes from those of earlier runs. The directory is
+    /// created if needed and locked during the run. Keyed state is not saved.
+    pub fn state_dir(mut self, path: impl Into<PathBuf>) -> Self {
+        self.state_dir = Some(path.into());
         self
     }
 

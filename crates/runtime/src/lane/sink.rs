@@ -1,0 +1,354 @@
+//! The head of a sink's lane: hands batches to the tasks' writers, and acks them once they are committed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use squall_types::{Anchor, Batch, EdgeId, Mark, Schema, TaskId, Timestamp, Value};
+use tokio::time::sleep_until;
+
+use super::chain::Chain;
+use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
+use super::input::BatchInput;
+use crate::api::reject::Rejecter;
+use crate::api::{BoltContext, Failure, HealthReporter, StreamHandle, TaskInfo};
+use crate::control::{Control, Phase};
+use crate::output::target::FlushPolicy;
+use crate::output::{AckBatch, NO_HEAD, Origin};
+use crate::sink::{Batching, Chunk, Link, Progress, Rejected, SinkFactory, Writer};
+use crate::source::nanos;
+
+/// The lane takes rows until it holds one full batch of the sink and this many bytes more.
+const QUEUE_BYTES: usize = 8 << 20;
+/// The memory charged for a chunk in addition to its values and anchors.
+const CHUNK_OVERHEAD: usize = 256;
+/// A sink that reports no error is named as a problem once a commit is overdue by this much.
+const OVERDUE_NS: u64 = 10_000_000_000;
+/// The number of anchors that the rejected rows of one commit may carry together.
+const MAX_REJECT_ANCHORS: usize = 1 << 18;
+
+/// The parts of a sink's lane that come from the topology.
+pub struct SinkParts {
+    pub factory: SinkFactory,
+    pub infos: Vec<TaskInfo>,
+    /// By input.
+    pub schemas: Vec<Arc<Schema>>,
+    /// The spout tasks whose rows can wait behind this sink.
+    pub spouts: Vec<TaskId>,
+    pub timeout_ns: u64,
+    pub simulated: bool,
+}
+
+/// A chunk that is not committed yet.
+#[derive(Default)]
+struct Held {
+    /// Neighbours with the same root are merged.
+    anchors: Vec<Anchor>,
+    rows: usize,
+    tracked_rows: u64,
+    bytes: usize,
+    sent_ns: u64,
+    taken_ns: u64,
+}
+
+impl Held {
+    #[inline]
+    fn add(&mut self, anchor: Anchor) {
+        match self.anchors.last_mut() {
+            Some(last) if last.root == anchor.root => last.edge ^= anchor.edge,
+            _ if anchor.root.is_some() => self.anchors.push(anchor),
+            _ => {}
+        }
+    }
+}
+
+/// A prepared task.
+struct SinkTask {
+    writer: Writer,
+    link: Arc<Link>,
+    limits: Batching,
+    held: VecDeque<Held>,
+    committed_ns: u64,
+    failed: bool,
+    /// Reports overdue commits and unwritten rows.
+    health: HealthReporter,
+}
+
+/// The tasks of one sink executor. The lane's chain is a single node that holds the `rejected` stream.
+pub struct SinkHead {
+    input: BatchInput,
+    parts: SinkParts,
+    tasks: Vec<SinkTask>,
+    held_bytes: usize,
+    /// The time of the next check for slow commits, while rows are held.
+    check_ns: Option<u64>,
+    /// The final watermark, which must follow the last rejected row.
+    final_mark: Option<Mark>,
+}
+
+impl SinkHead {
+    /// Creates a head whose tasks are not prepared yet.
+    pub fn new(input: BatchInput, parts: SinkParts) -> Self {
+        Self { input, parts, tasks: Vec::new(), held_bytes: 0, check_ns: None, final_mark: None }
+    }
+
+    fn is_full(&self) -> bool {
+        self.tasks.first().is_some_and(|task| self.held_bytes >= task.limits.max_bytes.saturating_add(QUEUE_BYTES))
+    }
+
+    fn check_interval_ns(&self) -> u64 {
+        (self.parts.timeout_ns / 8).clamp(1_000_000, 1_000_000_000)
+    }
+
+    /// Moves the rows of a batch to the writers.
+    fn distribute(&mut self, batch: &mut Batch, chain: &Chain) {
+        let (width, now_ns) = (usize::from(batch.width), chain.now_ns());
+        let mut rows_of = vec![Vec::new(); self.tasks.len()];
+        (0..batch.rows as usize).for_each(|row| rows_of[usize::from(batch.route(row).task)].push(row));
+        for (index, (task, rows)) in self.tasks.iter_mut().zip(&rows_of).enumerate() {
+            for rows in rows.chunks(task.limits.max_rows.max(1)) {
+                let mut held = Held { rows: rows.len(), sent_ns: batch.sent_ns, taken_ns: now_ns, ..Held::default() };
+                let mut values = Vec::with_capacity(rows.len() * width);
+                let heap_bytes = if rows.len() == batch.rows as usize {
+                    values.append(&mut batch.values);
+                    batch.heap_bytes
+                } else {
+                    for row in rows {
+                        values.extend(batch.values[row * width..][..width].iter_mut().map(std::mem::take));
+                    }
+                    values.iter().map(Value::heap_bytes).sum()
+                };
+                for anchor in rows.iter().filter_map(|row| batch.anchors.get(*row)) {
+                    held.tracked_rows += u64::from(anchor.root.is_some());
+                    held.add(*anchor);
+                }
+                let more = batch.more_anchors.iter().filter(|(row, _)| rows.binary_search(&(*row as usize)).is_ok());
+                more.for_each(|(_, anchor)| held.add(*anchor));
+                let bytes = heap_bytes + size_of_val(&*values);
+                held.bytes = bytes + size_of_val(&*held.anchors) + CHUNK_OVERHEAD;
+                self.held_bytes += held.bytes;
+                task.held.push_back(held);
+                let schema = self.parts.schemas[usize::from(batch.input)].clone();
+                task.writer.send(Chunk { schema, values, rows: rows.len(), bytes });
+            }
+            chain.nodes[0].metrics.tasks()[index].executed += rows.len() as u64;
+        }
+        let check_ns = now_ns + self.check_interval_ns();
+        self.check_ns.get_or_insert(check_ns);
+    }
+
+    /// Tells the spouts that their rows are waiting rather than lost, and reports overdue commits.
+    fn check_slow_commits(&mut self, chain: &mut Chain) {
+        let (now_ns, interval_ns) = (chain.now_ns(), self.check_interval_ns());
+        if self.check_ns.is_none_or(|check_ns| now_ns < check_ns) {
+            return;
+        }
+        self.check_ns = (self.held_bytes > 0).then_some(now_ns + interval_ns);
+        let mut is_slow = self.is_full();
+        for task in &self.tasks {
+            let Some(oldest) = task.held.front() else { continue };
+            is_slow |= now_ns - oldest.taken_ns >= interval_ns;
+            let waited_ns = now_ns - oldest.taken_ns.max(task.committed_ns);
+            let is_explained = task.failed || task.link.progress().retrying;
+            if is_explained {
+                task.health.clear();
+            } else if waited_ns >= nanos(task.limits.max_age).saturating_add(OVERDUE_NS) {
+                task.health
+                    .problem("the sink has committed nothing for over 10 s; its target is slow or not answering");
+            }
+        }
+        if is_slow {
+            self.parts.spouts.iter().for_each(|spout| chain.acks.extend(AckBatch::stall_marker(*spout)));
+            chain.acks.touch(now_ns);
+        }
+    }
+}
+
+impl Head for SinkHead {
+    async fn prepare(lane: &mut Lane<Self>) -> Prepared {
+        for index in 0..lane.head.parts.infos.len() {
+            let task = lane.new_task(index).map_err(|failure| (lane.head.parts.infos[index].clone(), failure))?;
+            lane.head.tasks.push(task);
+        }
+        Ok(())
+    }
+
+    async fn work(lane: &mut Lane<Self>) -> bool {
+        lane.chain.wake();
+        lane.follow_kills().await;
+        // A sink must not touch its target if another component fails to start.
+        if lane.control.phase() != Phase::Preparing {
+            lane.head.tasks.iter_mut().for_each(|task| task.writer.start(lane.head.parts.simulated));
+        }
+        for index in 0..lane.head.tasks.len() {
+            lane.ack_committed(index).await;
+        }
+        lane.head.check_slow_commits(&mut lane.chain);
+        if let Some(mark) = lane.head.final_mark.take_if(|_| lane.head.held_bytes == 0) {
+            lane.pass_mark(mark).await;
+        }
+        if lane.head.is_full() {
+            return false;
+        }
+        let Some(mut batch) = lane.head.input.take(&mut lane.chain) else { return false };
+        if batch.rows > 0 {
+            lane.head.distribute(&mut batch, &lane.chain);
+        }
+        match lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox) {
+            Some(mark @ Mark::Watermark(Timestamp::MAX)) => lane.head.final_mark = Some(mark),
+            Some(mark) => lane.pass_mark(mark).await,
+            None => {}
+        }
+        true
+    }
+
+    async fn idle(lane: &mut Lane<Self>, deadline_ns: Option<u64>) {
+        let head = &lane.head;
+        let deadline = deadline_ns.into_iter().chain(head.check_ns).min().map(|ns| lane.chain.run.clock.instant(ns));
+        match deadline.filter(|_| head.is_full()) {
+            Some(deadline) => tokio::select! {
+                biased;
+                () = lane.transfer.mailbox.notified() => {}
+                () = sleep_until(deadline) => {}
+            },
+            // A lane with uncommitted rows is not at rest, so drains and upgrades wait for it.
+            None => head.input.inbox.wait(deadline, head.held_bytes == 0).await,
+        }
+    }
+
+    fn service(&mut self, _: &Chain, _: &Control, _: u64) {}
+
+    fn quiesce(&mut self, _: &BTreeSet<TaskId>, _: u64) -> bool {
+        self.tasks.iter().all(|task| task.held.is_empty() || task.failed)
+    }
+
+    async fn release(lane: &mut Lane<Self>, _: &BTreeSet<TaskId>) -> bool {
+        // An executor always leaves with all its tasks.
+        lane.close_tasks().await;
+        true
+    }
+
+    async fn close(lane: &mut Lane<Self>) {
+        lane.close_tasks().await;
+        lane.head.input.inbox.close();
+    }
+}
+
+impl Lane<SinkHead> {
+    /// Creates and prepares an instance of the sink.
+    fn new_task(&self, index: usize) -> Result<SinkTask, Failure> {
+        let (info, metrics) = (&self.head.parts.infos[index], &self.chain.nodes[0].user_metrics);
+        let prepare = || {
+            let mut sink = (self.head.parts.factory)();
+            sink.prepare(&mut BoltContext { info, clock: &self.chain.run.clock, metrics, state: None })?;
+            Ok((sink.batching(), sink))
+        };
+        let (limits, sink) = catch_unwind(AssertUnwindSafe(prepare))
+            .unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))?;
+        let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
+        let link = Arc::new(Link {
+            lane: self.transfer.mailbox.clone(),
+            health: metrics.health(info),
+            rejecter,
+            written: metrics.counter("written"),
+            progress: Default::default(),
+        });
+        let (writer, health) = (Writer::new(sink, link.clone()), metrics.health(info));
+        Ok(SinkTask { writer, link, limits, held: VecDeque::new(), committed_ns: 0, failed: false, health })
+    }
+
+    /// Acks the chunks that a task has committed, and emits their rejected rows.
+    async fn ack_committed(&mut self, index: usize) {
+        let (task, now_ns) = (&mut self.head.tasks[index], self.chain.now_ns());
+        let Progress { chunks, rejected, busy_ns, failed, .. } = {
+            let mut progress = task.link.progress();
+            let next = Progress { retrying: progress.retrying, failed: progress.failed, ..Progress::default() };
+            std::mem::replace(&mut *progress, next)
+        };
+        task.failed = failed;
+        if chunks == 0 {
+            return;
+        }
+        task.committed_ns = now_ns;
+        task.health.clear();
+        let (mut anchors, mut rows) = (Vec::new(), 0);
+        {
+            let metrics = &mut self.chain.nodes[0].metrics.tasks()[index];
+            for mut held in task.held.drain(..chunks) {
+                self.head.held_bytes -= held.bytes;
+                anchors.append(&mut held.anchors);
+                rows += held.rows as u64;
+                metrics.acked += held.tracked_rows;
+                metrics.process.record(now_ns.saturating_sub(held.sent_ns), held.rows as u64);
+            }
+            metrics.busy_ns += busy_ns;
+            metrics.execute.record(busy_ns / rows, rows);
+            metrics.emitted += rejected.len() as u64;
+        }
+        self.emit_rejected(index as u16, rejected, &mut anchors).await;
+        self.chain.acks.ack_all(&anchors);
+        self.chain.acks.touch(now_ns);
+    }
+
+    /// Emits rejected rows. Their own roots are unknown, so each is anchored to all roots of the commit. If that would
+    /// take too much memory, only the last row is.
+    async fn emit_rejected(&mut self, source: u16, rejected: Vec<Rejected>, anchors: &mut [Anchor]) {
+        let count = rejected.len();
+        let anchor_all = count.saturating_mul(anchors.len()) <= MAX_REJECT_ANCHORS;
+        for (number, row) in (1..).zip(rejected) {
+            let (mut none, now_ns) = (Anchor::NONE, self.chain.now_ns());
+            let anchored = anchors.split_first_mut().filter(|_| anchor_all || number == count);
+            let (first, more) = anchored.unwrap_or((&mut none, &mut []));
+            let mut sum = EdgeId::ZERO;
+            let mut origin = Origin { head: NO_HEAD, root: first.root, sum: &mut sum, more, source };
+            let Chain { nodes, acks, .. } = &mut self.chain;
+            nodes[0].outputs.begin();
+            nodes[0].outputs.append_to(StreamHandle::DEFAULT, None, row, &mut origin);
+            nodes[0].route(now_ns, acks, false);
+            first.edge ^= sum;
+            self.send(FlushPolicy::Older(MAX_AGE_NS)).await;
+        }
+    }
+
+    /// Replaces the tasks that a test has killed. Their uncommitted rows fail.
+    async fn follow_kills(&mut self) {
+        for killed in self.control.take_kills(|task| self.head.parts.infos.iter().any(|info| info.task == task)) {
+            let Some(index) = self.head.parts.infos.iter().position(|info| info.task == killed) else { continue };
+            match self.new_task(index) {
+                Ok(task) => {
+                    let old = std::mem::replace(&mut self.head.tasks[index], task);
+                    self.chain.nodes[0].metrics.tasks()[index].restarts += 1;
+                    self.abort(index, old).await;
+                }
+                Err(failure) => self.chain.nodes[0].record_error(index, &failure, false),
+            }
+        }
+    }
+
+    /// Stops a task and fails its uncommitted rows. Those without a root are lost, which is a fatal error.
+    async fn abort(&mut self, index: usize, task: SinkTask) {
+        task.writer.abort().await;
+        let (mut rows, mut tracked) = (0, 0);
+        for held in task.held {
+            self.head.held_bytes -= held.bytes;
+            (rows, tracked) = (rows + held.rows as u64, tracked + held.tracked_rows);
+            held.anchors.iter().for_each(|anchor| self.chain.acks.fail(anchor.root, None));
+        }
+        self.chain.acks.touch(self.chain.now_ns());
+        self.chain.nodes[0].metrics.tasks()[index].failed += rows;
+        if rows > tracked || rows > 0 && self.is_stopping() {
+            task.health.fatal(&format!("the sink stopped with {rows} rows that it had not written"));
+        }
+    }
+
+    async fn close_tasks(&mut self) {
+        for index in 0..self.head.tasks.len() {
+            self.ack_committed(index).await;
+        }
+        let mut closing = Vec::new();
+        for (index, task) in std::mem::take(&mut self.head.tasks).into_iter().enumerate() {
+            if task.held.is_empty() { closing.push(task.writer.close()) } else { self.abort(index, task).await }
+        }
+        futures_util::future::join_all(closing).await;
+    }
+}

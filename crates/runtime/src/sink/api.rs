@@ -1,0 +1,173 @@
+//! The [`Sink`] trait and the types that its methods use.
+
+use std::fmt;
+use std::future::{Future, ready};
+use std::time::Duration;
+
+use squall_engine::state::StateValue;
+use squall_types::{Schema, Value};
+
+use crate::api::{BoltContext, Failure, Result};
+
+/// A connector that writes rows to an external system.
+///
+/// Each task runs on its own thread, with a tokio runtime that has I/O and time enabled. The methods may block on file
+/// I/O. The runtime calls `open`, then repeats `write` (one or more times), `stage` and `commit`, and finally calls
+/// `close`. Rows are acked after `commit`.
+///
+/// After [`SinkError::retry`], the runtime repeats the same call with the same arguments until it succeeds. A failed
+/// call must therefore leave the sink in a state from which it can be repeated.
+pub trait Sink: Send + 'static {
+    /// The result of `stage`: enough for `commit` to make the rows visible.
+    type Staged: StateValue + Sync;
+
+    /// Returns the limits at which written rows are committed.
+    fn batching(&self) -> Batching {
+        Batching::default()
+    }
+
+    /// Reads the task's settings. It runs on a shared core, so it must not do I/O.
+    ///
+    /// # Errors
+    /// An error prevents the topology from starting.
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let _ = context;
+        Ok(())
+    }
+
+    /// Connects to the target. Called before the first row, even if none ever comes. A task that migrates opens after
+    /// it has closed in its previous slot.
+    fn open(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Encodes or sends rows. They need not be durable yet.
+    fn write(&mut self, rows: Rows<'_>, rejects: &mut Rejects) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Ends the batch of rows written since the last call.
+    fn stage(&mut self) -> impl Future<Output = Result<Self::Staged, SinkError>> + Send;
+
+    /// Makes a staged batch durable and visible. `id` is `None` unless the batch belongs to a checkpoint.
+    fn commit(
+        &mut self,
+        id: Option<CommitId>,
+        staged: &Self::Staged,
+        rejects: &mut Rejects,
+    ) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Called when the task stops or migrates, if all rows are committed. Otherwise the sink is only dropped.
+    fn close(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send {
+        ready(Ok(()))
+    }
+}
+
+/// The limits at which a sink commits. It also commits when its input pauses.
+///
+/// The defaults are 65,536 rows, 8 MiB and 1 s. Larger batches rarely help, because sources limit their unacked rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Batching {
+    /// The maximum number of rows in a batch.
+    pub max_rows: usize,
+    /// A batch ends once its rows take this many bytes in memory.
+    pub max_bytes: usize,
+    /// A batch ends once its first row was written this long ago.
+    pub max_age: Duration,
+}
+
+impl Batching {
+    /// Creates limits.
+    pub fn new(max_rows: usize, max_bytes: usize, max_age: Duration) -> Self {
+        Self { max_rows, max_bytes, max_age }
+    }
+}
+
+impl Default for Batching {
+    fn default() -> Self {
+        Self::new(65_536, 8 << 20, Duration::from_secs(1))
+    }
+}
+
+/// Identifies a commit that belongs to a checkpoint. The runtime takes no checkpoints, so sinks never receive one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CommitId {}
+
+/// Rows of one input stream, in order.
+#[derive(Clone, Copy, Debug)]
+pub struct Rows<'a> {
+    pub(super) schema: &'a Schema,
+    pub(super) values: &'a [Value],
+    pub(super) len: usize,
+}
+
+impl<'a> Rows<'a> {
+    /// Returns the number of rows.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns `true` if there are no rows.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the stream's component, name and fields.
+    pub fn schema(&self) -> &'a Schema {
+        self.schema
+    }
+
+    /// Iterates over the rows.
+    #[inline]
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [Value]> + DoubleEndedIterator + Clone + use<'a> {
+        let (values, width) = (self.values, self.schema.fields().len());
+        (0..self.len).map(move |row| &values[row * width..][..width])
+    }
+}
+
+/// Collects the rows that a sink refuses. They are handled according to the sink's [`OnError`](crate::OnError).
+///
+/// If the call fails, its rejects are discarded, and the repeated call must push them again.
+#[derive(Debug, Default)]
+pub struct Rejects(pub(super) Vec<(Box<[Value]>, String)>);
+
+impl Rejects {
+    /// Rejects a row.
+    pub fn push(&mut self, row: &[Value], reason: impl fmt::Display) {
+        self.0.push((row.into(), reason.to_string()));
+    }
+
+    /// Returns the number of rows that the current call has rejected.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns `true` if the current call has rejected no row.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// An error from a sink. The message appears in logs and in the cluster's status, so it must not contain secrets.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct SinkError {
+    message: String,
+    fatal: bool,
+}
+
+impl SinkError {
+    /// Creates an error that may pass. The runtime reports it and repeats the call with backoff, without a limit.
+    pub fn retry(error: impl Into<Failure>) -> Self {
+        Self { message: error.into().chain(), fatal: false }
+    }
+
+    /// Creates an error that needs an operator. It ends a local run. In a cluster, the task stops taking rows and the
+    /// status shows the error.
+    pub fn fatal(error: impl Into<Failure>) -> Self {
+        Self { message: error.into().chain(), fatal: true }
+    }
+
+    /// Returns `true` if the error was created with [`fatal`](Self::fatal).
+    pub fn is_fatal(&self) -> bool {
+        self.fatal
+    }
+}

@@ -1,0 +1,10 @@
+//! Sinks: the [`Sink`] trait, and the writer that drives one.
+//!
+//! A sink's lane takes whole batches from its inbox, keeps their anchors and queues the values for each task's
+//! [`Writer`]. The writer runs on its own thread, so the lane stays responsive while the sink blocks.
+
+mod api;
+mod writer;
+
+pub use api::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
+pub(crate) use writer::{Chunk, Link, Progress, Rejected, SinkFactory, Writer};

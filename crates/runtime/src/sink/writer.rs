@@ -1,0 +1,334 @@
+//! Runs one sink task: writes queued rows, decides when to commit, and retries failed calls in place.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use squall_types::{Schema, Value};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Batching, Rejects, Rows, Sink, SinkError};
+use crate::api::reject::{Rejecter, row_json};
+use crate::api::{BoltContext, Boxed, HealthReporter, OnError, Result};
+use crate::metrics::Counter;
+use crate::source::nanos;
+use crate::token::Notify;
+
+/// A batch is committed early if no row arrives for this long.
+const LINGER: Duration = Duration::from_millis(5);
+/// The delay before a failed call is repeated. It doubles up to the maximum.
+const FIRST_DELAY: Duration = Duration::from_millis(50);
+const MAX_DELAY: Duration = Duration::from_secs(2);
+/// A task that closes without having received a row waits this long for `open` to succeed.
+const OPEN_GRACE: Duration = Duration::from_secs(1);
+/// The number of attempts to close.
+const CLOSE_ATTEMPTS: u32 = 6;
+
+/// Creates a sink.
+pub(crate) type SinkFactory = Arc<dyn Fn() -> Box<dyn DynSink> + Send + Sync>;
+
+/// A dyn-compatible form of [`Sink`].
+pub(crate) trait DynSink: Send {
+    fn batching(&self) -> Batching;
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result;
+    fn run(self: Box<Self>, driver: Driver) -> Boxed<'static, Result<(), Stopped>>;
+}
+
+impl<S: Sink> DynSink for S {
+    fn batching(&self) -> Batching {
+        Sink::batching(self)
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        Sink::prepare(self, context)
+    }
+
+    fn run(self: Box<Self>, driver: Driver) -> Boxed<'static, Result<(), Stopped>> {
+        Box::pin(driver.run(*self))
+    }
+}
+
+/// Rows that are written in one call.
+pub(crate) struct Chunk {
+    pub schema: Arc<Schema>,
+    pub values: Vec<Value>,
+    pub rows: usize,
+    pub bytes: usize,
+}
+
+/// A row for the `rejected` stream.
+pub(crate) type Rejected = [Value; 3];
+
+/// A writer's results since the lane last took them.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The number of chunks committed.
+    pub chunks: usize,
+    pub rejected: Vec<Rejected>,
+    pub busy_ns: u64,
+    /// Whether a failed call is being retried.
+    pub retrying: bool,
+    /// Whether the writer has stopped after a fatal error.
+    pub failed: bool,
+}
+
+/// The connection from a writer to its lane and its metrics.
+pub(crate) struct Link {
+    pub lane: Arc<dyn Notify>,
+    pub health: HealthReporter,
+    pub rejecter: Rejecter,
+    pub written: Counter,
+    pub progress: Mutex<Progress>,
+}
+
+impl Link {
+    pub fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fail(&self, cause: Option<&str>) {
+        cause.into_iter().for_each(|cause| self.health.fatal(cause));
+        self.progress().failed = true;
+        self.lane.notify();
+    }
+}
+
+/// The writer has stopped. The cause is `None` if it has been reported already.
+pub(crate) struct Stopped(Option<String>);
+
+/// A handle to a sink task. Dropping it cancels the sink's current call.
+pub(crate) struct Writer {
+    /// The lane bounds this queue by the bytes that are not committed.
+    chunks: mpsc::UnboundedSender<Chunk>,
+    /// The task, until it is started.
+    task: Option<Boxed<'static, ()>>,
+    link: Arc<Link>,
+    closing: CancellationToken,
+    ended: oneshot::Receiver<()>,
+    cancel: DropGuard,
+}
+
+impl Writer {
+    /// Creates a writer that queues chunks until it is started.
+    pub fn new(sink: Box<dyn DynSink>, link: Arc<Link>) -> Self {
+        let (chunks, queue) = mpsc::unbounded_channel();
+        let (end, ended) = oneshot::channel();
+        let (closing, cancel) = (CancellationToken::new(), CancellationToken::new());
+        let driver = Driver { queue, link: link.clone(), closing: closing.clone(), next: None, failures: 0 };
+        let (cancelled, reports) = (cancel.clone(), link.clone());
+        let task = async move {
+            let mut run = AssertUnwindSafe(sink.run(driver)).catch_unwind();
+            let guarded = std::future::poll_fn(move |cx| {
+                let _guard = crate::panics::guard();
+                run.poll_unpin(cx)
+            });
+            match cancelled.run_until_cancelled(guarded).await {
+                Some(Ok(Err(Stopped(cause)))) => reports.fail(cause.as_deref()),
+                Some(Err(panic)) => reports.fail(Some(&format!("the sink {}", crate::panics::take(&*panic)))),
+                Some(Ok(Ok(()))) | None => {}
+            }
+            // The receiver is gone if the lane did not wait.
+            let _ = end.send(());
+        };
+        Self { chunks, task: Some(Box::pin(task)), link, closing, ended, cancel: cancel.drop_guard() }
+    }
+
+    /// Starts the task on its own thread, or on the caller's runtime if time is simulated. Later calls have no effect.
+    pub fn start(&mut self, simulated: bool) {
+        let Some(task) = self.task.take() else { return };
+        if simulated {
+            tokio::spawn(task);
+            return;
+        }
+        let link = self.link.clone();
+        let thread = std::thread::Builder::new().name("squall-sink".to_owned()).spawn(move || {
+            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime.block_on(task),
+                Err(error) => link.fail(Some(&format!("cannot create the sink's async runtime: {error}"))),
+            }
+        });
+        if let Err(error) = thread {
+            self.link.fail(Some(&format!("cannot start the sink's thread: {error}")));
+        }
+    }
+
+    /// Queues a chunk. After a fatal error it is never committed.
+    pub fn send(&self, chunk: Chunk) {
+        let _ = self.chunks.send(chunk);
+    }
+
+    /// Closes a sink whose rows are all committed, and waits for it.
+    pub async fn close(self) {
+        let Self { chunks, task, closing, ended, cancel, .. } = self;
+        drop((chunks, task));
+        closing.cancel();
+        let _ = ended.await;
+        drop(cancel);
+    }
+
+    /// Cancels the sink's current call and drops the sink. A sink that blocks its thread is left behind.
+    pub async fn abort(self) {
+        let Self { task, ended, cancel, .. } = self;
+        drop((cancel, task));
+        let _ = timeout(Duration::from_millis(200), ended).await;
+    }
+}
+
+/// Repeats a call until it succeeds or fails fatally.
+macro_rules! retry {
+    ($driver:ident, $call:expr) => {
+        loop {
+            let result = $call.await;
+            if let Some(value) = $driver.check(result).await? {
+                break value;
+            }
+        }
+    };
+}
+
+/// The writer's side of the queue.
+pub(crate) struct Driver {
+    queue: mpsc::UnboundedReceiver<Chunk>,
+    link: Arc<Link>,
+    closing: CancellationToken,
+    /// A chunk that did not fit into the previous batch.
+    next: Option<Chunk>,
+    /// The number of times that the current call has failed.
+    failures: u32,
+}
+
+/// The rows written since the last commit.
+#[derive(Default)]
+struct Open {
+    chunks: usize,
+    rows: usize,
+    bytes: usize,
+    refused: usize,
+    rejected: Vec<Rejected>,
+    waited: Duration,
+}
+
+impl Driver {
+    async fn run<S: Sink>(mut self, mut sink: S) -> Result<(), Stopped> {
+        let closing = self.closing.clone();
+        let overdue = async {
+            closing.cancelled().await;
+            sleep(OPEN_GRACE).await;
+        };
+        tokio::select! {
+            biased;
+            opened = self.open(&mut sink) => opened?,
+            () = overdue => return Ok(()),
+        }
+        // The first rows are committed without waiting for more.
+        let mut linger = Duration::ZERO;
+        while let Some(first) = self.receive().await {
+            self.write_batch(&mut sink, first, linger).await?;
+            linger = LINGER;
+        }
+        loop {
+            let result = sink.close().await;
+            let is_last = self.failures + 1 >= CLOSE_ATTEMPTS;
+            let result = result.map_err(|error| if is_last { SinkError::fatal(error) } else { error });
+            if self.check(result).await?.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn open<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
+        retry!(self, sink.open());
+        Ok(())
+    }
+
+    async fn receive(&mut self) -> Option<Chunk> {
+        match self.next.take() {
+            Some(chunk) => Some(chunk),
+            None => self.queue.recv().await,
+        }
+    }
+
+    /// Writes chunks until a limit is reached or the input pauses, and commits them.
+    async fn write_batch<S: Sink>(&mut self, sink: &mut S, first: Chunk, linger: Duration) -> Result<(), Stopped> {
+        let (limits, began) = (Sink::batching(sink), Instant::now());
+        let (mut open, mut rejects, mut chunk) = (Open::default(), Rejects::default(), first);
+        let schema = loop {
+            let Chunk { schema, values, rows, bytes } = chunk;
+            retry!(self, sink.write(Rows { schema: &schema, values: &values, len: rows }, cleared(&mut rejects)));
+            drop(values);
+            self.apply_rejects(&schema, &rejects, &mut open)?;
+            (open.chunks, open.rows, open.bytes) = (open.chunks + 1, open.rows + rows, open.bytes + bytes);
+            let written = Instant::now();
+            let time_left = limits.max_age.saturating_sub(written - began);
+            if open.rows >= limits.max_rows || open.bytes >= limits.max_bytes || time_left.is_zero() {
+                break schema;
+            }
+            self.next = self.queue.try_recv().ok();
+            if self.next.is_none() && !linger.is_zero() {
+                self.next = timeout(linger.min(time_left), self.queue.recv()).await.ok().flatten();
+                open.waited += written.elapsed();
+            }
+            match self.next.take_if(|next| open.rows + next.rows <= limits.max_rows) {
+                Some(next) => chunk = next,
+                None => break schema,
+            }
+        };
+        let staged = retry!(self, sink.stage());
+        retry!(self, sink.commit(None, &staged, cleared(&mut rejects)));
+        self.apply_rejects(&schema, &rejects, &mut open)?;
+        self.link.written.add(open.rows.saturating_sub(open.refused) as u64);
+        let mut progress = self.link.progress();
+        progress.chunks += open.chunks;
+        progress.rejected.append(&mut open.rejected);
+        progress.busy_ns += nanos(began.elapsed().saturating_sub(open.waited));
+        drop(progress);
+        self.link.lane.notify();
+        Ok(())
+    }
+
+    fn apply_rejects(&self, schema: &Schema, rejects: &Rejects, open: &mut Open) -> Result<(), Stopped> {
+        for (row, reason) in &rejects.0 {
+            let position = schema.component().as_str();
+            open.refused += 1;
+            match self.link.rejecter.record(position, reason) {
+                OnError::Reject => {
+                    let record = row_json(schema.fields().iter(), row);
+                    open.rejected.push([record.into(), position.into(), reason.as_str().into()]);
+                }
+                OnError::Skip => {}
+                OnError::Fail => return Err(Stopped(None)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the result of a call. Returns `None`, after a delay, if the call must be repeated.
+    async fn check<T>(&mut self, result: Result<T, SinkError>) -> Result<Option<T>, Stopped> {
+        match result {
+            Ok(value) => {
+                if std::mem::take(&mut self.failures) > 0 {
+                    self.link.progress().retrying = false;
+                    self.link.health.clear();
+                }
+                Ok(Some(value))
+            }
+            Err(error) if error.is_fatal() => Err(Stopped(Some(error.to_string()))),
+            Err(error) => {
+                self.link.progress().retrying = true;
+                self.link.health.problem(&error.to_string());
+                let delay = (FIRST_DELAY * (1 << self.failures.min(10))).min(MAX_DELAY);
+                self.failures = self.failures.saturating_add(1);
+                sleep(delay).await;
+                Ok(None)
+            }
+        }
+    }
+}
+
+fn cleared(rejects: &mut Rejects) -> &mut Rejects {
+    rejects.0.clear();
+    rejects
+}

@@ -1,0 +1,228 @@
+//! The [`Source`] trait and the types that its methods use.
+
+use std::collections::VecDeque;
+
+use squall_engine::state::StateValue;
+use squall_types::Timestamp;
+
+use super::RecordBatch;
+use crate::api::{Next, Result, SpoutContext};
+use crate::clock::Clock;
+
+/// The records and bytes that a source may hand over before they are emitted.
+const QUEUE_RECORDS: usize = 2_048;
+const QUEUE_BYTES: usize = 2 << 20;
+
+/// A connector that reads records from an external system.
+///
+/// The input consists of *splits*, such as files or partitions, and each is read in order. The runtime assigns splits
+/// to tasks, saves their positions, derives watermarks and replays failed rows from memory.
+///
+/// No method may block. Do I/O on other threads, and wake the task with [`SpoutContext::waker`]. Report outages and
+/// unrecoverable errors through [`SpoutContext::health`].
+pub trait Source: Send + 'static {
+    /// A place in a split from which reading can resume. It is stored as JSON.
+    type Position: StateValue + Clone;
+
+    /// Returns the field names of the rows. Called on a temporary instance when the topology is built.
+    fn fields(&self) -> Vec<String>;
+
+    /// Initializes the source. Also called on the new instance after a panic.
+    ///
+    /// # Errors
+    /// An error prevents the topology from starting.
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result;
+
+    /// Lists the splits of all tasks. Called twice a second until the list is [complete](Discovery::complete).
+    ///
+    /// # Errors
+    /// The runtime reports the error and retries with backoff.
+    fn discover(&mut self) -> Result<Discovery<Self::Position>>;
+
+    /// Starts reading a split of this task from its saved position, or else from its start position.
+    ///
+    /// # Errors
+    /// The runtime reports the error and retries with backoff.
+    fn assign(&mut self, split: SplitHandle, id: &str, from: Self::Position) -> Result;
+
+    /// Hands over the batches that are ready, while `out` [has capacity](SourceCollector::has_capacity).
+    ///
+    /// The runtime polls only once a split is assigned, and may poll earlier than the result asks. [`Next::Done`]
+    /// finishes all assigned splits.
+    ///
+    /// # Errors
+    /// The runtime keeps the batches that were handed over, reports the error and retries with backoff.
+    fn poll(&mut self, out: &mut SourceCollector<'_, Self::Position>) -> Result<Next>;
+
+    /// Pauses or resumes a split that is far ahead of the others in event time. Ignoring this only costs memory in
+    /// windows.
+    fn pause(&mut self, split: SplitHandle, paused: bool) {
+        let _ = (split, paused);
+    }
+
+    /// Called when all records before `upto` have been acked. It is called for every batch, so it must be cheap.
+    fn commit(&mut self, split: SplitHandle, upto: &Self::Position) {
+        let _ = (split, upto);
+    }
+
+    /// Called once when the task stops or migrates.
+    fn close(&mut self) {}
+}
+
+/// An ordered part of a source's input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Split<P> {
+    /// The name under which the position is saved. It must be the same in every task and every run.
+    pub id: String,
+    /// The split belongs to task `ordinal % tasks`. Without an ordinal, a hash of the ID is used.
+    pub ordinal: Option<u32>,
+    /// The position from which to read if none is saved.
+    pub start: P,
+    /// Replaces `start` if the split appears after the source has saved its first positions.
+    pub beginning: Option<P>,
+}
+
+impl<P> Split<P> {
+    /// Creates a split that is read from `start` unless a position is saved.
+    pub fn new(id: impl Into<String>, start: P) -> Self {
+        Self { id: id.into(), ordinal: None, start, beginning: None }
+    }
+
+    /// Sets the ordinal, which spreads splits evenly over tasks. It must never change for a given split.
+    #[must_use]
+    pub fn ordinal(self, ordinal: u32) -> Self {
+        Self { ordinal: Some(ordinal), ..self }
+    }
+
+    /// Sets the position of the first record. A source that starts at the latest record needs this, so that a split
+    /// added later, even while the topology is stopped, is read in full.
+    #[must_use]
+    pub fn beginning(self, beginning: P) -> Self {
+        Self { beginning: Some(beginning), ..self }
+    }
+}
+
+/// The result of [`Source::discover`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Discovery<P> {
+    /// The splits of all tasks, including those listed before.
+    pub splits: Vec<Split<P>>,
+    /// Whether no further split can appear.
+    pub complete: bool,
+    /// Whether the source has no answer yet.
+    pub pending: bool,
+}
+
+impl<P> Discovery<P> {
+    /// Lists the current splits. More may appear.
+    pub fn open(splits: Vec<Split<P>>) -> Self {
+        Self { splits, complete: false, pending: false }
+    }
+
+    /// Lists all splits. The source ends when they are finished.
+    pub fn complete(splits: Vec<Split<P>>) -> Self {
+        Self { splits, complete: true, pending: false }
+    }
+
+    /// Reports that the list is not available yet. The runtime asks again soon.
+    pub fn pending() -> Self {
+        Self { splits: Vec::new(), complete: false, pending: true }
+    }
+}
+
+/// Identifies a split within the task to which it is assigned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SplitHandle(pub(super) usize);
+
+impl SplitHandle {
+    /// Returns the number of splits that were assigned to the task before this one.
+    pub fn index(self) -> usize {
+        self.0
+    }
+}
+
+/// A report from a source about one of its splits.
+pub(super) enum Event<P> {
+    Batch(P, RecordBatch),
+    CaughtUp,
+    Behind,
+    Finished,
+}
+
+/// The lag and progress of a split.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SplitGauges {
+    pub lag: u64,
+    pub done: u64,
+    pub total: u64,
+}
+
+/// The reports that the runtime has not processed yet.
+pub(super) struct Reports<P> {
+    pub events: VecDeque<(SplitHandle, Event<P>)>,
+    /// By split.
+    pub gauges: Vec<SplitGauges>,
+}
+
+/// Receives a source's batches and the state of its splits.
+pub struct SourceCollector<'a, P> {
+    reports: &'a mut Reports<P>,
+    clock: &'a Clock,
+    records: usize,
+    bytes: usize,
+}
+
+impl<'a, P> SourceCollector<'a, P> {
+    pub(super) fn new(reports: &'a mut Reports<P>, clock: &'a Clock) -> Self {
+        Self { reports, clock, records: 0, bytes: 0 }
+    }
+
+    /// Returns `true` if the source should hand over another batch. This is a soft limit.
+    pub fn has_capacity(&self) -> bool {
+        self.records < QUEUE_RECORDS && self.bytes < QUEUE_BYTES
+    }
+
+    /// Hands over the next records of a split. Reading resumes from `position_after` once they are all acked.
+    ///
+    /// A batch without records only moves the position.
+    pub fn batch(&mut self, split: SplitHandle, position_after: P, batch: RecordBatch) {
+        self.records += batch.records().max(1);
+        self.bytes += batch.bytes();
+        self.reports.events.push_back((split, Event::Batch(position_after, batch)));
+    }
+
+    /// Reports that the source is connected and has handed over all that the split holds. This lasts until the split's
+    /// next record or [`behind`](Self::behind). Only a split that is caught up can become idle.
+    pub fn caught_up(&mut self, split: SplitHandle) {
+        self.reports.events.push_back((split, Event::CaughtUp));
+    }
+
+    /// Reports that the split may hold unread records, for example because the connection is lost. It then holds the
+    /// watermark back.
+    pub fn behind(&mut self, split: SplitHandle) {
+        self.reports.events.push_back((split, Event::Behind));
+    }
+
+    /// Reports that the split has no further records.
+    pub fn finished(&mut self, split: SplitHandle) {
+        self.reports.events.push_back((split, Event::Finished));
+    }
+
+    /// Sets the number of unread records or bytes in a split. The gauge `lag` is the sum over all splits.
+    pub fn lag(&mut self, split: SplitHandle, lag: u64) {
+        self.reports.gauges[split.0].lag = lag;
+    }
+
+    /// Sets the progress of a bounded split, in any unit. The gauges `progress_done` and `progress_total` are the sums.
+    pub fn progress(&mut self, split: SplitHandle, done: u64, total: u64) {
+        let gauges = &mut self.reports.gauges[split.0];
+        (gauges.done, gauges.total) = (done, total);
+    }
+
+    /// Returns the current time, which tests can simulate.
+    pub fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+}

@@ -1,0 +1,118 @@
+//! A batch of decoded records, in the order in which they were read.
+
+use squall_types::{RowWriter, Timestamp, Value};
+
+/// Consecutive records of one split. Build it on any thread and pass it to
+/// [`SourceCollector::batch`](super::SourceCollector::batch).
+///
+/// Each record becomes a row, is skipped by a filter, or is rejected. A batch should have at most a few thousand
+/// records and a few megabytes, because positions advance by whole batches.
+#[derive(Clone, Debug, Default)]
+pub struct RecordBatch {
+    width: usize,
+    rows: usize,
+    values: Vec<Value>,
+    heap_bytes: usize,
+    /// The records that are not rows, in order.
+    pub(super) gaps: Vec<Gap>,
+    rejected: Vec<RejectedRecord>,
+}
+
+/// A record that did not become a row.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gap {
+    /// The number of rows before it.
+    pub row: u32,
+    pub rejected: bool,
+    /// The event time of a skipped record, or [`Timestamp::MIN`].
+    pub time: Timestamp,
+}
+
+/// A record that a source could not decode.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RejectedRecord {
+    /// The input bytes.
+    pub record: Vec<u8>,
+    /// The record's location, such as `events.json:17`.
+    pub position: String,
+    /// The reason for the rejection.
+    pub reason: String,
+}
+
+impl RecordBatch {
+    /// Creates an empty batch for rows of `width` values.
+    pub fn new(width: usize) -> Self {
+        Self { width, ..Self::default() }
+    }
+
+    /// Creates an empty batch with space for `rows` rows.
+    pub fn with_capacity(width: usize, rows: usize) -> Self {
+        Self { width, values: Vec::with_capacity(width * rows), ..Self::default() }
+    }
+
+    /// Appends a row.
+    ///
+    /// # Panics
+    /// Panics if the number of values differs from the batch's width.
+    #[inline]
+    pub fn push(&mut self, row: impl IntoIterator<Item = Value>) {
+        RowWriter::new(&mut self.values, &mut self.heap_bytes).extend(row);
+        self.rows += 1;
+        assert!(self.values.len() == self.rows * self.width, "a row must have as many values as the batch's width");
+    }
+
+    /// Appends a record that a filter removed. Its event time still advances the watermark, so results do not depend on
+    /// where the filter runs.
+    #[inline]
+    pub fn skip(&mut self, time: Option<Timestamp>) {
+        self.gaps.push(Gap { row: self.rows as u32, rejected: false, time: time.unwrap_or(Timestamp::MIN) });
+    }
+
+    /// Appends a bad record, which is handled according to the source's [`OnError`](crate::OnError).
+    pub fn reject(&mut self, record: &[u8], position: String, reason: String) {
+        self.heap_bytes += size_of::<RejectedRecord>() + record.len() + position.len() + reason.len();
+        self.gaps.push(Gap { row: self.rows as u32, rejected: true, time: Timestamp::MIN });
+        self.rejected.push(RejectedRecord { record: record.to_vec(), position, reason });
+    }
+
+    /// Returns the number of values in a row.
+    pub fn width(&self) -> usize {
+        self.width
+    }
+
+    /// Returns the number of rows.
+    pub fn len(&self) -> usize {
+        self.rows
+    }
+
+    /// Returns `true` if the batch has no rows. It may still have skipped or rejected records.
+    pub fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+
+    /// Returns the number of records: rows, skipped and rejected ones.
+    pub fn records(&self) -> usize {
+        self.rows + self.gaps.len()
+    }
+
+    /// Returns the approximate memory use in bytes.
+    pub fn bytes(&self) -> usize {
+        self.heap_bytes + self.values.capacity() * size_of::<Value>() + self.gaps.capacity() * size_of::<Gap>()
+    }
+
+    /// Iterates over the rows.
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = &[Value]> {
+        (0..self.rows).map(|row| self.row(row))
+    }
+
+    /// Returns the rejected records.
+    pub fn rejected(&self) -> &[RejectedRecord] {
+        &self.rejected
+    }
+
+    #[inline]
+    pub(super) fn row(&self, row: usize) -> &[Value] {
+        &self.values[row * self.width..][..self.width]
+    }
+}

@@ -1,0 +1,40 @@
+//! Sources: the [`Source`] trait, and the spout that drives one.
+//!
+//! A task takes batches from its source, sorts their records into the streams `default`, `late` and `rejected`, and
+//! emits the rows in runs that share one root. The rows stay in memory until they are acked. The position behind the
+//! acked prefix is committed to the source and saved in the slot's store.
+
+mod api;
+mod batch;
+mod event_time;
+mod intake;
+mod positions;
+mod rate;
+mod settings;
+mod shared;
+mod splits;
+mod spout;
+mod window;
+
+pub use api::{Discovery, Source, SourceCollector, Split, SplitHandle};
+pub use batch::{RecordBatch, RejectedRecord};
+pub use settings::{EventTime, SourceSettings};
+pub(crate) use shared::SourceRegistry;
+pub(crate) use spout::SourceSpout;
+
+use crate::api::{Declarer, OnError};
+
+/// The name of the stream that carries a source's late rows. It has the same fields as the default stream.
+pub const LATE: &str = "late";
+
+/// Declares the streams of a source: default, late and rejected, in this order.
+#[doc(hidden)]
+pub fn declare_source(source: &impl Source, streams: &mut Declarer) {
+    let fields = source.fields();
+    streams.stream("default", &fields).stream(LATE, &fields).rejected(OnError::default());
+}
+
+/// Converts a duration to nanoseconds, saturating.
+pub(crate) fn nanos(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}

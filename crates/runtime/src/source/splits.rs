@@ -1,0 +1,161 @@
+//! Discovers the splits of one task, loads their positions and assigns them to the source.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use serde::Deserialize;
+use squall_types::Timestamp;
+use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::positions::Saved;
+use super::shared::Shared;
+use super::{Discovery, Source, Split, SplitHandle};
+use crate::api::{Failure, HealthReporter, SpoutContext, SpoutWaker};
+
+/// The interval between discoveries while more splits may appear, and while the source has no answer.
+const OPEN_NS: u64 = 500_000_000;
+const PENDING_NS: u64 = 20_000_000;
+
+/// The reason a task cannot make progress.
+pub(super) enum Stop {
+    /// The source returned an error. The step is repeated later.
+    Retry(Failure),
+    /// The task cannot continue.
+    Fatal(String),
+}
+
+/// Positions that are being loaded.
+struct Loading {
+    result: oneshot::Receiver<VecDeque<(String, Saved)>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// The splits of one task.
+pub(super) struct Splits {
+    shared: Arc<Shared>,
+    index: usize,
+    tasks: usize,
+    waker: SpoutWaker,
+    health: HealthReporter,
+    /// The IDs of the assigned splits, by handle.
+    pub ids: Vec<String>,
+    /// The IDs of all splits that this task has claimed. `None` before the first listing.
+    known: Option<BTreeSet<String>>,
+    loading: Option<Loading>,
+    unassigned: VecDeque<(String, Saved)>,
+    /// The time of the next discovery, or `None` once the list is complete.
+    discover_ns: Option<u64>,
+}
+
+impl Splits {
+    pub fn new(shared: Arc<Shared>, context: &SpoutContext<'_>) -> Self {
+        shared.limiter().local_tasks.insert(context.task_index());
+        Self {
+            shared,
+            index: context.task_index(),
+            tasks: context.tasks(),
+            waker: context.waker(),
+            health: context.health(),
+            ids: Vec::new(),
+            known: None,
+            loading: None,
+            unassigned: VecDeque::new(),
+            discover_ns: Some(0),
+        }
+    }
+
+    /// Returns `true` if every split that is known to belong to this task is assigned.
+    pub fn is_settled(&self) -> bool {
+        self.known.is_some() && self.loading.is_none() && self.unassigned.is_empty()
+    }
+
+    /// Returns `true` if no further split will be assigned.
+    pub fn is_complete(&self) -> bool {
+        self.is_settled() && self.discover_ns.is_none()
+    }
+
+    /// Returns when [`step`](Self::step) must be called, unless the task is woken first.
+    pub fn due_ns(&self) -> Option<u64> {
+        self.discover_ns.filter(|_| self.loading.is_none())
+    }
+
+    /// Continues discovery. Calls `assigned` with the saved event time of each split that it assigns.
+    pub fn step<S: Source>(
+        &mut self,
+        source: &mut S,
+        now_ns: u64,
+        mut assigned: impl FnMut(Timestamp),
+    ) -> Result<(), Stop> {
+        if let Some(loaded) = self.loading.as_mut().and_then(|loading| loading.result.try_recv().ok()) {
+            (self.unassigned, self.loading) = (loaded, None);
+        }
+        while let Some((id, saved)) = self.unassigned.front() {
+            let from = S::Position::deserialize(&saved.position).map_err(|error| {
+                Stop::Fatal(format!(
+                    "the saved position of {id:?} does not fit this source ({error}); rename the source to start over"
+                ))
+            })?;
+            source.assign(SplitHandle(self.ids.len()), id, from).map_err(Stop::Retry)?;
+            assigned(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros));
+            self.ids.extend(self.unassigned.pop_front().map(|(id, _)| id));
+        }
+        let is_first = self.known.is_none();
+        if self.due_ns().is_some_and(|due_ns| is_first || due_ns <= now_ns) {
+            let Discovery { splits, complete, pending } = source.discover().map_err(Stop::Retry)?;
+            if pending {
+                self.discover_ns = Some(now_ns + PENDING_NS);
+            } else {
+                self.claim(splits)?;
+                self.discover_ns = (!complete).then_some(now_ns + OPEN_NS);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts loading the positions of this task's new splits.
+    fn claim<P: serde::Serialize>(&mut self, splits: Vec<Split<P>>) -> Result<(), Stop> {
+        // An empty first listing is saved too, so that the splits after it count as added later.
+        let must_save = self.known.is_none() && splits.is_empty() && self.index == 0;
+        let known = self.known.get_or_insert_default();
+        let (mut counts, mut new) = (vec![0; self.tasks], Vec::new());
+        for split in &splits {
+            let owner = owner(split, self.tasks);
+            counts[owner] += 1;
+            if owner == self.index && !known.contains(&split.id) {
+                known.insert(split.id.clone());
+                new.push(split.id.clone());
+            }
+        }
+        self.shared.limiter().splits = counts;
+        if new.is_empty() && !must_save {
+            return Ok(());
+        }
+        let encode_split = |Split { id, ordinal, start, beginning }| {
+            Ok(Split { id, ordinal, start: encode(&start)?, beginning: beginning.as_ref().map(encode).transpose()? })
+        };
+        let listed = splits.into_iter().map(encode_split).collect::<Result<Vec<_>, String>>().map_err(Stop::Fatal)?;
+        let (positions, health, waker) = (self.shared.positions.clone(), self.health.clone(), self.waker.clone());
+        let (sender, result) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            let mut progress = positions.load(&listed, &health).await;
+            health.clear();
+            // The receiver is gone only if the task has closed.
+            let _ = sender.send(new.iter().filter_map(|id| progress.remove_entry(id)).collect());
+            waker.wake();
+        });
+        self.loading = Some(Loading { result, _task: AbortOnDropHandle::new(task) });
+        Ok(())
+    }
+}
+
+/// Converts a position to its stored form.
+pub(super) fn encode<P: serde::Serialize>(position: &P) -> Result<serde_json::Value, String> {
+    serde_json::to_value(position).map_err(|error| format!("the source's position cannot be stored as JSON: {error}"))
+}
+
+/// Returns the index of the task that reads a split.
+fn owner<P>(split: &Split<P>, tasks: usize) -> usize {
+    (split.ordinal.map_or_else(|| xxh3_64(split.id.as_bytes()), u64::from) % tasks as u64) as usize
+}

@@ -1,0 +1,497 @@
+//! The spout that drives a [`Source`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use squall_engine::backoff::RestartPolicy;
+use squall_engine::ledger::FailureKind;
+use squall_types::Timestamp;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::api::{Event, Reports, SplitGauges};
+use super::event_time::{Status, Tracker};
+use super::intake::{Cursor, Intake, Times};
+use super::positions::Saved;
+use super::rate::Permit;
+use super::shared::Shared;
+use super::splits::{Splits, Stop, encode};
+use super::window::{Root, Window};
+use super::{Source, SourceCollector, SourceSettings, SplitHandle, nanos};
+use crate::api::{Boxed, Declarer, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
+use crate::clock::Clock;
+use crate::metrics::Gauge;
+
+/// The interval at which watermarks and gauges are updated.
+const UPDATE_NS: u64 = 100_000_000;
+/// A task reads no further batch while the source's tasks in the slot hold this many unacked bytes.
+const MAX_UNACKED_BYTES: usize = 32 << 20;
+/// A task may always hold this many, so that the others cannot starve it.
+const MIN_UNACKED_BYTES: usize = 256 << 10;
+/// The memory charged for a batch in addition to its rows.
+const BATCH_OVERHEAD: usize = 512;
+/// The delay before a row that failed alone is emitted again. It doubles up to the maximum.
+const FIRST_DELAY_NS: u64 = 10_000_000;
+const MAX_DELAY_NS: u64 = 5_000_000_000;
+/// A row that has failed alone this often is reported as a problem.
+const REPORT_AFTER: u32 = 3;
+
+/// The end of a batch.
+struct BatchEnd<P> {
+    split: SplitHandle,
+    position: P,
+    /// The split's highest event time.
+    high: Timestamp,
+    bytes: usize,
+}
+
+/// Adapts a source to the [`Spout`] trait.
+pub(crate) struct SourceSpout<S: Source> {
+    /// The source, until it is open.
+    source: Option<S>,
+    task: Option<Task<S>>,
+    settings: SourceSettings,
+    shared: Arc<Shared>,
+}
+
+impl<S: Source> SourceSpout<S> {
+    pub fn new(source: S, settings: SourceSettings, shared: Arc<Shared>) -> Self {
+        Self { source: Some(source), task: None, settings, shared }
+    }
+}
+
+impl<S: Source> Spout for SourceSpout<S> {
+    type Id = Root;
+
+    fn declare(&self, streams: &mut Declarer) {
+        self.source.iter().for_each(|source| super::declare_source(source, streams));
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        let source = self.source.take().ok_or("the source is already open")?;
+        self.task = Some(Task::open(source, &self.settings, self.shared.clone(), context)?);
+        Ok(())
+    }
+
+    fn next(&mut self, out: &mut SpoutCollector<'_, Root>) -> Result<Next> {
+        Ok(self.task.as_mut().map_or(Next::Done, |task| task.next(out)))
+    }
+
+    fn ack(&mut self, root: Root) {
+        self.task.iter_mut().for_each(|task| task.ack(root));
+    }
+
+    fn fail_with(&mut self, root: Root, kind: FailureKind, error: Option<Arc<str>>) {
+        self.task.iter_mut().for_each(|task| task.fail(root, kind, error.as_deref()));
+    }
+
+    fn activate(&mut self) {
+        self.task.iter_mut().for_each(|task| task.draining = false);
+    }
+
+    fn drain(&mut self) -> bool {
+        self.task.iter_mut().for_each(|task| task.draining = true);
+        self.task.as_ref().is_some_and(|task| !task.is_drained())
+    }
+
+    fn close(&mut self) {
+        if let Some(task) = &mut self.task {
+            task.closed = true;
+            task.source.close();
+        }
+    }
+
+    fn closing(&mut self) -> Option<Boxed<'static, ()>> {
+        let health = self.task.take()?.fatal.clone();
+        let positions = self.shared.positions.clone();
+        Some(Box::pin(async move { positions.save_on_close(&health).await }))
+    }
+
+    fn abandoned(&self) -> Option<u64> {
+        Some(0)
+    }
+
+    fn root_rows(root: &Root) -> usize {
+        root.rows
+    }
+
+    fn pending_rows(&self) -> Option<usize> {
+        self.task.as_ref().map(|task| task.window.in_flight())
+    }
+
+    fn times_out(&self) -> bool {
+        self.settings.replay
+    }
+}
+
+/// An open source.
+struct Task<S: Source> {
+    source: S,
+    shared: Arc<Shared>,
+    index: usize,
+    clock: Clock,
+    waker: SpoutWaker,
+    settings: SourceSettings,
+    tracked: bool,
+    splits: Splits,
+    reports: Reports<S::Position>,
+    /// The batch that is partly read.
+    current: Option<(Cursor, BatchEnd<S::Position>)>,
+    intake: Intake,
+    tracker: Tracker,
+    window: Window<BatchEnd<S::Position>>,
+    unacked_bytes: usize,
+    permit: Permit,
+    /// Whether the source has answered a poll since the last update.
+    polled: bool,
+    /// The end of the backoff after an error from the source.
+    retry_ns: Option<u64>,
+    retries: RestartPolicy,
+    /// The end of the backoff after a failed row, and the number of failures of that row.
+    replay_ns: u64,
+    failures: u32,
+    update_ns: u64,
+    /// The last watermark sent and whether it was idle, and the earliest time for the next.
+    mark: (Timestamp, bool),
+    mark_ns: u64,
+    draining: bool,
+    /// A fatal error has stopped the task from reading.
+    halted: bool,
+    closed: bool,
+    source_health: HealthReporter,
+    replay_health: HealthReporter,
+    fatal: HealthReporter,
+    /// `lag`, `progress_done` and `progress_total`.
+    gauges: [Gauge; 3],
+    _saver: AbortOnDropHandle<()>,
+}
+
+impl<S: Source> Task<S> {
+    fn open(
+        mut source: S,
+        settings: &SourceSettings,
+        shared: Arc<Shared>,
+        context: &mut SpoutContext<'_>,
+    ) -> Result<Self> {
+        if let Some(rate) = settings.rate.filter(|rate| !(rate.is_finite() && *rate > 0.0)) {
+            return Err(format!("rate must be a positive number of records per second, not {rate}").into());
+        }
+        let intake = Intake::new(source.fields(), settings, context)?;
+        source.open(context)?;
+        let (positions, health) = (shared.positions.clone(), context.health());
+        let saver = tokio::spawn(async move { positions.save_periodically(&health).await });
+        Ok(Self {
+            source,
+            splits: Splits::new(shared.clone(), context),
+            shared,
+            index: context.task_index(),
+            clock: context.clock(),
+            waker: context.waker(),
+            settings: settings.clone(),
+            tracked: context.is_tracked(),
+            reports: Reports { events: VecDeque::new(), gauges: Vec::new() },
+            current: None,
+            intake,
+            tracker: Tracker::new(settings.event_time.clone()),
+            window: Window::default(),
+            unacked_bytes: 0,
+            permit: Permit::default(),
+            polled: false,
+            retry_ns: None,
+            retries: RestartPolicy::default(),
+            replay_ns: 0,
+            failures: 0,
+            update_ns: 0,
+            mark: (Timestamp::MIN, false),
+            mark_ns: 0,
+            draining: false,
+            halted: false,
+            closed: false,
+            source_health: context.health(),
+            replay_health: context.health(),
+            fatal: context.health(),
+            gauges: ["lag", "progress_done", "progress_total"].map(|name| context.gauge(name)),
+            _saver: AbortOnDropHandle::new(saver),
+        })
+    }
+
+    fn next(&mut self, out: &mut SpoutCollector<'_, Root>) -> Next {
+        let now_ns = self.clock.now_ns();
+        let mut wake_ns = u64::MAX;
+        if !self.draining && !self.halted && !self.has_input() && !self.window.has_unsent() && self.has_memory() {
+            wake_ns = self.poll(now_ns);
+        }
+        wake_ns = wake_ns.min(self.emit(now_ns, out));
+        let done = if self.draining { self.is_drained() } else { self.is_finished() };
+        if now_ns >= self.update_ns || done || wake_ns > now_ns && self.tracker.has_paused() {
+            wake_ns = wake_ns.min(self.update(now_ns));
+        }
+        if now_ns >= self.mark_ns || done {
+            self.send_mark(now_ns, out);
+        }
+        match wake_ns.min(self.update_ns).saturating_sub(now_ns) {
+            _ if done => Next::Done,
+            0 => Next::More,
+            wait_ns => Next::WaitFor(Duration::from_nanos(wait_ns)),
+        }
+    }
+
+    fn has_input(&self) -> bool {
+        self.current.is_some() || !self.reports.events.is_empty()
+    }
+
+    fn has_memory(&self) -> bool {
+        self.unacked_bytes < MIN_UNACKED_BYTES || self.shared.unacked_bytes.load(Relaxed) < MAX_UNACKED_BYTES
+    }
+
+    /// Returns `true` if records that the source has handed over may be read. A draining task reads them all. If it has
+    /// a rate limit, it only completes a batch that would otherwise be repeated in the next run.
+    fn may_read(&self) -> bool {
+        let limited = self.draining && self.settings.rate.is_some();
+        !self.halted && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
+    }
+
+    fn is_finished(&self) -> bool {
+        let all_read = self.splits.is_complete() && self.tracker.all_finished() && !self.has_input();
+        all_read && !self.halted && self.window.is_empty()
+    }
+
+    fn is_drained(&self) -> bool {
+        let gave_up = self.halted && !self.settings.replay || self.failures > 0 && *self.shared.slot_failed.borrow();
+        gave_up || self.window.is_empty() && !self.may_read()
+    }
+
+    fn halt(&mut self, cause: &str) {
+        if !std::mem::replace(&mut self.halted, true) {
+            self.fatal.fatal(cause);
+        }
+    }
+
+    /// Discovers splits and polls the source. Returns when to do so again.
+    fn poll(&mut self, now_ns: u64) -> u64 {
+        if let Some(retry_ns) = self.retry_ns.filter(|retry_ns| now_ns < *retry_ns) {
+            return retry_ns;
+        }
+        let (tracker, gauges) = (&mut self.tracker, &mut self.reports.gauges);
+        let discovered = self.splits.step(&mut self.source, now_ns, |high| {
+            tracker.add(high);
+            gauges.push(SplitGauges::default());
+        });
+        let polled = if self.tracker.all_finished() {
+            Ok(Next::Wait)
+        } else {
+            self.source.poll(&mut SourceCollector::new(&mut self.reports, &self.clock)).map_err(Stop::Retry)
+        };
+        let wake_ns = match discovered.and(polled) {
+            Ok(Next::More) => now_ns,
+            Ok(Next::WaitFor(wait)) => now_ns.saturating_add(nanos(wait)),
+            Ok(Next::Wait) => u64::MAX,
+            Ok(Next::Done) => {
+                let splits = (0..self.splits.ids.len()).map(SplitHandle);
+                self.reports.events.extend(splits.map(|split| (split, Event::Finished)));
+                u64::MAX
+            }
+            Err(Stop::Fatal(cause)) => {
+                self.halt(&cause);
+                return u64::MAX;
+            }
+            Err(Stop::Retry(failure)) => {
+                self.source_health.problem(&failure.said());
+                let delay_ns = self.retries.after_panic(now_ns).max(RestartPolicy::FIRST_NS);
+                return *self.retry_ns.insert(now_ns + delay_ns);
+            }
+        };
+        self.polled = true;
+        if self.retry_ns.take().is_some() {
+            self.source_health.clear();
+        }
+        wake_ns.min(self.splits.due_ns().unwrap_or(u64::MAX))
+    }
+
+    /// Emits rows while `out` has capacity. Returns when to continue, unless an ack comes first.
+    fn emit(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, Root>) -> u64 {
+        if now_ns < self.replay_ns {
+            return self.replay_ns;
+        }
+        let mut wake_ns = u64::MAX;
+        while out.capacity() > 0 {
+            if let Some((root, run)) = self.window.send(out.capacity()) {
+                out.emit_root(run.stream, root, run.rows.clone().map(|row| run.batch.row(row)));
+                if !self.tracked {
+                    self.window.ack(root);
+                }
+            } else if self.window.has_unsent() || !self.may_read() {
+                break;
+            } else {
+                match self.read(now_ns) {
+                    Ok(false) => continue,
+                    Ok(true) => {}
+                    Err(permit_ns) => {
+                        wake_ns = wake_ns.min(permit_ns);
+                        break;
+                    }
+                }
+            }
+            wake_ns = now_ns;
+        }
+        self.commit_acked();
+        wake_ns
+    }
+
+    /// Processes the next report, and returns `true` if it had records. The error is the time until which the rate
+    /// limit holds them back.
+    fn read(&mut self, now_ns: u64) -> Result<bool, u64> {
+        if self.current.is_none() {
+            self.take_report();
+        }
+        let Some((cursor, end)) = &mut self.current else { return Ok(false) };
+        let (remaining, split) = (cursor.remaining(), end.split.0);
+        let mut max_records = remaining;
+        if let Some(rate) = self.settings.rate.filter(|_| remaining > 0 && !self.draining) {
+            if self.permit.records == 0 {
+                self.permit = self.shared.limiter().reserve(rate, now_ns);
+            }
+            if now_ns < self.permit.from_ns {
+                return Err(self.permit.from_ns);
+            }
+            max_records = remaining.min(self.permit.records);
+            self.permit.records -= max_records;
+        }
+        let watermark = self.tracker.watermark;
+        let mut times = Times { high: self.tracker.high(split), watermark, now: self.clock.timestamp(now_ns) };
+        let mut sorted = self.intake.sort(&self.splits.ids[split], cursor, max_records, &mut times);
+        if remaining > 0 {
+            self.tracker.read(split, times.high);
+        }
+        (end.high, end.bytes) = (times.high, end.bytes + sorted.copied_bytes);
+        self.halted |= sorted.failed;
+        let is_last = cursor.remaining() == 0 && !sorted.failed;
+        let last = is_last.then(|| sorted.runs.pop().unwrap_or_else(|| cursor.empty_run()));
+        sorted.runs.into_iter().for_each(|run| self.window.push(run, watermark, None));
+        if let Some(run) = last
+            && let Some((_, end)) = self.current.take()
+        {
+            self.unacked_bytes += end.bytes;
+            self.shared.unacked_bytes.fetch_add(end.bytes, Relaxed);
+            self.window.push(run, watermark, Some(end));
+        }
+        Ok(remaining > 0)
+    }
+
+    fn take_report(&mut self) {
+        let Some((split, event)) = self.reports.events.pop_front() else { return };
+        match event {
+            Event::Batch(_, batch) if !batch.is_empty() && batch.width() != self.intake.width() => {
+                let (width, fields) = (batch.width(), self.intake.width());
+                self.halt(&format!("the source produced rows of {width} values, but it has {fields} fields"));
+            }
+            Event::Batch(position, batch) => {
+                let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: batch.bytes() + BATCH_OVERHEAD };
+                self.current = Some((Cursor::new(batch), end));
+            }
+            Event::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
+            Event::Behind => self.tracker.set_status(split.0, Status::Behind),
+            Event::Finished => self.tracker.set_status(split.0, Status::Finished),
+        }
+    }
+
+    /// Updates the gauges and the event time. Returns `now_ns` if it resumed a split.
+    fn update(&mut self, now_ns: u64) -> u64 {
+        self.update_ns = now_ns + UPDATE_NS;
+        let values: [fn(&SplitGauges) -> u64; 3] = [|it| it.lag, |it| it.done, |it| it.total];
+        for (gauge, value) in self.gauges.iter().zip(values) {
+            let sum = self.reports.gauges.iter().map(value).fold(0, u64::saturating_add);
+            gauge.set(i64::try_from(sum).unwrap_or(i64::MAX));
+        }
+        let mut wake_ns = u64::MAX;
+        // A split that is about to be assigned must not be overtaken.
+        if self.splits.is_settled() && !self.halted {
+            let queued = self.reports.events.iter().filter(|(_, event)| matches!(event, Event::Batch(..)));
+            let current = self.current.iter().map(|(_, end)| end.split);
+            queued.map(|(split, _)| *split).chain(current).for_each(|split| self.tracker.touch(split.0));
+            self.tracker.update(now_ns, std::mem::take(&mut self.polled), |split, paused| {
+                self.source.pause(SplitHandle(split), paused);
+                wake_ns = if paused { wake_ns } else { now_ns };
+            });
+        }
+        wake_ns
+    }
+
+    /// Sends the watermark if it has changed. It stays behind all rows that may still be emitted.
+    fn send_mark(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, Root>) {
+        let held = self.window.watermark(self.settings.replay);
+        let mark = held.map_or((self.tracker.watermark, self.tracker.idle), |watermark| (watermark, false));
+        if std::mem::replace(&mut self.mark, mark) == mark {
+            return;
+        }
+        self.mark_ns = now_ns + UPDATE_NS;
+        let (watermark, idle) = mark;
+        if watermark > Timestamp::MIN || !idle {
+            out.watermark(watermark);
+        }
+        if idle {
+            out.idle();
+        }
+    }
+
+    fn ack(&mut self, root: Root) {
+        if self.window.ack(root) && std::mem::take(&mut self.failures) >= REPORT_AFTER {
+            self.replay_health.clear();
+        }
+        self.commit_acked();
+        self.waker.wake();
+    }
+
+    /// Commits the positions behind the acked prefix.
+    fn commit_acked(&mut self) {
+        while let Some(BatchEnd { split, position, high, bytes }) = self.window.pop_acked() {
+            self.unacked_bytes -= bytes;
+            self.shared.unacked_bytes.fetch_sub(bytes, Relaxed);
+            let event_time = (high > Timestamp::MIN).then(|| high.micros());
+            match encode(&position) {
+                Ok(position) => self.shared.positions.record(&self.splits.ids[split.0], Saved { position, event_time }),
+                Err(cause) => self.halt(&cause),
+            }
+            self.source.commit(split, &position);
+        }
+    }
+
+    fn fail(&mut self, root: Root, kind: FailureKind, error: Option<&str>) {
+        self.waker.wake();
+        if !self.window.fail(root, kind != FailureKind::Lost) {
+            return;
+        }
+        let cause = match (kind, error) {
+            (FailureKind::Failed, Some(error)) => format!("failed in a bolt ({error})"),
+            (FailureKind::Failed, None) => "failed in a bolt".to_owned(),
+            (FailureKind::TimedOut, _) => "timed out".to_owned(),
+            (FailureKind::Lost, _) => "was lost".to_owned(),
+        };
+        let (now_ns, slot_failed) = (self.clock.now_ns(), *self.shared.slot_failed.borrow());
+        if !self.settings.replay {
+            self.replay_ns = u64::MAX;
+            // If the slot has failed already, that error is the cause.
+            self.halted |= slot_failed;
+            self.halt(&format!("a row {cause}, and replaying it could count rows twice"));
+        } else if kind != FailureKind::Lost && (root.rows == 1 || slot_failed) {
+            let delay_ns = if slot_failed { MAX_DELAY_NS } else { FIRST_DELAY_NS << self.failures.min(16) };
+            self.replay_ns = now_ns + delay_ns.min(MAX_DELAY_NS);
+            self.failures = self.failures.saturating_add(1);
+            if self.failures >= REPORT_AFTER {
+                self.replay_health.problem(&format!("a row repeatedly {cause} and holds up the rows behind it"));
+            }
+        }
+    }
+}
+
+impl<S: Source> Drop for Task<S> {
+    fn drop(&mut self) {
+        self.shared.unacked_bytes.fetch_sub(self.unacked_bytes, Relaxed);
+        self.shared.limiter().local_tasks.remove(&self.index);
+        let would_repeat = !self.window.is_empty() || self.current.is_some();
+        if !self.closed && !self.settings.replay && would_repeat {
+            self.halt("the source restarted with unacked rows, and reading them again could count rows twice");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! The rows that a source task has read and that are not acked yet, in order.
+//!
+//! A failure rewinds the window to the failed root, and everything after it is emitted again, even if it was acked.
+//! Receivers therefore see the newest value of a key last. A root that fails or times out also shrinks the number of
+//! rows in flight, down to one, so that a bad row neither floods the sinks with duplicates nor blocks the rows before
+//! it. Acks grow the number again.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use squall_types::Timestamp;
+
+use super::RecordBatch;
+use crate::api::StreamHandle;
+
+/// Identifies a root, which consists of consecutive rows of one stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Root {
+    number: u64,
+    pub rows: usize,
+}
+
+/// Consecutive rows for one stream.
+#[derive(Clone, Debug)]
+pub(super) struct Run {
+    pub stream: StreamHandle,
+    pub batch: Arc<RecordBatch>,
+    pub rows: Range<usize>,
+}
+
+#[derive(Debug)]
+struct Entry<T> {
+    run: Run,
+    /// The task's watermark before these rows were read.
+    watermark: Timestamp,
+    /// The root of the latest attempt.
+    root: u64,
+    acked: bool,
+    /// Returned once this entry and all before it are acked.
+    end: Option<T>,
+}
+
+/// A queue of runs. The first `sent` have been emitted.
+#[derive(Debug)]
+pub(super) struct Window<T> {
+    entries: VecDeque<Entry<T>>,
+    sent: usize,
+    next_root: u64,
+    /// The rows in pending roots, including those of earlier attempts.
+    in_flight: usize,
+    max_in_flight: usize,
+}
+
+impl<T> Default for Window<T> {
+    fn default() -> Self {
+        Self { entries: VecDeque::new(), sent: 0, next_root: 1, in_flight: 0, max_in_flight: usize::MAX }
+    }
+}
+
+impl<T> Window<T> {
+    /// Appends a run, which may be empty.
+    pub fn push(&mut self, run: Run, watermark: Timestamp, end: Option<T>) {
+        self.entries.push_back(Entry { run, watermark, root: 0, acked: false, end });
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        self.sent < self.entries.len()
+    }
+
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    /// Returns the watermark that holds for all unacked rows, or only for the unsent ones.
+    pub fn watermark(&self, unacked: bool) -> Option<Timestamp> {
+        self.entries.get(if unacked { 0 } else { self.sent }).map(|entry| entry.watermark)
+    }
+
+    /// Opens a root for the next unsent rows, at most `max_rows` of them.
+    pub fn send(&mut self, max_rows: usize) -> Option<(Root, &Run)> {
+        let max_rows = max_rows.min(self.max_in_flight.saturating_sub(self.in_flight));
+        loop {
+            let entry = self.entries.get_mut(self.sent)?;
+            let rows = entry.run.rows.len().min(max_rows);
+            (entry.root, entry.acked) = (self.next_root, entry.run.rows.is_empty());
+            if rows == 0 && !entry.acked {
+                return None;
+            }
+            self.next_root += 1;
+            self.sent += 1;
+            if entry.acked {
+                continue;
+            }
+            let root = Root { number: entry.root, rows };
+            if rows < entry.run.rows.len() {
+                let middle = entry.run.rows.start + rows;
+                let run = Run { rows: middle..entry.run.rows.end, ..entry.run.clone() };
+                let rest = Entry { run, watermark: entry.watermark, root: 0, acked: false, end: entry.end.take() };
+                entry.run.rows.end = middle;
+                self.entries.insert(self.sent, rest);
+            }
+            self.in_flight += rows;
+            return Some((root, &self.entries[self.sent - 1].run));
+        }
+    }
+
+    /// Closes a root and returns its entry, unless the window was rewound past it.
+    fn settle(&mut self, root: Root) -> Option<usize> {
+        self.in_flight -= root.rows;
+        let (mut low, mut high) = (0, self.sent);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.entries[middle].root < root.number { low = middle + 1 } else { high = middle }
+        }
+        (low < self.sent && self.entries[low].root == root.number).then_some(low)
+    }
+
+    /// Records an ack. Returns `true` if it belongs to the latest attempt.
+    pub fn ack(&mut self, root: Root) -> bool {
+        let Some(index) = self.settle(root) else { return false };
+        self.entries[index].acked = true;
+        self.max_in_flight = self.max_in_flight.saturating_add(root.rows);
+        true
+    }
+
+    /// Rewinds to a failed root, and with `narrow` reduces the rows in flight. Returns `false` if the root belongs to
+    /// an earlier attempt.
+    pub fn fail(&mut self, root: Root, narrow: bool) -> bool {
+        let Some(index) = self.settle(root) else { return false };
+        self.sent = index;
+        if narrow {
+            self.max_in_flight = (self.max_in_flight.min(root.rows) / 2).max(1);
+        }
+        true
+    }
+
+    /// Removes acked entries from the front, up to the next that has an end value, and returns that value.
+    pub fn pop_acked(&mut self) -> Option<T> {
+        while self.sent > 0 && self.entries[0].acked {
+            self.sent -= 1;
+            if let Some(end) = self.entries.pop_front().and_then(|entry| entry.end) {
+                return Some(end);
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// The receiver processes roots in order, loses some, and its answers arrive in any order.
+        #[test]
+        fn the_last_copies_of_all_rows_arrive_in_order_and_before_their_positions(
+            sizes in prop::collection::vec(0..20usize, 1..8),
+            steps in prop::collection::vec((1..12usize, 0..6u8, any::<prop::sample::Index>()), 0..200),
+        ) {
+            let (mut window, mut total) = (Window::default(), 0);
+            for size in &sizes {
+                let run = Run { stream: StreamHandle::DEFAULT, batch: Arc::default(), rows: total..total + size };
+                total += size;
+                window.push(run, Timestamp::MIN, Some(total));
+            }
+            let (mut received, mut answers, mut positions) = (Vec::new(), Vec::new(), Vec::new());
+            let mut steps = steps.into_iter();
+            while !window.is_empty() || !answers.is_empty() {
+                let step = steps.next();
+                let (max_rows, action) = step.map_or((5, 5), |(max_rows, action, _)| (max_rows, action));
+                if let Some((root, run)) = window.send(max_rows) {
+                    received.extend(run.rows.clone().filter(|_| action != 0));
+                    answers.push((root, action != 0));
+                }
+                if action >= 3 && !answers.is_empty() {
+                    let (root, acked) = answers.remove(step.map_or(0, |(.., index)| index.index(answers.len())));
+                    if acked { window.ack(root) } else { window.fail(root, action == 3) };
+                }
+                while let Some(position) = window.pop_acked() {
+                    prop_assert!((0..position).all(|row| received.contains(&row)));
+                    positions.push(position);
+                }
+            }
+            let last = |row| received.iter().rposition(|it| *it == row);
+            prop_assert!((0..total).map(last).is_sorted());
+            prop_assert!(positions.is_sorted() && positions.len() == sizes.len() && window.in_flight() == 0);
+        }
+    }
+}
