@@ -1,1 +1,15 @@
 //! Typed SQL expressions and query plans.
+
+mod aggregate;
+mod error;
+mod expr;
+mod functions;
+mod parse;
+mod plan;
+
+pub use error::{EvalError, SqlError};
+pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};
+pub use functions::{Functions, hashtags};
+pub use parse::{parse, parse_expr};
+pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage};
+pub use sqlparser;

@@ -1,0 +1,203 @@
+//! Walks a syntax tree and compiles each node.
+
+use std::collections::BTreeSet;
+
+use sqlparser::ast::{self, BinaryOperator, CastKind, Expr as Ast, Ident, InTarget, Spanned, UnaryOperator};
+use sqlparser::tokenizer::Span;
+use squall_types::DataType;
+
+use super::logic::{self, Comparison};
+use super::node::{Node, Operand};
+use super::types::Type;
+use super::{Environment, Scope, cast, literal};
+use crate::{SqlError, functions};
+
+pub(super) type Bound = Result<Operand, SqlError>;
+
+pub(super) struct Binder<'a> {
+    scope: &'a mut dyn Scope,
+    pub env: &'a Environment,
+    /// The input columns read so far.
+    pub columns: BTreeSet<usize>,
+}
+
+pub(super) fn unsupported(feature: &str, span: Span) -> SqlError {
+    SqlError::new(format!("{feature} is not supported"), span)
+}
+
+impl<'a> Binder<'a> {
+    pub fn new(scope: &'a mut dyn Scope, env: &'a Environment) -> Self {
+        Self { scope, env, columns: BTreeSet::new() }
+    }
+
+    pub fn bind(&mut self, expr: &Ast) -> Bound {
+        let span = expr.span();
+        if let Some(column) = self.scope.intercept(expr)? {
+            let operand = self.read(column, span);
+            let local = operand.ty == Type::Timestamp && is_local(expr);
+            return if local { Ok(Operand { ty: Type::Local, ..operand }) } else { Ok(operand) };
+        }
+        match expr {
+            Ast::Identifier(name) => self.column(std::slice::from_ref(name), span),
+            Ast::CompoundIdentifier(name) => self.column(name, span),
+            Ast::Value(value) => self.literal(value),
+            Ast::Interval(interval) => self.interval(interval),
+            Ast::Nested(inner) => self.bind(inner),
+            Ast::UnaryOp { op, expr } => self.unary(op, expr, span),
+            Ast::BinaryOp { left, op, right } => self.binary(left, op, right, span),
+            Ast::Function(function) => self.function(function, span),
+            Ast::Case { operand, conditions, else_result, .. } => {
+                self.case(operand.as_deref(), conditions, else_result.as_deref(), span)
+            }
+            _ => self.predicate(expr, span),
+        }
+    }
+
+    pub fn bind_all<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<Vec<Operand>, SqlError> {
+        exprs.into_iter().map(|expr| self.bind(expr)).collect()
+    }
+
+    pub fn column(&mut self, name: &[Ident], span: Span) -> Bound {
+        let column = self.scope.column(name)?;
+        Ok(self.read(column, span))
+    }
+
+    fn read(&mut self, (index, data_type): (usize, DataType), span: Span) -> Operand {
+        self.columns.insert(index);
+        Operand { node: Node::Column(index), ty: data_type.into(), span }
+    }
+
+    fn unary(&mut self, op: &UnaryOperator, expr: &Ast, span: Span) -> Bound {
+        match (op, expr) {
+            (UnaryOperator::Not, _) => Ok(logic::negate(self.bind(expr)?.coerce(Type::Bool)?, true)),
+            // The digits of the smallest int overflow without their sign.
+            (UnaryOperator::Minus, Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), .. })) => {
+                literal::number(&format!("-{digits}"), span)
+            }
+            // The parser reads this as -(a ^ b), and PostgreSQL as (-a) ^ b.
+            (UnaryOperator::Minus, Ast::BinaryOp { op: BinaryOperator::PGExp, .. }) => {
+                Err(SqlError::new("`-a ^ b` is ambiguous", span).help("write `(-a) ^ b` or `-(a ^ b)`"))
+            }
+            _ => functions::call(&op.to_string(), vec![self.bind(expr)?], span),
+        }
+    }
+
+    fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast, span: Span) -> Bound {
+        let (left, right) = (self.bind(left)?, self.bind(right)?);
+        operator(left, op, right, span)
+    }
+
+    fn case(&mut self, subject: Option<&Ast>, arms: &[ast::CaseWhen], otherwise: Option<&Ast>, span: Span) -> Bound {
+        let subject = subject.map(|subject| self.bind(subject)).transpose()?;
+        let conditions = self.bind_all(arms.iter().map(|arm| &arm.condition))?;
+        let results = self.bind_all(arms.iter().map(|arm| &arm.result).chain(otherwise))?;
+        logic::case(subject, conditions, results, span)
+    }
+
+    fn predicate(&mut self, expr: &Ast, span: Span) -> Bound {
+        let (test, negated) = match expr {
+            Ast::IsNull(x) | Ast::IsNotNull(x) => {
+                (Ok(logic::is_null(self.bind(x)?)), matches!(expr, Ast::IsNotNull(_)))
+            }
+            Ast::IsTrue(x) | Ast::IsNotTrue(x) => (self.is(x, Some(true)), matches!(expr, Ast::IsNotTrue(_))),
+            Ast::IsFalse(x) | Ast::IsNotFalse(x) => (self.is(x, Some(false)), matches!(expr, Ast::IsNotFalse(_))),
+            Ast::IsUnknown(x) | Ast::IsNotUnknown(x) => (self.is(x, None), matches!(expr, Ast::IsNotUnknown(_))),
+            Ast::IsDistinctFrom(a, b) | Ast::IsNotDistinctFrom(a, b) => {
+                (logic::not_distinct(self.bind_all([&**a, b])?, span), matches!(expr, Ast::IsDistinctFrom(..)))
+            }
+            Ast::Between { expr, negated, low, high } => {
+                (logic::between(self.bind_all([&**expr, low, high])?, span), *negated)
+            }
+            Ast::In { expr, target: InTarget::List(items), negated, global: false } => {
+                (logic::in_list(self.bind_all([&**expr].into_iter().chain(items))?, span), *negated)
+            }
+            Ast::Like { negated, any: false, expr, pattern, escape_char } => {
+                (self.like("LIKE", expr, pattern, escape_char.as_deref(), span), *negated)
+            }
+            Ast::ILike { negated, any: false, expr, pattern, escape_char } => {
+                (self.like("ILIKE", expr, pattern, escape_char.as_deref(), span), *negated)
+            }
+            Ast::AnyOp { left, compare_op, right, .. } => (self.quantified(left, compare_op, right, true, span), false),
+            Ast::AllOp { left, compare_op, right } => (self.quantified(left, compare_op, right, false, span), false),
+            _ => return self.conversion(expr, span),
+        };
+        Ok(logic::negate(test?, negated))
+    }
+
+    fn is(&mut self, expr: &Ast, expected: Option<bool>) -> Bound {
+        logic::is(self.bind(expr)?, expected)
+    }
+
+    fn like(&mut self, name: &str, text: &Ast, pattern: &Ast, escape: Option<&Ast>, span: Span) -> Bound {
+        let (text, mut pattern) = (self.bind(text)?, self.bind(pattern)?);
+        if let Some(escape) = escape {
+            let pattern_span = pattern.span;
+            pattern = functions::call("ESCAPE", vec![pattern, self.bind(escape)?], pattern_span)?;
+        }
+        functions::call(name, vec![text, pattern], span)
+    }
+
+    fn quantified(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast, any: bool, span: Span) -> Bound {
+        let comparison = Comparison::of(op).ok_or_else(|| unsupported(&format!("`{op}` with ANY or ALL"), span))?;
+        logic::quantified(self.bind(left)?, comparison, self.bind(right)?, any, span)
+    }
+
+    fn conversion(&mut self, expr: &Ast, span: Span) -> Bound {
+        match expr {
+            Ast::Cast {
+                kind: kind @ (CastKind::Cast | CastKind::DoubleColon | CastKind::TryCast),
+                expr,
+                data_type,
+                format: None,
+            } => cast::cast(self.bind(expr)?, data_type, *kind == CastKind::TryCast),
+            Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }) => {
+                cast::cast(self.literal(value)?, data_type, false)
+            }
+            _ => self.special_form(expr, span),
+        }
+    }
+}
+
+fn operator(left: Operand, op: &BinaryOperator, right: Operand, span: Span) -> Bound {
+    if let Some(comparison) = Comparison::of(op) {
+        return logic::compare(vec![left, right], comparison, span);
+    }
+    let symbol = op.to_string();
+    let (name, negated) = match op {
+        BinaryOperator::And => return logic::connect(left, right, false, span),
+        BinaryOperator::Or => return logic::connect(left, right, true, span),
+        BinaryOperator::StringConcat => return functions::concatenate(left, right, span),
+        BinaryOperator::PGRegexNotMatch => ("~", true),
+        BinaryOperator::PGRegexNotIMatch => ("~*", true),
+        BinaryOperator::PGLikeMatch => ("LIKE", false),
+        BinaryOperator::PGILikeMatch => ("ILIKE", false),
+        BinaryOperator::PGNotLikeMatch => ("LIKE", true),
+        BinaryOperator::PGNotILikeMatch => ("ILIKE", true),
+        _ => (symbol.as_str(), false),
+    };
+    Ok(logic::negate(functions::call(name, vec![left, right], span)?, negated))
+}
+
+/// Returns `true` if a timestamp expression has no time zone. The scope reports only the column type of an expression
+/// that it intercepts, and `AT TIME ZONE` needs to know in which direction to convert.
+fn is_local(expr: &Ast) -> bool {
+    match expr {
+        Ast::Nested(inner) => is_local(inner),
+        Ast::AtTimeZone { timestamp, .. } => !is_local(timestamp),
+        Ast::Cast { data_type, .. } | Ast::TypedString(ast::TypedString { data_type, .. }) => cast::is_local(data_type),
+        Ast::BinaryOp { left, right, .. } => is_local(left) || is_local(right),
+        Ast::Case { conditions, .. } => conditions.iter().any(|arm| is_local(&arm.result)),
+        Ast::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) => {
+            let local = |arg: &ast::FunctionArg| matches!(arg, ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(arg)) if is_local(arg));
+            match name.to_string().to_lowercase().as_str() {
+                "make_timestamp" | "to_date" => true,
+                "to_timestamp" => false,
+                "date_bin" => list.args.get(1).is_some_and(local),
+                "date_trunc" if list.args.len() == 3 => false,
+                "timezone" => !list.args.iter().any(local),
+                _ => list.args.iter().any(local),
+            }
+        }
+        _ => false,
+    }
+}

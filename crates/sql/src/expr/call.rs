@@ -1,0 +1,166 @@
+//! Compiles function calls, including those with their own syntax, such as `substring(s FROM 2)`.
+
+use sqlparser::ast::{
+    self, AccessExpr, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, InTarget, ObjectNamePart, Spanned, Subscript, TrimWhereField,
+};
+use sqlparser::tokenizer::Span;
+
+use super::bind::{Binder, Bound, unsupported};
+use super::logic;
+use super::node::Operand;
+use super::types::Type;
+use crate::{SqlError, functions};
+
+/// Functions that accept NULL or any number of arguments, and so are not in the table of built-in functions.
+const VARIADIC: [&str; 6] = ["coalesce", "nullif", "greatest", "least", "concat", "concat_ws"];
+const AGGREGATES: [&str; 6] = ["count", "sum", "avg", "min", "max", "stddev"];
+const CLOCKS: [&str; 7] =
+    ["now", "current_timestamp", "current_date", "current_time", "localtime", "localtimestamp", "clock_timestamp"];
+
+impl Binder<'_> {
+    pub(super) fn function(&mut self, function: &ast::Function, span: Span) -> Bound {
+        let [ObjectNamePart::Identifier(ident)] = function.name.0.as_slice() else {
+            return Err(unsupported("a qualified function name", function.name.span()));
+        };
+        let name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
+        if matches!(function.args, FunctionArguments::None) {
+            // The parser reads a bare `user` or `current_date` as a call.
+            let column = self.column(std::slice::from_ref(ident), span);
+            return column.map_err(|error| if CLOCKS.contains(&&*name) { self.unknown(&name, ident) } else { error });
+        }
+        let registered = self.env.functions.get(&name);
+        if registered.is_none() && !VARIADIC.contains(&&*name) && !functions::names().any(|known| known == name) {
+            return Err(self.unknown(&name, ident));
+        }
+        let args = self.bind_all(arguments(function, &name, span)?)?;
+        match (registered, name.as_str()) {
+            (Some(function), _) => function.call(args, span),
+            (None, "nullif") => logic::nullif(args, span),
+            (None, _) if args.is_empty() && VARIADIC.contains(&&*name) => {
+                Err(SqlError::new(format!("`{name}` needs at least one argument"), span))
+            }
+            (None, "coalesce") => logic::coalesce(args, span),
+            (None, "greatest" | "least") => logic::extreme(args, name == "greatest", span),
+            (None, "concat" | "concat_ws") => functions::concat(args, name == "concat_ws", span),
+            (None, _) => functions::call(&name, args, span),
+        }
+    }
+
+    fn unknown(&self, name: &str, ident: &Ident) -> SqlError {
+        if CLOCKS.contains(&name) || name == "random" {
+            return unsupported(&format!("`{name}`"), ident.span).help(
+                "a query must give the same result when rows are replayed; use a column, such as the event time",
+            );
+        }
+        if AGGREGATES.contains(&name) {
+            return SqlError::new(format!("the aggregate `{name}` is not allowed here"), ident.span)
+                .help("use aggregates in SELECT or HAVING, and not inside another aggregate");
+        }
+        let mut known: Vec<&str> = self.env.functions.names().collect();
+        known.extend(functions::names().chain(VARIADIC).chain(AGGREGATES).collect::<Vec<_>>());
+        SqlError::new(format!("unknown function `{name}`"), ident.span)
+            .help("docs/sql-functions.md lists the functions")
+            .suggest(name, known)
+    }
+
+    pub(super) fn special_form(&mut self, expr: &Ast, span: Span) -> Bound {
+        const PLAIN: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
+        let (name, args): (&str, Vec<&Ast>) = match expr {
+            Ast::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
+            Ast::Ceil { expr, field } if *field == PLAIN => ("ceil", vec![expr]),
+            Ast::Floor { expr, field } if *field == PLAIN => ("floor", vec![expr]),
+            Ast::Position { expr, r#in } => ("strpos", vec![r#in, expr]),
+            Ast::Substring { expr, substring_from: None, substring_for: Some(count), .. } => {
+                let args = vec![self.bind(expr)?, Operand::constant(1, Type::Int, span), self.bind(count)?];
+                return functions::call("substr", args, span);
+            }
+            Ast::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+                let args = [Some(expr), substring_from.as_ref(), substring_for.as_ref()];
+                (
+                    if *shorthand { "substr" } else { "substring" },
+                    args.into_iter().flatten().map(|arg| &**arg).collect(),
+                )
+            }
+            Ast::Overlay { expr, overlay_what, overlay_from, overlay_for } => {
+                ("overlay", [&**expr, overlay_what, overlay_from].into_iter().chain(overlay_for.as_deref()).collect())
+            }
+            Ast::Trim { trim_where, trim_what, expr, trim_characters } => {
+                let name = match trim_where {
+                    Some(TrimWhereField::Leading) => "ltrim",
+                    Some(TrimWhereField::Trailing) => "rtrim",
+                    Some(TrimWhereField::Both) | None => "btrim",
+                };
+                let characters = trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten());
+                (name, [&**expr].into_iter().chain(characters).collect())
+            }
+            Ast::Extract { field, expr, .. } => {
+                let field = Operand::constant(field.to_string().trim_matches(['\'', '"']), Type::Text, span);
+                return functions::call("date_part", vec![field, self.bind(expr)?], span);
+            }
+            Ast::Array(array) if array.named => return functions::array(self.bind_all(&array.elem)?, span),
+            Ast::CompoundFieldAccess { root, access_chain } => return self.subscripts(root, access_chain, span),
+            _ => return Err(refuse(expr, span)),
+        };
+        functions::call(name, self.bind_all(args)?, span)
+    }
+
+    /// Compiles `list[1]` and `t.doc['key'][0]`.
+    fn subscripts(&mut self, root: &Ast, mut chain: &[AccessExpr], span: Span) -> Bound {
+        let mut operand = match (root, chain) {
+            (Ast::Identifier(table), [AccessExpr::Dot(Ast::Identifier(column)), rest @ ..]) => {
+                chain = rest;
+                self.bind(&Ast::CompoundIdentifier(vec![table.clone(), column.clone()]))?
+            }
+            _ => self.bind(root)?,
+        };
+        for access in chain {
+            let AccessExpr::Subscript(Subscript::Index { index }) = access else {
+                return Err(unsupported("a slice or a field of a value", span).help("use `list[1]` or `doc->'field'`"));
+            };
+            operand = functions::call("[]", vec![operand, self.bind(index)?], span)?;
+        }
+        Ok(operand)
+    }
+}
+
+/// Returns the arguments of a plain call, and refuses every other part of the call syntax.
+fn arguments<'a>(function: &'a ast::Function, name: &str, span: Span) -> Result<Vec<&'a Ast>, SqlError> {
+    let ast::Function { name: _, uses_odbc_syntax, parameters, args, within_group, filter, null_treatment, over } =
+        function;
+    let FunctionArguments::List(list) = args else { return Err(unsupported("a subquery", span)) };
+    let clauses = [
+        (*uses_odbc_syntax, "ODBC syntax"),
+        (!matches!(parameters, FunctionArguments::None), "a second argument list"),
+        (!within_group.is_empty(), "WITHIN GROUP"),
+        (filter.is_some(), "FILTER"),
+        (null_treatment.is_some(), "IGNORE NULLS or RESPECT NULLS"),
+        (over.is_some(), "OVER"),
+        (list.duplicate_treatment.is_some(), "DISTINCT or ALL"),
+        (!list.clauses.is_empty(), "a clause after its arguments"),
+    ];
+    let refuse = |clause| SqlError::new(format!("the function `{name}` does not accept {clause}"), span);
+    if let Some((_, clause)) = clauses.into_iter().find(|(present, _)| *present) {
+        return Err(refuse(clause));
+    }
+    let plain = |arg: &'a FunctionArg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
+        FunctionArg::Unnamed(_) => Err(refuse("`*`")),
+        _ => Err(refuse("named arguments")),
+    };
+    list.args.iter().map(plain).collect()
+}
+
+fn refuse(expr: &Ast, span: Span) -> SqlError {
+    match expr {
+        Ast::Subquery(_) | Ast::Exists { .. } | Ast::In { target: InTarget::Subquery(_), .. } => {
+            unsupported("a subquery", span).help("move it to its own bolt, or join with a table")
+        }
+        Ast::SimilarTo { .. } | Ast::RLike { .. } => {
+            unsupported("this kind of pattern", span).help("use LIKE, or `~` with a regular expression")
+        }
+        Ast::Collate { .. } => unsupported("COLLATE", span).help("text is always compared by code point"),
+        Ast::Tuple(_) => unsupported("a row value", span).help("compare the columns one by one"),
+        _ => unsupported(&format!("the expression {}", crate::error::excerpt(&expr.to_string())), span),
+    }
+}

@@ -1,0 +1,225 @@
+//! Casts, and the text form of each type.
+
+use std::fmt::Write;
+use std::num::IntErrorKind;
+
+use compact_str::{CompactString, ToCompactString, format_compact};
+use sqlparser::ast::{self, ArrayElemTypeDef, CharacterLength, DataType as Sql, ExactNumberInfo, TimezoneInfo};
+use squall_types::{Str, Value};
+
+use super::bind::{Bound, unsupported};
+use super::literal::interval_literal;
+use super::node::{Eval, Node, Operand, mismatch};
+use super::types::Type;
+use crate::functions::param::{self, IntoValue, Param};
+use crate::functions::{bytes, calendar, interval, json, list, math};
+use crate::{EvalError, SqlError};
+
+type Convert = fn(&Value) -> Eval<Value>;
+
+/// A restriction that a SQL type name adds to one of our types.
+#[derive(Clone, Copy)]
+enum Modifier {
+    None,
+    IntBits(u32),
+    Numeric { precision: i32, scale: i32 },
+    MaxChars(usize),
+    Date,
+}
+
+fn target(name: &Sql) -> Option<(Type, Modifier)> {
+    let numeric = |precision: u64, scale: i64| {
+        let modifier = Modifier::Numeric { precision: precision.try_into().ok()?, scale: scale.try_into().ok()? };
+        ((1..=1000).contains(&precision) && scale.abs() <= 1000).then_some((Type::Float, modifier))
+    };
+    let ty = match name {
+        Sql::Bool | Sql::Boolean => Type::Bool,
+        Sql::Int(None) | Sql::Integer(None) | Sql::BigInt(None) | Sql::Int8(None) => Type::Int,
+        Sql::Int4(None) => return Some((Type::Int, Modifier::IntBits(32))),
+        Sql::Int2(None) | Sql::SmallInt(None) => return Some((Type::Int, Modifier::IntBits(16))),
+        Sql::Float(ExactNumberInfo::None) | Sql::Float8 | Sql::DoublePrecision => Type::Float,
+        Sql::Numeric(digits) | Sql::Decimal(digits) => match *digits {
+            ExactNumberInfo::None => Type::Float,
+            ExactNumberInfo::Precision(precision) => return numeric(precision, 0),
+            ExactNumberInfo::PrecisionAndScale(precision, scale) => return numeric(precision, scale),
+        },
+        Sql::Text | Sql::Varchar(None) | Sql::CharacterVarying(None) => Type::Text,
+        Sql::Varchar(Some(limit)) | Sql::CharacterVarying(Some(limit)) => {
+            let CharacterLength::IntegerLength { length, unit: None } = limit else { return None };
+            return Some((Type::Text, Modifier::MaxChars(usize::try_from(*length).ok()?)));
+        }
+        Sql::Bytea | Sql::Bytes(None) => Type::Bytes,
+        Sql::Timestamp(None, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => Type::Timestamp,
+        Sql::Timestamp(None, _) => Type::Local,
+        Sql::Date => return Some((Type::Local, Modifier::Date)),
+        Sql::Interval { fields: None, precision: None } => Type::Interval,
+        Sql::JSON | Sql::JSONB => Type::Json,
+        Sql::Array(ArrayElemTypeDef::SquareBracket(item, None)) if **item == Sql::Text => Type::List,
+        _ => return None,
+    };
+    Some((ty, Modifier::None))
+}
+
+pub(super) fn is_local(name: &Sql) -> bool {
+    matches!(target(name), Some((Type::Local, _)))
+}
+
+/// Compiles a cast. With `lenient` (`TRY_CAST`), a value that cannot be converted gives NULL.
+pub(super) fn cast(operand: Operand, name: &ast::DataType, lenient: bool) -> Bound {
+    let (from, span) = (operand.ty, operand.span);
+    let Some((to, modifier)) = target(name) else {
+        let types = ["bool", "int", "float", "text", "bytes", "timestamp", "date", "interval", "json", "text[]"];
+        let name = name.to_string().to_lowercase();
+        let error = unsupported(&format!("the type `{name}`"), span).help(format!("use one of {}", types.join(", ")));
+        return Err(error.suggest(&name, types));
+    };
+    let operand = match (&operand.node, from, to) {
+        (Node::Constant(Value::Str(text)), Type::Unknown, Type::Interval) if !lenient => {
+            return interval_literal(text, span);
+        }
+        (_, Type::Calendar, Type::Interval) => return Ok(operand),
+        (_, Type::Unknown, _) if !lenient => operand.coerce(to)?,
+        _ => operand,
+    };
+    let from = operand.ty;
+    if from == to && matches!(modifier, Modifier::None) {
+        return Ok(operand);
+    }
+    let convert = conversion(from, to).ok_or_else(|| {
+        let error = SqlError::new(format!("cannot cast {from} to {to}"), span);
+        match (from, to) {
+            (Type::Int | Type::Float, Type::Timestamp | Type::Local) => error.help("use to_timestamp(seconds)"),
+            (Type::Timestamp | Type::Local | Type::Interval, _) => error.help("use extract(epoch FROM ...)"),
+            (_, Type::Json) => error.help("use to_jsonb(...)"),
+            _ => error,
+        }
+    })?;
+    Ok(operand.map(to, move |value| {
+        let result = convert(value).and_then(|value| restrict(value, modifier));
+        if lenient { result.or(Ok(Value::Null)) } else { result }
+    }))
+}
+
+type Conversion = Box<dyn Fn(&Value) -> Eval<Value> + Send + Sync>;
+
+fn conversion(from: Type, to: Type) -> Option<Conversion> {
+    let convert: Convert = match (from, to) {
+        _ if from == to => |value| Ok(value.clone()),
+        (Type::Timestamp, Type::Local) | (Type::Local, Type::Timestamp) => |value| Ok(value.clone()),
+        (Type::Text | Type::Unknown, _) => {
+            return Some(Box::new(move |value| parse(param::Text::read(&(), value)?, to)));
+        }
+        (Type::Calendar, _) => return None,
+        (_, Type::Text) => return Some(Box::new(move |value| format(value, from).map(Value::Str))),
+        (Type::Int | Type::Json, Type::Float) => int_to_float,
+        (Type::Float, Type::Int) => |value| float_to_int(param::Float::read(&(), value)?.round_ties_even()),
+        (Type::Bool, Type::Int) => |value| Ok(Value::Int(param::Bool::read(&(), value)?.into())),
+        (Type::Int, Type::Bool) => |value| Ok(Value::Bool(param::Int::read(&(), value)? != 0)),
+        (Type::Json, Type::Bool) => |value| param::Bool::read(&(), value).into_value(),
+        (Type::Json, Type::Int) => |value| match value {
+            Value::Float(number) => float_to_int(number.round()),
+            _ => param::Int::read(&(), value).into_value(),
+        },
+        (Type::Json, Type::List) => |value| json::elements(value).into_value(),
+        _ => return None,
+    };
+    Some(Box::new(convert))
+}
+
+fn restrict(value: Value, modifier: Modifier) -> Eval<Value> {
+    match (modifier, &value) {
+        (Modifier::IntBits(bits), Value::Int(number)) if !matches!(number >> (bits - 1), 0 | -1) => {
+            Err(EvalError::new(format!("{number} does not fit in {bits} bits")))
+        }
+        (Modifier::Numeric { precision, scale }, Value::Float(number)) => {
+            let rounded = math::round_decimal(*number, scale.into(), true)?;
+            if rounded.abs() >= 10f64.powi(precision - scale) {
+                return Err(EvalError::new(format!("the number does not fit in numeric({precision}, {scale})")));
+            }
+            Ok(Value::Float(rounded))
+        }
+        (Modifier::MaxChars(limit), Value::Str(text)) => {
+            Ok(text.char_indices().nth(limit).map_or_else(|| value.clone(), |(end, _)| text[..end].into()))
+        }
+        (Modifier::Date, Value::Timestamp(at)) => Ok(Value::Timestamp(calendar::midnight(*at))),
+        _ => Ok(value),
+    }
+}
+
+pub(super) fn int_to_float(value: &Value) -> Eval<Value> {
+    value.as_f64().map(Value::Float).ok_or_else(|| mismatch(Type::Float, value))
+}
+
+fn float_to_int(whole: f64) -> Eval<Value> {
+    math::to_int(whole).map(Value::Int)
+}
+
+/// Parses the text form of a type.
+pub(crate) fn parse(text: &str, ty: Type) -> Eval<Value> {
+    let trimmed = text.trim_ascii();
+    match ty {
+        Type::Text | Type::Unknown => Ok(text.into()),
+        Type::Bool => parse_bool(trimmed).map(Value::Bool).ok_or_else(|| EvalError::invalid("bool", text)),
+        Type::Int => trimmed.parse().map(Value::Int).map_err(|error| match error.kind() {
+            IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => math::int_overflow(),
+            _ => EvalError::invalid("int", text),
+        }),
+        Type::Float => parse_float(trimmed).map(Value::Float),
+        Type::Bytes => bytes::parse(text).into_value(),
+        Type::Timestamp | Type::Local => calendar::parse(trimmed).map(Value::Timestamp),
+        Type::Json => json::parse(text),
+        Type::List => list::parse(trimmed).into_value(),
+        Type::Calendar => Ok(interval::parse(text)?.into_value()),
+        Type::Interval => interval::parse(text)?.fixed().map(Value::Int),
+    }
+}
+
+fn parse_bool(text: &str) -> Option<bool> {
+    let abbreviates = |word: &str, shortest| {
+        text.len() >= shortest && word.get(..text.len()).is_some_and(|start| start.eq_ignore_ascii_case(text))
+    };
+    let words = [("true", 1, true), ("yes", 1, true), ("on", 2, true), ("1", 1, true)];
+    let opposites = [("false", 1, false), ("no", 1, false), ("off", 2, false), ("0", 1, false)];
+    words.into_iter().chain(opposites).find(|&(word, shortest, _)| abbreviates(word, shortest)).map(|word| word.2)
+}
+
+fn parse_float(text: &str) -> Eval<f64> {
+    let number: f64 = text.parse().map_err(|_| EvalError::invalid("float", text))?;
+    let nonzero = || text.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|b| matches!(b, b'1'..=b'9'));
+    if (number.is_infinite() || number == 0.0) && nonzero() { Err(math::float_range()) } else { Ok(number) }
+}
+
+/// Returns the text form of a value that is not NULL.
+pub(crate) fn format(value: &Value, ty: Type) -> Eval<Str> {
+    let text = match (ty, value) {
+        (Type::Json, _) => json::format(value)?,
+        (Type::Interval, Value::Int(micros)) => interval::format(*micros),
+        (_, Value::Str(text)) => return Ok(text.clone()),
+        (_, Value::Bool(truth)) => truth.to_compact_string(),
+        (_, Value::Int(number)) => number.to_compact_string(),
+        (_, Value::Float(number)) => format_float(*number),
+        (_, Value::Bytes(data)) => format_compact!("\\x{}", bytes::hex(data)?),
+        (_, Value::Timestamp(at)) => calendar::format(*at, ty == Type::Timestamp)?,
+        (_, Value::List(items)) => list::format(items).into(),
+        (_, Value::Null | Value::Map(_)) => return Err(mismatch(ty, value)),
+    };
+    param::finish(text)
+}
+
+/// Writes the shortest digits that parse back to `number`, with an exponent where PostgreSQL uses one.
+fn format_float(number: f64) -> CompactString {
+    if number.is_infinite() {
+        return if number > 0.0 { "Infinity" } else { "-Infinity" }.into();
+    }
+    if number.is_nan() || number == 0.0 || (1e-4..1e15).contains(&number.abs()) {
+        return format_compact!("{number}");
+    }
+    let mut text = format_compact!("{number:e}");
+    if let Some(at) = text.find('e')
+        && let Ok(exponent) = text[at + 1..].parse::<i32>()
+    {
+        text.truncate(at + 1);
+        let _ = write!(text, "{exponent:+03}");
+    }
+    text
+}

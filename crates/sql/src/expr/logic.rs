@@ -1,0 +1,285 @@
+//! Comparisons, three-valued logic and conditional expressions. Each operand is evaluated at most once for a row.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use sqlparser::ast::BinaryOperator;
+use sqlparser::tokenizer::Span;
+use squall_types::Value;
+
+use super::bind::Bound;
+use super::node::{Eval, Node, Operand, column, mismatch};
+use super::types::{JSON_HELP, Type, unify};
+use crate::SqlError;
+
+/// A comparison operator, as the set of orderings for which it is true.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Comparison {
+    less: bool,
+    equal: bool,
+    greater: bool,
+}
+
+impl Comparison {
+    pub fn of(op: &BinaryOperator) -> Option<Self> {
+        let (less, equal, greater) = match op {
+            BinaryOperator::Eq => (false, true, false),
+            BinaryOperator::NotEq => (true, false, true),
+            BinaryOperator::Lt => (true, false, false),
+            BinaryOperator::LtEq => (true, true, false),
+            BinaryOperator::Gt => (false, false, true),
+            BinaryOperator::GtEq => (false, true, true),
+            _ => return None,
+        };
+        Some(Self { less, equal, greater })
+    }
+
+    fn needs_order(self) -> bool {
+        self.less != self.greater
+    }
+
+    #[inline]
+    fn apply(self, a: &Value, b: &Value) -> Option<bool> {
+        order(a, b).map(|ordering| match ordering {
+            Ordering::Less => self.less,
+            Ordering::Equal => self.equal,
+            Ordering::Greater => self.greater,
+        })
+    }
+}
+
+/// Compares two values of one SQL type. Returns `None` if either is NULL.
+#[inline]
+fn order(a: &Value, b: &Value) -> Option<Ordering> {
+    match (a, b) {
+        (Value::Int(a), Value::Int(b)) => Some(a.cmp(b)),
+        (Value::Null, _) | (_, Value::Null) => None,
+        _ => Some(total_order(a, b)),
+    }
+}
+
+/// Differs from `Value::cmp` in that `1` equals `1.0`, as in JSON, and NULL sorts last in a list.
+fn total_order(a: &Value, b: &Value) -> Ordering {
+    let first_difference = |ordering: &Ordering| ordering.is_ne();
+    match (a, b) {
+        (Value::Int(a), Value::Float(_)) => Value::Float(*a as f64).cmp(b),
+        (Value::Float(_), Value::Int(b)) => a.cmp(&Value::Float(*b as f64)),
+        (Value::Null, _) | (_, Value::Null) => a.is_null().cmp(&b.is_null()),
+        (Value::List(a), Value::List(b)) => {
+            let items = a.iter().zip(b.iter()).map(|(a, b)| total_order(a, b)).find(first_difference);
+            items.unwrap_or(a.len().cmp(&b.len()))
+        }
+        (Value::Map(a), Value::Map(b)) => {
+            let mut entries = a.iter().zip(b.iter()).map(|(a, b)| a.0.cmp(b.0).then_with(|| total_order(a.1, b.1)));
+            entries.find(first_difference).unwrap_or(a.len().cmp(&b.len()))
+        }
+        _ => a.cmp(b),
+    }
+}
+
+fn equal(a: &Value, b: &Value) -> Option<bool> {
+    order(a, b).map(Ordering::is_eq)
+}
+
+/// Converts operands to a common type that can be compared.
+fn comparable(operands: &mut [Operand], context: &str, needs_order: bool, span: Span) -> Result<Type, SqlError> {
+    match unify(operands, context)? {
+        Type::Json if needs_order => Err(SqlError::new("JSON values have no order", span).help(JSON_HELP)),
+        Type::Calendar => {
+            Err(SqlError::new("intervals with months or years cannot be compared", span).help("use days"))
+        }
+        ty => Ok(ty),
+    }
+}
+
+/// Builds a node from the operands' nodes, and folds it if they are all constants.
+pub(crate) fn combine(operands: Vec<Operand>, ty: Type, span: Span, build: impl FnOnce(Vec<Node>) -> Node) -> Operand {
+    let constant = operands.iter().all(Operand::is_constant);
+    Operand { node: build(operands.into_iter().map(|operand| operand.node).collect()).fold(constant), ty, span }
+}
+
+fn condition(
+    operands: Vec<Operand>,
+    span: Span,
+    test: impl Fn(&[Node], &[Value]) -> Eval<Option<bool>> + Send + Sync + 'static,
+) -> Operand {
+    combine(operands, Type::Bool, span, |nodes| Node::test(move |row| test(&nodes, row)))
+}
+
+pub(super) fn compare(mut operands: Vec<Operand>, comparison: Comparison, span: Span) -> Bound {
+    comparable(&mut operands, "a comparison", comparison.needs_order(), span)?;
+    let node = match (operands[0].node.clone(), operands[1].node.clone()) {
+        (Node::Column(index), Node::Constant(Value::Str(text))) if !comparison.needs_order() => {
+            Node::test(move |row| match column(row, index)? {
+                Value::Str(value) => Ok(Some((*value == text) == comparison.equal)),
+                Value::Null => Ok(None),
+                _ => Ok(Some(!comparison.equal)),
+            })
+        }
+        (Node::Column(index), Node::Constant(value)) => {
+            Node::test(move |row| Ok(comparison.apply(column(row, index)?, &value)))
+        }
+        (left, right) => Node::test(move |row| Ok(comparison.apply(&*left.get(row)?, &*right.get(row)?))),
+    };
+    Ok(combine(operands, Type::Bool, span, |_| node))
+}
+
+pub(super) fn negate(operand: Operand, negated: bool) -> Operand {
+    if !negated {
+        return operand;
+    }
+    let span = operand.span;
+    condition(vec![operand], span, |nodes, row| Ok(nodes[0].truth(row)?.map(|truth| !truth)))
+}
+
+/// Compiles `OR` if `decisive` is true, and `AND` otherwise. The right side is skipped if the left side decides.
+pub(super) fn connect(left: Operand, right: Operand, decisive: bool, span: Span) -> Bound {
+    let operands = vec![left.coerce(Type::Bool)?, right.coerce(Type::Bool)?];
+    Ok(condition(operands, span, move |nodes, row| decide(nodes.iter().map(|node| node.truth(row)), decisive)))
+}
+
+/// Returns `decisive` as soon as one of `truths` equals it, otherwise NULL if one is NULL, otherwise its opposite.
+#[inline]
+fn decide(truths: impl IntoIterator<Item = Eval<Option<bool>>>, decisive: bool) -> Eval<Option<bool>> {
+    let mut result = Some(!decisive);
+    for truth in truths {
+        match truth? {
+            Some(truth) if truth == decisive => return Ok(Some(decisive)),
+            Some(_) => {}
+            None => result = None,
+        }
+    }
+    Ok(result)
+}
+
+pub(super) fn is_null(operand: Operand) -> Operand {
+    let span = operand.span;
+    condition(vec![operand], span, |nodes, row| Ok(Some(nodes[0].get(row)?.is_null())))
+}
+
+pub(super) fn is(operand: Operand, expected: Option<bool>) -> Bound {
+    let span = operand.span;
+    Ok(condition(vec![operand.coerce(Type::Bool)?], span, move |nodes, row| Ok(Some(nodes[0].truth(row)? == expected))))
+}
+
+pub(super) fn not_distinct(mut operands: Vec<Operand>, span: Span) -> Bound {
+    comparable(&mut operands, "IS DISTINCT FROM", false, span)?;
+    Ok(condition(operands, span, |nodes, row| {
+        Ok(Some(total_order(&*nodes[0].get(row)?, &*nodes[1].get(row)?).is_eq()))
+    }))
+}
+
+pub(super) fn between(mut operands: Vec<Operand>, span: Span) -> Bound {
+    comparable(&mut operands, "BETWEEN", true, span)?;
+    Ok(condition(operands, span, |nodes, row| {
+        let value = nodes[0].get(row)?;
+        let bounds = [(&nodes[1], Ordering::Less), (&nodes[2], Ordering::Greater)].into_iter();
+        decide(bounds.map(|(bound, outside)| Ok(order(&value, &*bound.get(row)?).map(|o| o != outside))), false)
+    }))
+}
+
+/// Compiles `first IN (rest)`. A constant list is sorted once and searched by bisection.
+pub(super) fn in_list(mut operands: Vec<Operand>, span: Span) -> Bound {
+    comparable(&mut operands, "IN", false, span)?;
+    let constants: Option<Vec<Value>> = operands[1..].iter().map(|item| item.node.as_constant().cloned()).collect();
+    let Some(mut items) = constants else {
+        return Ok(condition(operands, span, |nodes, row| {
+            let value = nodes[0].get(row)?;
+            decide(nodes[1..].iter().map(|item| Ok(equal(&value, &*item.get(row)?))), true)
+        }));
+    };
+    let absent = if items.iter().any(Value::is_null) { None } else { Some(false) };
+    items.sort_by(total_order);
+    operands.truncate(1);
+    Ok(condition(operands, span, move |nodes, row| {
+        Ok(match &*nodes[0].get(row)? {
+            Value::Null => None,
+            value if items.binary_search_by(|item| total_order(item, value)).is_ok() => Some(true),
+            _ => absent,
+        })
+    }))
+}
+
+/// Compiles `value op ANY(list)` and `value op ALL(list)`.
+pub(super) fn quantified(value: Operand, comparison: Comparison, list: Operand, any: bool, span: Span) -> Bound {
+    Ok(condition(vec![value.coerce(Type::Text)?, list.coerce(Type::List)?], span, move |nodes, row| {
+        let value = nodes[0].get(row)?;
+        match &*nodes[1].get(row)? {
+            Value::Null => Ok(None),
+            Value::List(items) => decide(items.iter().map(|item| Ok(comparison.apply(&value, item))), any),
+            other => Err(mismatch(Type::List, other)),
+        }
+    }))
+}
+
+/// Compiles `CASE`. `results` has one more item than `conditions` if there is an `ELSE`.
+pub(super) fn case(subject: Option<Operand>, conditions: Vec<Operand>, mut results: Vec<Operand>, span: Span) -> Bound {
+    let ty = unify(&mut results, "CASE")?;
+    let (arms, has_subject) = (conditions.len(), subject.is_some());
+    results.resize(arms + 1, Operand::constant(Value::Null, ty, span));
+    let mut tests: Vec<Operand> = subject.into_iter().chain(conditions).collect();
+    if has_subject {
+        comparable(&mut tests, "CASE", false, span)?;
+    } else {
+        tests = tests.into_iter().map(|test| test.coerce(Type::Bool)).collect::<Result<_, _>>()?;
+    }
+    results.append(&mut tests);
+    Ok(combine(results, ty, span, |mut results| {
+        let mut tests = results.split_off(arms + 1);
+        let subject = has_subject.then(|| tests.remove(0));
+        Node::call(move |row| {
+            let subject = subject.as_ref().map(|subject| subject.get(row)).transpose()?;
+            for (test, result) in tests.iter().zip(&results) {
+                let truth = match &subject {
+                    Some(subject) => equal(subject, &*test.get(row)?),
+                    None => test.truth(row)?,
+                };
+                if truth == Some(true) {
+                    return result.eval(row);
+                }
+            }
+            results[arms].eval(row)
+        })
+    }))
+}
+
+pub(super) fn coalesce(mut operands: Vec<Operand>, span: Span) -> Bound {
+    let ty = unify(&mut operands, "coalesce")?;
+    Ok(combine(operands, ty, span, |nodes| {
+        Node::call(move |row| {
+            let mut values = nodes.iter().map(|node| node.eval(row));
+            values.find(|value| !matches!(value, Ok(Value::Null))).unwrap_or(Ok(Value::Null))
+        })
+    }))
+}
+
+pub(super) fn nullif(mut operands: Vec<Operand>, span: Span) -> Bound {
+    if operands.len() != 2 {
+        return Err(SqlError::new("`nullif` needs two arguments", span));
+    }
+    let ty = comparable(&mut operands, "nullif", false, span)?;
+    Ok(combine(operands, ty, span, |nodes| {
+        Node::call(move |row| {
+            let value = nodes[0].eval(row)?;
+            Ok(if equal(&value, &*nodes[1].get(row)?) == Some(true) { Value::Null } else { value })
+        })
+    }))
+}
+
+/// Compiles `greatest` or `least`. Both skip NULL.
+pub(super) fn extreme(mut operands: Vec<Operand>, greatest: bool, span: Span) -> Bound {
+    let (name, better) = if greatest { ("greatest", Ordering::Greater) } else { ("least", Ordering::Less) };
+    let ty = comparable(&mut operands, name, true, span)?;
+    Ok(combine(operands, ty, span, |nodes| {
+        Node::call(move |row| {
+            let mut best: Cow<'_, Value> = Cow::Owned(Value::Null);
+            for node in &nodes {
+                let value = node.get(row)?;
+                if best.is_null() || order(&value, &best) == Some(better) {
+                    best = value;
+                }
+            }
+            Ok(best.into_owned())
+        })
+    }))
+}

@@ -1,0 +1,168 @@
+//! Scalar expressions: type-checked against a [`Scope`] and compiled to closures over rows.
+
+mod bind;
+mod call;
+pub(crate) mod cast;
+mod literal;
+pub(crate) mod logic;
+pub(crate) mod node;
+pub(crate) mod types;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use sqlparser::ast::{self, Ident};
+use squall_types::{DataType, Value};
+
+use self::bind::Binder;
+use self::node::Node;
+use self::types::Type;
+use crate::{EvalError, Functions, SqlError};
+
+/// Resolves the names in an expression to positions in the input row.
+pub trait Scope {
+    /// Returns the position and type of a column. `name` has several parts if it is qualified, as in `t.x`.
+    ///
+    /// # Errors
+    /// Fails if the column does not exist or is ambiguous.
+    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError>;
+
+    /// Maps a whole subexpression, such as an aggregate or a group key, to a column. Called first at every node.
+    ///
+    /// # Errors
+    /// Fails if the subexpression is not allowed in this scope.
+    fn intercept(&mut self, _expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
+        Ok(None)
+    }
+}
+
+/// The parameters and user-defined functions that expressions can use.
+#[derive(Clone, Debug, Default)]
+pub struct Environment {
+    /// The values of `$name` parameters. A string takes its type from its context, like a quoted literal.
+    pub params: BTreeMap<String, Value>,
+    /// Functions registered from Rust.
+    pub functions: Functions,
+}
+
+/// A compiled expression.
+#[derive(Clone)]
+pub struct Expr {
+    node: Node,
+    data_type: DataType,
+    columns: BTreeSet<usize>,
+}
+
+impl Expr {
+    /// Creates an expression that reads one column.
+    pub fn column(index: usize, data_type: DataType) -> Self {
+        Self { node: Node::Column(index), data_type, columns: BTreeSet::from([index]) }
+    }
+
+    /// Returns the type of the result.
+    pub fn data_type(&self) -> DataType {
+        self.data_type
+    }
+
+    /// Returns the input columns that the expression reads.
+    pub fn columns(&self) -> &BTreeSet<usize> {
+        &self.columns
+    }
+
+    /// Returns the column's position if the expression is a plain column.
+    pub fn as_column(&self) -> Option<usize> {
+        if let Node::Column(index) = self.node { Some(index) } else { None }
+    }
+
+    /// Returns the value if the expression is a constant.
+    pub fn as_constant(&self) -> Option<&Value> {
+        self.node.as_constant()
+    }
+
+    /// Evaluates the expression for a row.
+    ///
+    /// # Errors
+    /// Fails on an error in this row, such as an overflow or an invalid cast.
+    #[inline]
+    pub fn eval(&self, row: &[Value]) -> Result<Value, EvalError> {
+        self.node.eval(row)
+    }
+
+    /// Like [`eval`](Self::eval), but borrows the result if it is a column or a constant.
+    ///
+    /// # Errors
+    /// Fails on an error in this row.
+    #[inline]
+    pub fn eval_ref<'a>(&'a self, row: &'a [Value]) -> Result<Cow<'a, Value>, EvalError> {
+        self.node.get(row)
+    }
+
+    /// Evaluates a condition. Returns `false` for NULL, as `WHERE` does.
+    ///
+    /// # Errors
+    /// Fails on an error in this row, or if the result is not a boolean.
+    #[inline]
+    pub fn test(&self, row: &[Value]) -> Result<bool, EvalError> {
+        Ok(self.node.truth(row)? == Some(true))
+    }
+}
+
+impl fmt::Debug for Expr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Expr").field("type", &self.data_type).field("columns", &self.columns).finish_non_exhaustive()
+    }
+}
+
+/// Type-checks and compiles an expression. An untyped literal or NULL becomes text.
+///
+/// `expr` must come from [`parse`](crate::parse()) or [`parse_expr`](crate::parse_expr), which limit its depth.
+///
+/// # Errors
+/// Fails on an unknown name, a type error, an invalid literal or unsupported syntax.
+pub fn bind(expr: &ast::Expr, scope: &mut dyn Scope, env: &Environment) -> Result<Expr, SqlError> {
+    let mut binder = Binder::new(scope, env);
+    let operand = binder.bind(expr)?;
+    let data_type = operand.ty.data_type().ok_or_else(|| {
+        SqlError::new("an interval cannot be stored in a column", operand.span)
+            .help("convert it to seconds with extract(epoch FROM ...)")
+    })?;
+    Ok(Expr { node: operand.node, data_type, columns: binder.columns })
+}
+
+/// Like [`bind`], but converts the result to `data_type` if SQL allows that without a cast.
+///
+/// # Errors
+/// Fails as [`bind`] does, or if the result has an incompatible type.
+pub fn bind_as(
+    expr: &ast::Expr,
+    scope: &mut dyn Scope,
+    env: &Environment,
+    data_type: DataType,
+) -> Result<Expr, SqlError> {
+    let mut binder = Binder::new(scope, env);
+    let operand = binder.bind(expr)?.coerce(data_type.into())?;
+    Ok(Expr { node: operand.node, data_type, columns: binder.columns })
+}
+
+/// Evaluates a constant interval, such as `INTERVAL '5 minutes'`, `'5m'` or `$size`. The result may be zero.
+///
+/// # Errors
+/// Fails if the expression is not a constant interval, is negative, or has months or years.
+pub fn interval(expr: &ast::Expr, env: &Environment) -> Result<Duration, SqlError> {
+    let operand = Binder::new(&mut NoColumns, env).bind(expr)?.coerce(Type::Interval)?;
+    match operand.node.eval(&[]).map_err(|error| error.at(operand.span))? {
+        Value::Int(micros) if micros >= 0 => Ok(Duration::from_micros(micros.unsigned_abs())),
+        _ => Err(SqlError::new("the interval must not be negative or NULL", operand.span)),
+    }
+}
+
+struct NoColumns;
+
+impl Scope for NoColumns {
+    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
+        let span = name.last().map(|part| part.span);
+        Err(SqlError::new("expected a constant interval, found a column", span).help("write INTERVAL '1 minute'"))
+    }
+}

@@ -1,0 +1,118 @@
+//! The compiled form of an expression.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use sqlparser::tokenizer::Span;
+use squall_types::Value;
+
+use super::types::Type;
+use crate::EvalError;
+
+pub(crate) type Eval<T> = Result<T, EvalError>;
+type Closure<T> = Arc<dyn Fn(&[Value]) -> Eval<T> + Send + Sync>;
+
+/// Larger constants are computed for each row, so that a short query cannot hold a lot of memory.
+const MAX_FOLDED_BYTES: usize = 64 << 10;
+
+/// Columns and constants are not closures, so that callers can borrow their values.
+#[derive(Clone)]
+pub(crate) enum Node {
+    Column(usize),
+    Constant(Value),
+    Call(Closure<Value>),
+    /// A condition. `None` is NULL.
+    Test(Closure<Option<bool>>),
+}
+
+impl Node {
+    pub fn call(closure: impl Fn(&[Value]) -> Eval<Value> + Send + Sync + 'static) -> Self {
+        Self::Call(Arc::new(closure))
+    }
+
+    pub fn test(closure: impl Fn(&[Value]) -> Eval<Option<bool>> + Send + Sync + 'static) -> Self {
+        Self::Test(Arc::new(closure))
+    }
+
+    pub fn as_constant(&self) -> Option<&Value> {
+        if let Self::Constant(value) = self { Some(value) } else { None }
+    }
+
+    #[inline]
+    pub fn get<'a>(&'a self, row: &'a [Value]) -> Eval<Cow<'a, Value>> {
+        match self {
+            Self::Column(index) => column(row, *index).map(Cow::Borrowed),
+            Self::Constant(value) => Ok(Cow::Borrowed(value)),
+            Self::Call(call) => call(row).map(Cow::Owned),
+            Self::Test(test) => Ok(Cow::Owned(test(row)?.map_or(Value::Null, Value::Bool))),
+        }
+    }
+
+    #[inline]
+    pub fn eval(&self, row: &[Value]) -> Eval<Value> {
+        match self {
+            Self::Call(call) => call(row),
+            _ => self.get(row).map(Cow::into_owned),
+        }
+    }
+
+    #[inline]
+    pub fn truth(&self, row: &[Value]) -> Eval<Option<bool>> {
+        if let Self::Test(test) = self {
+            return test(row);
+        }
+        match &*self.get(row)? {
+            Value::Null => Ok(None),
+            Value::Bool(truth) => Ok(Some(*truth)),
+            other => Err(mismatch(Type::Bool, other)),
+        }
+    }
+
+    /// Replaces a node whose inputs are all constants with its value. A node that fails is kept, so that the error
+    /// rejects only the rows that reach it.
+    pub fn fold(self, inputs_are_constant: bool) -> Self {
+        match inputs_are_constant.then(|| self.eval(&[])) {
+            Some(Ok(value)) if value.heap_bytes() <= MAX_FOLDED_BYTES => Self::Constant(value),
+            _ => self,
+        }
+    }
+}
+
+#[inline]
+pub(crate) fn column(row: &[Value], index: usize) -> Eval<&Value> {
+    row.get(index).ok_or_else(|| EvalError::new(format!("the row has only {} columns", row.len())))
+}
+
+/// Reports a value that does not have its declared type. Only Rust components can produce one.
+#[cold]
+pub(crate) fn mismatch(expected: Type, found: &Value) -> EvalError {
+    EvalError::new(format!("expected a value of type {expected}, found {}", found.type_name()))
+}
+
+/// A compiled subexpression with its type and its place in the query.
+#[derive(Clone)]
+pub(crate) struct Operand {
+    pub node: Node,
+    pub ty: Type,
+    pub span: Span,
+}
+
+impl Operand {
+    pub fn constant(value: impl Into<Value>, ty: Type, span: Span) -> Self {
+        Self { node: Node::Constant(value.into()), ty, span }
+    }
+
+    pub fn is_constant(&self) -> bool {
+        self.node.as_constant().is_some()
+    }
+
+    /// Applies `convert` to the operand's value. NULL stays NULL.
+    pub fn map(self, ty: Type, convert: impl Fn(&Value) -> Eval<Value> + Send + Sync + 'static) -> Self {
+        let (constant, input) = (self.is_constant(), self.node);
+        let node = Node::call(move |row| match &*input.get(row)? {
+            Value::Null => Ok(Value::Null),
+            value => convert(value),
+        });
+        Self { node: node.fold(constant), ty, span: self.span }
+    }
+}

@@ -1,0 +1,86 @@
+//! `LIKE` and `ILIKE`. Matching takes linear time for every pattern.
+
+use regex::Regex;
+
+use super::param::{Compile, Compiled, Text};
+use super::{Builtin, regexp};
+use crate::EvalError;
+use crate::expr::node::Eval;
+
+pub(super) const OPERATORS: &[Builtin] = &[
+    builtin!("LIKE", Bool, |text: Text, pattern: Compiled<Like<false>>| pattern.matches(text)),
+    builtin!("ILIKE", Bool, |text: Text, pattern: Compiled<Like<true>>| pattern.matches(text)),
+    builtin!("ESCAPE", Text, |pattern: Text, escape: Text| with_backslashes(pattern, escape)),
+];
+
+#[derive(Clone)]
+enum Like<const IGNORE_CASE: bool> {
+    /// The literal text between the `%` signs.
+    Parts(Vec<String>),
+    Regex(Regex),
+}
+
+impl<const IGNORE_CASE: bool> Compile for Like<IGNORE_CASE> {
+    fn compile(pattern: &str) -> Eval<Self> {
+        regexp::check_length(pattern)?;
+        let (mut parts, mut part, mut regex) = (Vec::new(), String::new(), String::new());
+        let (mut chars, mut literal) = (pattern.chars(), !IGNORE_CASE);
+        while let Some(mut c) = chars.next() {
+            if c == '%' {
+                parts.push(std::mem::take(&mut part));
+                regex.push_str(".*");
+            } else if c == '_' {
+                literal = false;
+                regex.push('.');
+            } else {
+                if c == '\\' {
+                    c = chars.next().ok_or_else(|| EvalError::new("the LIKE pattern ends with an escape character"))?;
+                }
+                part.push(c);
+                regex.push_str(&regex::escape(c.encode_utf8(&mut [0; 4])));
+            }
+        }
+        parts.push(part);
+        if literal {
+            Ok(Self::Parts(parts))
+        } else {
+            regexp::build(&format!("^{regex}$"), IGNORE_CASE).map(Self::Regex)
+        }
+    }
+}
+
+impl<const IGNORE_CASE: bool> Like<IGNORE_CASE> {
+    fn matches(&self, text: &str) -> bool {
+        match self {
+            Self::Regex(regex) => regex.is_match(text),
+            Self::Parts(parts) => match parts.as_slice() {
+                [first, middle @ .., last] => {
+                    let inner = text.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
+                    let find =
+                        |inner| middle.iter().try_fold(inner, |rest: &str, part| Some(rest.split_once(&**part)?.1));
+                    inner.and_then(find).is_some()
+                }
+                whole => whole.iter().all(|whole| whole == text),
+            },
+        }
+    }
+}
+
+/// Rewrites a pattern with a custom escape character, or with none, to use the backslash.
+fn with_backslashes(pattern: &str, escape: &str) -> Eval<String> {
+    let mut chars = escape.chars();
+    let (escape, None) = (chars.next(), chars.next()) else {
+        return Err(EvalError::new("ESCAPE must be one character, or empty"));
+    };
+    let (mut result, mut chars) = (String::new(), pattern.chars());
+    while let Some(c) = chars.next() {
+        if Some(c) == escape {
+            result.push('\\');
+            result.extend(chars.next());
+        } else {
+            result.extend((c == '\\').then_some('\\'));
+            result.push(c);
+        }
+    }
+    Ok(result)
+}

@@ -1,0 +1,164 @@
+//! Built-in functions and operators, and the choice between their overloads.
+//!
+//! Each module has a table of overloads. A lowercase name is a function. Any other name is an operator or a step that
+//! the binder inserts.
+
+/// Defines an overload from a closure whose parameter types are in [`param`]. The result is NULL if any argument is.
+macro_rules! builtin {
+    ($name:literal, $result:ident, |$($arg:ident: $param:ty),+| $body:expr) => {
+        $crate::functions::Builtin {
+            name: $name,
+            params: &[$(<$param as $crate::functions::param::Param>::TYPE),+],
+            result: $crate::expr::types::Type::$result,
+            build: |args| {
+                let mut args = args.into_iter();
+                $(let $arg = $crate::functions::param::Argument::<$param>::new(args.next())?;)+
+                Ok($crate::expr::node::Node::call(move |row| {
+                    $(let $arg = (&$arg.state, $arg.node.get(row)?);)+
+                    if $($arg.1.is_null())||+ {
+                        return Ok(squall_types::Value::Null);
+                    }
+                    $(let $arg = <$param as $crate::functions::param::Param>::read($arg.0, &$arg.1)?;)+
+                    $crate::functions::param::IntoValue::into_value($body)
+                }))
+            },
+        }
+    };
+}
+
+pub(crate) mod bytes;
+pub(crate) mod calendar;
+mod concat;
+mod hashtags;
+pub(crate) mod interval;
+pub(crate) mod json;
+mod like;
+pub(crate) mod list;
+pub(crate) mod math;
+pub(crate) mod param;
+mod regexp;
+mod registry;
+mod template;
+mod text;
+mod time;
+
+use sqlparser::tokenizer::Span;
+use squall_types::Value;
+
+pub(crate) use self::concat::{concat, concatenate};
+pub use self::hashtags::hashtags;
+pub(crate) use self::list::array;
+pub use self::registry::Functions;
+use crate::SqlError;
+use crate::expr::node::{Node, Operand};
+use crate::expr::types::{JSON_HELP, Type};
+
+/// One overload of a function or an operator.
+struct Builtin {
+    name: &'static str,
+    params: &'static [Type],
+    result: Type,
+    /// Compiles a call. The arguments already have the types in `params`.
+    build: fn(Vec<Operand>) -> Result<Node, SqlError>,
+}
+
+fn builtins() -> impl Iterator<Item = &'static Builtin> {
+    let tables = [
+        math::OPERATORS,
+        math::FUNCTIONS,
+        text::FUNCTIONS,
+        concat::OPERATORS,
+        bytes::FUNCTIONS,
+        like::OPERATORS,
+        regexp::FUNCTIONS,
+        time::OPERATORS,
+        time::FUNCTIONS,
+        json::FUNCTIONS,
+        list::FUNCTIONS,
+    ];
+    tables.into_iter().flatten()
+}
+
+fn is_function(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_lowercase())
+}
+
+/// Returns the names of the built-in functions, once for each overload.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    builtins().map(|builtin| builtin.name).filter(|name| is_function(name))
+}
+
+/// Compiles a call to the overload that needs the fewest conversions.
+///
+/// If several are equally good because of untyped literals, the first one that can parse them wins. So `$a / $b`
+/// divides ints if both parameters are ints, whether they were given as numbers or as text.
+pub(crate) fn call(name: &str, args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+    let overloads = || builtins().filter(|builtin| builtin.name == name);
+    let best = overloads().filter_map(|builtin| cost(builtin, &args)).min();
+    let mut first_error = None;
+    for builtin in overloads().filter(|builtin| best.is_some() && cost(builtin, &args) == best) {
+        match args.iter().zip(builtin.params).map(|(arg, ty)| arg.clone().coerce(*ty)).collect::<Result<Vec<_>, _>>() {
+            Ok(args) => {
+                let constant = args.iter().all(Operand::is_constant);
+                return Ok(Operand { node: (builtin.build)(args)?.fold(constant), ty: builtin.result, span });
+            }
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    Err(first_error.unwrap_or_else(|| no_overload(name, &args, overloads().map(|builtin| builtin.params), span)))
+}
+
+fn cost(builtin: &Builtin, args: &[Operand]) -> Option<usize> {
+    if builtin.params.len() != args.len() {
+        return None;
+    }
+    let cost = |(arg, &param): (&Operand, &Type)| match arg.ty {
+        ty if ty == param => Some(0),
+        // As in PostgreSQL, a literal prefers the type of another argument, and then text.
+        Type::Unknown if args.iter().any(|other| other.ty == param) => Some(0),
+        Type::Unknown => Some(if param == Type::Text { 1 } else { 2 }),
+        ty => ty.widens_to(param).then_some(1),
+    };
+    args.iter().zip(builtin.params).map(cost).sum()
+}
+
+fn no_overload<'a>(name: &str, args: &[Operand], overloads: impl Iterator<Item = &'a [Type]>, span: Span) -> SqlError {
+    let signature = |types: &[Type]| {
+        let types: Vec<String> = types.iter().map(Type::to_string).collect();
+        match types.as_slice() {
+            _ if is_function(name) => format!("{name}({})", types.join(", ")),
+            [left, right] if name == "[]" => format!("{left}[{right}]"),
+            [left, right] => format!("{left} {name} {right}"),
+            _ => format!("{name} {}", types.join(", ")),
+        }
+    };
+    let types: Vec<Type> = args.iter().map(|arg| arg.ty).collect();
+    let mut known: Vec<String> = Vec::new();
+    for params in overloads {
+        let fixed = |ty: &Type| if *ty == Type::Calendar { Type::Interval } else { *ty };
+        let overload = signature(&params.iter().map(fixed).collect::<Vec<_>>());
+        if !known.contains(&overload) {
+            known.push(overload);
+        }
+    }
+    if known.is_empty() {
+        return SqlError::new(format!("the operator `{name}` is not supported"), span);
+    }
+    let error = SqlError::new(format!("`{}` is not defined", signature(&types)), span);
+    if types.contains(&Type::Calendar) {
+        error.help("months and years have no fixed length; they can only be added to or subtracted from a timestamp")
+    } else if types.contains(&Type::Json) && !known.iter().any(|overload| overload.contains("json")) {
+        error.help(JSON_HELP)
+    } else {
+        error.help(format!("add a cast to match one of: {}", known.join("; ")))
+    }
+}
+
+/// Compiles a function that also sees NULL arguments.
+fn with_nulls(
+    args: Vec<Operand>,
+    body: fn(&[Node], &[Value]) -> crate::expr::node::Eval<Value>,
+) -> Result<Node, SqlError> {
+    let nodes: Vec<Node> = args.into_iter().map(|arg| arg.node).collect();
+    Ok(Node::call(move |row| body(&nodes, row)))
+}

@@ -1,0 +1,158 @@
+//! Regular expressions, with the syntax of the `regex` crate and the functions of PostgreSQL.
+
+use compact_str::CompactString;
+use regex::{Match, Regex, RegexBuilder};
+use squall_types::Value;
+
+use super::Builtin;
+use super::param::{Compile, Compiled, IntoValue, Text, collect_list};
+use super::text::push;
+use crate::expr::node::{Eval, Node, Operand};
+use crate::expr::types::Type;
+use crate::{EvalError, SqlError};
+
+const MAX_PATTERN_BYTES: usize = 4 << 10;
+const MAX_COMPILED_BYTES: usize = 4 << 20;
+
+type Re = Compiled<Pattern<false>>;
+
+pub(super) const FUNCTIONS: &[Builtin] = &[
+    builtin!("~", Bool, |s: Text, re: Re| re.0.is_match(s)),
+    builtin!("~*", Bool, |s: Text, re: Compiled<Pattern<true>>| re.0.is_match(s)),
+    builtin!("regexp_like", Bool, |s: Text, re: Re| re.0.is_match(s)),
+    builtin!("regexp_count", Int, |s: Text, re: Re| matches(&re.0, s).count()),
+    builtin!("regexp_substr", Text, |s: Text, re: Re| re.0.find(s).map(|found| found.as_str())),
+    builtin!("substring", Text, |s: Text, re: Re| first_group(&re.0, s)),
+    builtin!("regexp_match", List, |s: Text, re: Re| groups(&re.0, s)),
+    builtin!("regexp_split_to_array", List, |s: Text, re: Re| split(&re.0, s)),
+    builtin!("regexp_replace", Text, |s: Text, re: Re, with: Text| replace(&re.0, s, with, false)),
+    builtin!("REPLACE", Text, |s: Text, re: Re, with: Text, flags: Text| replace(&re.0, s, with, flags.contains('g'))),
+    builtin!("FLAGS", Text, |pattern: Text, flags: Compiled<Flags<false>>| format!("{}{pattern}", flags.0)),
+    builtin!("REPLACE FLAGS", Text, |pattern: Text, flags: Compiled<Flags<true>>| format!("{}{pattern}", flags.0)),
+    flagged("regexp_like", Type::Bool, |args| with_flags("regexp_like", args)),
+    flagged("regexp_match", Type::List, |args| with_flags("regexp_match", args)),
+    flagged("regexp_split_to_array", Type::List, |args| with_flags("regexp_split_to_array", args)),
+    Builtin { name: "regexp_replace", params: &[Type::Text; 4], result: Type::Text, build: replace_with_flags },
+];
+
+const fn flagged(name: &'static str, result: Type, build: fn(Vec<Operand>) -> Result<Node, SqlError>) -> Builtin {
+    Builtin { name, params: &[Type::Text; 3], result, build }
+}
+
+/// Moves the flags into the pattern, so that a constant pattern with constant flags is still compiled once.
+fn with_flags(name: &str, mut args: Vec<Operand>) -> Result<Node, SqlError> {
+    let span = args[1].span;
+    let pattern = super::call("FLAGS", args.split_off(1), span)?;
+    args.push(pattern);
+    Ok(super::call(name, args, span)?.node)
+}
+
+fn replace_with_flags(mut args: Vec<Operand>) -> Result<Node, SqlError> {
+    let span = args[1].span;
+    args[1] = super::call("REPLACE FLAGS", vec![args[1].clone(), args[3].clone()], span)?;
+    Ok(super::call("REPLACE", args, span)?.node)
+}
+
+/// Flags, as a prefix for the pattern.
+#[derive(Clone)]
+struct Flags<const ALLOW_GLOBAL: bool>(&'static str);
+
+impl<const ALLOW_GLOBAL: bool> Compile for Flags<ALLOW_GLOBAL> {
+    fn compile(flags: &str) -> Eval<Self> {
+        let mut prefix = "";
+        for flag in flags.chars() {
+            match flag {
+                'i' => prefix = "(?i)",
+                'c' => prefix = "",
+                'g' if ALLOW_GLOBAL => {}
+                _ => {
+                    let known = if ALLOW_GLOBAL { "g, i or c" } else { "i or c" };
+                    return Err(EvalError::new(format!("unsupported regular expression flag {flag:?}: use {known}")));
+                }
+            }
+        }
+        Ok(Self(prefix))
+    }
+}
+
+#[derive(Clone)]
+struct Pattern<const IGNORE_CASE: bool>(Regex);
+
+impl<const IGNORE_CASE: bool> Compile for Pattern<IGNORE_CASE> {
+    fn compile(pattern: &str) -> Eval<Self> {
+        check_length(pattern)?;
+        build(pattern, IGNORE_CASE).map(Self)
+    }
+}
+
+pub(super) fn check_length(pattern: &str) -> Eval<()> {
+    if pattern.len() > MAX_PATTERN_BYTES { Err(EvalError::new("the pattern is longer than 4 KiB")) } else { Ok(()) }
+}
+
+pub(super) fn build(pattern: &str, ignore_case: bool) -> Eval<Regex> {
+    let mut builder = RegexBuilder::new(pattern);
+    builder.case_insensitive(ignore_case).dot_matches_new_line(true).size_limit(MAX_COMPILED_BYTES).nest_limit(50);
+    builder.build().map_err(|error| match error {
+        regex::Error::CompiledTooBig(_) => EvalError::new("the pattern is too complex: use smaller repetition counts"),
+        // The last line has the cause. The lines before it repeat the pattern.
+        _ => EvalError::new(format!(
+            "invalid regular expression: {}",
+            error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ")
+        )),
+    })
+}
+
+/// Finds all matches. Unlike `Regex::find_iter`, and like PostgreSQL, it allows an empty match right after another.
+fn matches<'a>(regex: &Regex, text: &'a str) -> impl Iterator<Item = Match<'a>> {
+    std::iter::successors(regex.find(text), move |last| {
+        let skip = if last.is_empty() { text[last.end()..].chars().next()?.len_utf8() } else { 0 };
+        regex.find_at(text, last.end() + skip)
+    })
+}
+
+fn first_group<'a>(regex: &Regex, text: &'a str) -> Option<&'a str> {
+    Some(regex.captures(text)?.get(usize::from(regex.captures_len() > 1))?.as_str())
+}
+
+fn groups(regex: &Regex, text: &str) -> Option<Eval<Vec<Value>>> {
+    let captures = regex.captures(text)?;
+    let groups = captures.iter().skip(usize::from(captures.len() > 1));
+    Some(collect_list(groups.map(|group| group.map(|group| group.as_str()).into_value())))
+}
+
+fn split(regex: &Regex, text: &str) -> Eval<Vec<Value>> {
+    let mut start = 0;
+    let separators = matches(regex, text).map(|found| Some(found.range())).chain([None]);
+    collect_list(separators.filter_map(|separator| match separator {
+        Some(found) if found.end == start || found.start == text.len() => None,
+        Some(found) => Some(text[std::mem::replace(&mut start, found.end)..found.start].into_value()),
+        None => Some(text[start..].into_value()),
+    }))
+}
+
+/// Replaces matches with `template`, in which `\1` to `\9` are groups and `\&` is the whole match.
+fn replace(regex: &Regex, text: &str, template: &str, all: bool) -> Eval<CompactString> {
+    let (mut result, mut copied) = (CompactString::default(), 0);
+    for found in matches(regex, text).take(if all { usize::MAX } else { 1 }) {
+        push(&mut result, &text[copied..found.start()])?;
+        copied = found.end();
+        let (mut rest, mut captures) = (template, None);
+        while let Some((literal, escaped)) = rest.split_once('\\') {
+            let (expansion, used) = match escaped.bytes().next() {
+                Some(b'&') => (found.as_str(), 1),
+                Some(digit @ b'1'..=b'9') => {
+                    let captures = captures.get_or_insert_with(|| regex.captures_at(text, found.start()));
+                    let group = captures.as_ref().and_then(|captures| captures.get(usize::from(digit - b'0')));
+                    (group.map_or("", |group| group.as_str()), 1)
+                }
+                next => ("\\", usize::from(next == Some(b'\\'))),
+            };
+            push(&mut result, literal)?;
+            push(&mut result, expansion)?;
+            rest = &escaped[used..];
+        }
+        push(&mut result, rest)?;
+    }
+    push(&mut result, &text[copied..])?;
+    Ok(result)
+}

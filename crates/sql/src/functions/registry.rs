@@ -1,0 +1,99 @@
+//! Functions that a Rust topology registers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use sqlparser::tokenizer::Span;
+use squall_types::{DataType, Value};
+
+use crate::expr::node::{Eval, Node, Operand};
+use crate::expr::types::Type;
+use crate::{EvalError, SqlError};
+
+/// Calls with up to this many arguments do not allocate.
+const INLINE_ARGS: usize = 4;
+
+/// A set of user-defined scalar functions.
+#[derive(Clone, Default)]
+pub struct Functions(BTreeMap<String, Arc<Function>>);
+
+pub(crate) struct Function {
+    name: String,
+    params: Vec<Type>,
+    result: Type,
+    body: Box<Body>,
+}
+
+type Body = dyn Fn(&[Value]) -> Eval<Value> + Send + Sync;
+
+impl Functions {
+    /// Registers a function. It replaces a registered or built-in function of the same name, ignoring case.
+    ///
+    /// `body` receives one value for each of `args`. If an argument is NULL, the result is NULL and `body` is not
+    /// called. An error, or a result of another type than `result`, rejects the row. `body` may run on any thread and
+    /// more than once for a row, so it should have no side effects.
+    pub fn register(
+        &mut self,
+        name: &str,
+        args: &[DataType],
+        result: DataType,
+        body: impl Fn(&[Value]) -> Result<Value, EvalError> + Send + Sync + 'static,
+    ) -> &mut Self {
+        let name = name.to_lowercase();
+        let params = args.iter().map(|&arg| arg.into()).collect();
+        self.0.insert(name.clone(), Arc::new(Function { name, params, result: result.into(), body: Box::new(body) }));
+        self
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<Function>> {
+        self.0.get(name).cloned()
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+}
+
+impl fmt::Debug for Functions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.names()).finish()
+    }
+}
+
+impl Function {
+    /// Compiles a call. It is never folded, so that planning runs no user code.
+    pub fn call(self: Arc<Self>, args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+        if args.len() != self.params.len() {
+            return Err(super::no_overload(&self.name, &args, [self.params.as_slice()].into_iter(), span));
+        }
+        let nodes = args.into_iter().zip(&self.params).map(|(arg, ty)| Ok(arg.coerce(*ty)?.node));
+        let nodes: Vec<Node> = nodes.collect::<Result<_, SqlError>>()?;
+        let ty = self.result;
+        let node = Node::call(move |row| {
+            if nodes.len() > INLINE_ARGS {
+                return self.invoke(&nodes.iter().map(|node| node.eval(row)).collect::<Eval<Vec<_>>>()?);
+            }
+            let mut values = [const { Value::Null }; INLINE_ARGS];
+            for (value, node) in values.iter_mut().zip(&nodes) {
+                *value = node.eval(row)?;
+            }
+            self.invoke(&values[..nodes.len()])
+        });
+        Ok(Operand { node, ty, span })
+    }
+
+    fn invoke(&self, args: &[Value]) -> Eval<Value> {
+        if args.iter().any(Value::is_null) {
+            return Ok(Value::Null);
+        }
+        let value = (self.body)(args).map_err(|error| EvalError::new(format!("{}: {error}", self.name)))?;
+        match (self.result, &value) {
+            (_, Value::Null) | (Type::Text, Value::Str(_)) | (Type::Json, _) => Ok(value),
+            (expected, _) if expected == Type::of(&value) => Ok(value),
+            (expected, _) => {
+                Err(EvalError::new(format!("{} returned {} instead of {expected}", self.name, value.type_name())))
+            }
+        }
+    }
+}
