@@ -187,6 +187,11 @@ impl Kind {
     fn first<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(T, &'b [u8]), DecodeError> {
         postcard::take_from_bytes(body).map_err(|source| self.malformed(source))
     }
+
+    /// Decodes a trailing section that earlier feature levels do not write.
+    fn optional<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(Option<T>, &'b [u8]), DecodeError> {
+        if body.is_empty() { Ok((None, body)) } else { self.first(body).map(|(value, rest)| (Some(value), rest)) }
+    }
 }
 
 impl Envelope {
@@ -230,16 +235,15 @@ impl State {
             return Ok(state);
         }
         let (changes, rest) = STATES.first(rest)?;
-        let (upgrades, rest) = match rest {
-            [] => (None, rest),
-            rest => STATES.first(rest).map(|(upgrades, rest)| (Some(upgrades), rest))?,
+        let (upgrades, rest) = STATES.optional(rest)?;
+        let (begun, rest) = STATES.optional(rest)?;
+        let (cells, rest) = STATES.optional(rest)?;
+        let needs = match (&upgrades, &cells) {
+            (_, Some(_)) => Supported::CELLS,
+            (Some(_), None) => Supported::UPGRADES,
+            (None, None) => Supported::MOVES,
         };
-        let (begun, rest) = match rest {
-            [] => (None, rest),
-            rest => STATES.first(rest).map(|(begun, rest)| (Some(begun), rest))?,
-        };
-        let needs = if upgrades.is_some() { Supported::UPGRADES } else { Supported::MOVES };
-        if rest.is_empty() && state.level() >= needs && state.with_later(changes, upgrades, begun) {
+        if rest.is_empty() && state.level() >= needs && state.with_later(changes, upgrades, begun, cells) {
             Ok(state)
         } else {
             Err(STATES.malformed(postcard::Error::DeserializeBadEncoding))

@@ -15,7 +15,7 @@ use squall_types::cluster::{
 };
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
-use crate::{Assignment, Line, TokenId};
+use crate::{Assignment, CellScope, Line, TokenId};
 
 /// A command with the request metadata needed to apply it deterministically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +158,21 @@ pub enum Command {
         /// The lives, by slot.
         lives: BTreeMap<SlotId, SlotIncarnation>,
     },
+    /// Replaces the value of one of a topology's cells. Proposed by the leader for a worker.
+    SwapCell(Box<SwapCell>),
+}
+
+/// A compare-and-swap of one cell.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwapCell {
+    /// The topology, and the worker that asks.
+    pub scope: CellScope,
+    /// The cell's key.
+    pub key: String,
+    /// The version that the cell must have. [`Revision::ZERO`] expects that it does not exist.
+    pub expected: Revision,
+    /// The new value.
+    pub value: Arc<[u8]>,
 }
 
 /// A new version of a topology, and where it is to run beside the one that runs.

@@ -12,7 +12,13 @@ impl Supported {
     /// The first level there was.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// This build's own level.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(5);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(6);
+
+    /// The first level at which masters store cells.
+    pub const CELLS: FeatureLevel = FeatureLevel::new(6);
+
+    /// The first level at which masters retain the attachments that a description lists.
+    pub const ATTACHMENTS: FeatureLevel = FeatureLevel::new(6);
 
     /// From this level of the cluster on, executors move while they run.
     pub const MOVES: FeatureLevel = FeatureLevel::new(4);
@@ -73,6 +79,7 @@ impl Command {
             Self::Prepare(_) | Self::Advance { .. } => Supported::MOVES,
             Self::Audit(Audit::StateLost { .. }) | Self::LoseBlobs { .. } => FeatureLevel::new(4),
             Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordLives { .. } => Supported::UPGRADES,
+            Self::SwapCell(_) => Supported::CELLS,
         }
     }
 }

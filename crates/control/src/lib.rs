@@ -29,7 +29,7 @@ pub use author::Author;
 pub use codec::{DecodeError, LONGEST_COMMAND, LONGEST_STATE};
 pub use command::{
     Advance, Assign, Audit, Capacity, Command, Envelope, LivenessChange, NewToken, Options, Rebalance, RecoveryKind,
-    Registration, RollbackReason, SecretHash, Submit, Target, Upgrade, UpgradeStep, WorkerRecord,
+    Registration, RollbackReason, SecretHash, Submit, SwapCell, Target, Upgrade, UpgradeStep, WorkerRecord,
 };
 pub use event::{Event, EventKind, Subject};
 pub use level::Supported;
@@ -40,7 +40,7 @@ pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
-    Admin, Blob, Change, Counts, Deployed, Member, NewEpoch, Outcome, Quarantine, RaftMember, Reply, Seed, Stage,
-    StandbyVersion, State, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker,
+    Admin, Blob, Cell, CellScope, Change, Counts, Deployed, Member, NewEpoch, Outcome, Quarantine, RaftMember, Reply,
+    Seed, Stage, StandbyVersion, State, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker,
 };
 pub use token::{InvalidTokenId, Token, TokenId};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_types::ComponentId;
-use squall_types::cluster::{ExecutorId, TopologyName};
+use squall_types::cluster::{Attachments, ExecutorId, TopologyName};
 use squall_types::topology::{Checked, Topology};
 
 use crate::Refusal;
@@ -39,6 +39,7 @@ impl From<Spread> for u32 {
 pub struct Shape {
     checked: Checked,
     executors: BTreeMap<ExecutorId, usize>,
+    attachments: Attachments,
 }
 
 impl Shape {
@@ -69,12 +70,26 @@ impl Shape {
             problem: invalid.code(),
             others: u32::try_from(invalid.problems().count() - 1).unwrap_or(u32::MAX),
         })?;
-        Ok(Self { executors: executors(&checked), checked })
+        // A version submitted before level 6 may use the key for anything, and must stay readable.
+        let attachments = Attachments::of(description).unwrap_or_default();
+        Ok(Self { executors: executors(&checked), checked, attachments })
     }
 
     /// The topology, checked. Its name is the one that it was submitted under, and the settings that win have won.
     pub fn checked(&self) -> &Checked {
         &self.checked
+    }
+
+    /// Returns the files shipped with the topology.
+    pub fn attachments(&self) -> &Attachments {
+        &self.attachments
+    }
+
+    /// Returns `topology` as JSON, with this shape's attachments.
+    pub fn describe(&self, topology: &Checked) -> String {
+        let mut description = topology.describe();
+        self.attachments.add_to(&mut description);
+        description.to_string()
     }
 
     /// All executors, each with its component's index.

@@ -93,11 +93,14 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         Refusal::UnknownComponent { .. }
         | Refusal::Unreadable { .. }
         | Refusal::Invalid { .. }
+        | Refusal::InvalidAttachments(_)
         | Refusal::RequestFromTheFuture { .. } => tonic::Code::InvalidArgument,
+        Refusal::NotAssigned { .. } => tonic::Code::PermissionDenied,
         Refusal::TooMuch { .. } => tonic::Code::ResourceExhausted,
         Refusal::StaleAssignment { .. } | Refusal::Overtaken { .. } | Refusal::NotNewer { .. } => tonic::Code::Aborted,
         Refusal::RequestTooOld { .. }
         | Refusal::NotAsExpected { .. }
+        | Refusal::CellChanged(_)
         | Refusal::NotNow { .. }
         | Refusal::Moving { .. }
         | Refusal::Upgrading { .. }

@@ -1287,9 +1287,344 @@ pub mod packages_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Reads or replaces one cell.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CellOperation {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// If unset, the cell is read.
+    #[prost(message, optional, tag = "2")]
+    pub swap: ::core::option::Option<CellSwap>,
+}
+/// Replaces a cell's value if the cell has the expected version.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CellSwap {
+    /// 0 expects that the cell does not exist.
+    #[prost(uint64, tag = "1")]
+    pub expected: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CellResult {
+    /// The version that was read or written. 0 if a read found no cell, or a swap found another version.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The value that was read.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccessRequest {
+    /// The calling worker. With TLS, it must match the certificate.
+    #[prost(string, tag = "1")]
+    pub worker: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub topology: ::prost::alloc::string::String,
+    /// The `store_id` of the slot's desired state.
+    #[prost(uint64, tag = "3")]
+    pub store_id: u64,
+    #[prost(message, optional, tag = "4")]
+    pub operation: ::core::option::Option<CellOperation>,
+}
+/// Generated client implementations.
+pub mod store_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct StoreClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl StoreClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> StoreClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> StoreClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            StoreClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Performs a linearizable read or swap. The worker must have a slot of the topology. A swap that is retried after a
+        /// change of leader may conflict with its own first attempt.
+        pub async fn access(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AccessRequest>,
+        ) -> std::result::Result<tonic::Response<super::CellResult>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.internal.v1.Store/Access",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.internal.v1.Store", "Access"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod store_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with StoreServer.
+    #[async_trait]
+    pub trait Store: std::marker::Send + std::marker::Sync + 'static {
+        /// Performs a linearizable read or swap. The worker must have a slot of the topology. A swap that is retried after a
+        /// change of leader may conflict with its own first attempt.
+        async fn access(
+            &self,
+            request: tonic::Request<super::AccessRequest>,
+        ) -> std::result::Result<tonic::Response<super::CellResult>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct StoreServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> StoreServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for StoreServer<T>
+    where
+        T: Store,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/squall.internal.v1.Store/Access" => {
+                    #[allow(non_camel_case_types)]
+                    struct AccessSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::AccessRequest>
+                    for AccessSvc<T> {
+                        type Response = super::CellResult;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AccessRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::access(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AccessSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for StoreServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "squall.internal.v1.Store";
+    impl<T> tonic::server::NamedService for StoreServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ToSlot {
-    #[prost(oneof = "to_slot::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "to_slot::Kind", tags = "1, 2, 3, 4, 5")]
     pub kind: ::core::option::Option<to_slot::Kind>,
 }
 /// Nested message and enum types in `ToSlot`.
@@ -1305,6 +1640,9 @@ pub mod to_slot {
         /// Since level 2.
         #[prost(message, tag = "4")]
         MastersHeard(super::MastersHeard),
+        /// Since level 4.
+        #[prost(message, tag = "5")]
+        Cell(super::CellResponse),
     }
 }
 /// Reports that the daemon just heard from a master. Sent to slots whose topology stops when no master is reachable.
@@ -1312,7 +1650,7 @@ pub mod to_slot {
 pub struct MastersHeard {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FromSlot {
-    #[prost(oneof = "from_slot::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "from_slot::Kind", tags = "1, 2, 3, 4")]
     pub kind: ::core::option::Option<from_slot::Kind>,
 }
 /// Nested message and enum types in `FromSlot`.
@@ -1326,6 +1664,36 @@ pub mod from_slot {
         /// Sent once a second while components run. The `slot` field is unset, because the daemon knows it.
         #[prost(message, tag = "3")]
         Stats(super::super::super::v1::SlotStats),
+        /// Since level 4.
+        #[prost(message, tag = "4")]
+        Cell(super::CellRequest),
+    }
+}
+/// An operation on a cell of the slot's topology. A slot has at most 8 in flight.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CellRequest {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub operation: ::core::option::Option<CellOperation>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CellResponse {
+    /// The request's id.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(oneof = "cell_response::Outcome", tags = "2, 3")]
+    pub outcome: ::core::option::Option<cell_response::Outcome>,
+}
+/// Nested message and enum types in `CellResponse`.
+pub mod cell_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Outcome {
+        #[prost(message, tag = "2")]
+        Result(super::CellResult),
+        /// The cause of a failure. A swap may still have taken effect.
+        #[prost(string, tag = "3")]
+        Error(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -334,6 +334,52 @@ pub struct ComponentStats {
     /// Number of lanes. The tasks of a lane share an inbox and block together.
     #[prost(uint32, tag = "31")]
     pub lanes: u32,
+    /// The component's watermark in this slot. Unset until all its lanes have one.
+    #[prost(message, optional, tag = "32")]
+    pub event_time: ::core::option::Option<EventTime>,
+    /// For a spout: the event time of each running task.
+    #[prost(message, repeated, tag = "33")]
+    pub task_times: ::prost::alloc::vec::Vec<TaskTime>,
+    /// The most severe problem that the component's tasks currently report.
+    #[prost(message, optional, tag = "34")]
+    pub problem: ::core::option::Option<TaskProblem>,
+}
+/// A position in event time.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EventTime {
+    /// Microseconds since the Unix epoch. The largest value marks the end of input. Unset if the sender went idle before
+    /// its first watermark.
+    #[prost(sint64, optional, tag = "1")]
+    pub watermark: ::core::option::Option<i64>,
+    /// An idle sender does not hold back its receivers.
+    #[prost(bool, tag = "2")]
+    pub idle: bool,
+}
+/// The event time of one spout task.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskTime {
+    #[prost(uint32, tag = "1")]
+    pub task: u32,
+    /// Unset if the task has neither sent a watermark nor gone idle.
+    #[prost(message, optional, tag = "2")]
+    pub event_time: ::core::option::Option<EventTime>,
+    /// Time since `event_time` last changed. `previous_ms` is the time since the change before that. Neither counts time
+    /// before the task was last activated.
+    #[prost(uint64, tag = "3")]
+    pub unchanged_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub previous_ms: u64,
+}
+/// A problem that a task has reported.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskProblem {
+    #[prost(uint32, tag = "1")]
+    pub task: u32,
+    /// The task needs an operator. Otherwise it is retrying.
+    #[prost(bool, tag = "2")]
+    pub fatal: bool,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
 }
 /// The metrics of one input stream of a component.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -377,6 +423,8 @@ pub struct SubmitHeader {
     #[prost(message, optional, tag = "1")]
     pub mutation: ::core::option::Option<Mutation>,
     /// The topology as its program's `--describe` prints it (JSON), without the parts that describe a machine.
+    /// Its optional key `attachments` maps file names to the ids of blobs already stored with `Blobs.Put`. Masters
+    /// before feature level 6 ignore that key.
     #[prost(string, tag = "2")]
     pub description: ::prost::alloc::string::String,
     /// SHA-256 of the package, as 64 hexadecimal digits. If empty, the topology has no package and cannot run on workers.
@@ -4598,6 +4646,9 @@ pub struct DesiredSlot {
     /// The slot's role in an upgrade. If unset, the slot reopens anything that it closed for an upgrade.
     #[prost(message, optional, tag = "12")]
     pub upgrade: ::core::option::Option<UpgradePart>,
+    /// Distinguishes the topology's cells from those of earlier topologies with the same name.
+    #[prost(uint64, tag = "13")]
+    pub store_id: u64,
 }
 /// A slot's role in an upgrade. This is all that the slots of two versions know about each other.
 #[derive(Clone, PartialEq, ::prost::Message)]

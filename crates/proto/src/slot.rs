@@ -11,8 +11,14 @@ use squall_types::cluster::{
 
 use crate::internal;
 
-/// The level of the protocol that this build speaks. It understands the one before too.
-pub const LEVEL: u32 = 3;
+/// The protocol level of this build. Earlier levels are also supported.
+pub const LEVEL: u32 = 4;
+
+/// The first level at which a worker relays cell requests.
+pub const CELLS_LEVEL: u32 = 4;
+
+/// The maximum number of cell requests that a slot has in flight.
+pub const MAX_CELL_REQUESTS: usize = 8;
 
 /// Names a slot's private folder, in the environment of its process. That alone makes a program a slot.
 pub const VARIABLE: &str = "SQUALL_SLOT";

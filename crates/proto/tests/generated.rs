@@ -10,7 +10,7 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 8] = [
+const MASTERS: [&str; 9] = [
     "squall/v1/common.proto",
     "squall/v1/stats.proto",
     "squall/v1/topologies.proto",
@@ -19,6 +19,7 @@ const MASTERS: [&str; 8] = [
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",
     "squall/internal/v1/packages.proto",
+    "squall/internal/v1/store.proto",
 ];
 
 /// What workers and their slots answer.

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use squall_daemon::config::{
-    Configured, Exposure, HostPort, Http, Log, LogFormat, LogLevel, Setting, Size, Tls, TlsFiles, Violation, Warning,
-    name_of, partial,
+    Configured, Exposure, HostPort, Http, Log, LogFormat, LogLevel, SECRET_PREFIX, Setting, Size, Tls, TlsFiles,
+    Violation, Warning, name_of, partial,
 };
-use squall_types::cluster::WorkerName;
+use squall_types::cluster::{SecretPolicy, WorkerName};
 
 /// The port that workers listen on unless told otherwise.
 pub const PORT: u16 = 7500;
@@ -33,6 +33,8 @@ pub struct WorkerConfig {
     pub insecure: bool,
     /// Its slots.
     pub slots: Slots,
+    /// The secrets that topologies may read.
+    pub secrets: Secrets,
     /// What it has.
     pub capacity: Capacity,
     /// For monitoring.
@@ -62,6 +64,36 @@ pub struct Slots {
     pub log_size: Size,
     /// How many earlier ones are kept of each.
     pub log_files: u32,
+}
+
+/// The environment variables and folders that topologies may read as secrets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Secrets {
+    /// Names of variables, or prefixes followed by `*`.
+    pub environment: Vec<String>,
+    /// Absolute paths of folders.
+    pub folders: Vec<String>,
+}
+
+impl Secrets {
+    /// Allows everything that the worker can read, for a cluster on a developer's own machine.
+    pub fn unrestricted() -> Self {
+        Self { environment: vec!["*".to_owned()], folders: vec!["/".to_owned()] }
+    }
+
+    /// Returns the policy that slots enforce.
+    pub(crate) fn policy(&self) -> SecretPolicy {
+        SecretPolicy { environment: self.environment.clone(), folders: self.folders.iter().map(Into::into).collect() }
+    }
+
+    fn violations(&self) -> impl Iterator<Item = Violation> {
+        let rule = |key, expected| move |entry: &String| Violation::SecretRule { key, entry: entry.clone(), expected };
+        let is_malformed = |name: &&String| name.is_empty() || name.strip_suffix('*').unwrap_or(name).contains('*');
+        let names = self.environment.iter().filter(is_malformed);
+        let folders = self.folders.iter().filter(|folder| !folder.starts_with('/'));
+        let names = names.map(rule("secrets.environment", "a name, or a prefix followed by *"));
+        names.chain(folders.map(rule("secrets.folders", "an absolute path")))
+    }
 }
 
 /// The resources that a worker offers. Unset values default to the machine's.
@@ -95,6 +127,7 @@ impl WorkerConfig {
                 log_size: Size::mib(16),
                 log_files: 4,
             },
+            secrets: Secrets { environment: vec![format!("{SECRET_PREFIX}*")], folders: Vec::new() },
             capacity: Capacity::default(),
             http: Http { listen: Some(SocketAddr::from(([127, 0, 0, 1], 7501))) },
             tls: Tls::default(),
@@ -139,6 +172,7 @@ impl Configured for WorkerConfig {
         let http = self.http.listen.and_then(|address| exposure.at("http.listen", address));
         let mut broken: Vec<_> = exposure.at("listen", self.listen).into_iter().chain(http).collect();
         broken.extend(partial(&self.tls));
+        broken.extend(self.secrets.violations());
         if self.listen.ip().is_unspecified() && self.advertise.is_none() {
             broken.push(Violation::NotAdvertised { listen: self.listen });
         }
@@ -203,6 +237,12 @@ squall_daemon::settings! {
         "Size at which a slot's stdout or stderr log file is rotated.";
     "slots.log_files", slots.log_files, None,
         "Number of rotated files to keep for each log.";
+    "secrets.environment", secrets.environment, None,
+        "Environment variables of the worker that topologies may read as secrets. An entry that ends in `*` matches \
+         a prefix. Changes apply to slots that start afterwards.";
+    "secrets.folders", secrets.folders, None,
+        "Absolute paths of folders whose files topologies may read as secrets, such as `[\"/run/secrets\"]`. \
+         Subfolders are included; links that lead outside are not.";
     "capacity.cpu_percent", capacity.cpu_percent, Some("400"),
         "Total CPU available for scheduling, in percent of one core. Defaults to all cores.";
     "capacity.memory", capacity.memory, Some("\"8GiB\""),
@@ -254,12 +294,20 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_is_not_mistaken_for_a_misspelled_setting() {
+        let layers = Layers { environment: vec![("SQUALL_SECRET_FOLDER".into(), "x".into())], ..Layers::default() };
+        assert_eq!(load::<WorkerConfig>(&layers, Some("/data".into())).unwrap().config, WorkerConfig::new("/data"));
+    }
+
+    #[test]
     fn settings_that_do_not_go_together_are_refused() {
         for (file, hint) in [
             ("masters = []\n", "masters is empty"),
             ("listen = \"0.0.0.0:1\"\n", "TLS is not configured"),
             ("listen = \"0.0.0.0:1\"\ninsecure = true\n", "wildcard address"),
             ("[slots]\ncount = 5000\n", "slots.count is 5000"),
+            ("[secrets]\nfolders = [\"run\"]\n", "expected an absolute path"),
+            ("[secrets]\nenvironment = [\"*_KEY\"]\n", "a prefix followed by *"),
             ("[tls]\ncert = \"c\"\n", "is missing"),
         ] {
             let layers = Layers { file: Some(("w.toml".into(), file.to_owned())), ..Layers::default() };

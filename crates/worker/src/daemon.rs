@@ -15,15 +15,18 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+use crate::cells::{Cells, Scope};
 use crate::config::WorkerConfig;
-use crate::core::{Core, Effect, Event, HealthIssue, Neighbours, NotStarted, Orders, PersistedState, State, Timeouts};
+use crate::core::{
+    Core, DesiredSlot, Effect, Event, HealthIssue, Neighbours, NotStarted, Orders, PersistedState, State, Timeouts,
+};
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::Cgroups;
 use crate::link::{LinkEvent, WorkerStatus};
 use crate::metrics::{Kind, Metrics};
 use crate::packages::Packages;
-use crate::slots::{self, Handle, SlotContext};
+use crate::slots::{self, Handle, Launch, SlotContext};
 use crate::store::Store;
 use crate::user::SlotUser;
 use crate::wire::{self, Reach};
@@ -49,6 +52,7 @@ pub(crate) struct Parts {
     pub random: Arc<dyn Random>,
     pub store: Arc<Store>,
     pub packages: Packages,
+    pub cells: Arc<Cells>,
     pub keys: Keys,
     /// The user that slots run as; none: this daemon's.
     pub user: Option<SlotUser>,
@@ -127,6 +131,7 @@ impl Daemon {
             unwritten: None,
             linked: false,
         };
+        daemon.parts.cells.set_masters(daemon.masters());
         for number in folders {
             let (handle, work) = slots::adopt(daemon.place(number));
             daemon.slots.insert(number, handle);
@@ -178,6 +183,7 @@ impl Daemon {
         match heard {
             LinkEvent::Welcome { masters } => {
                 self.core.met_masters(masters);
+                self.parts.cells.set_masters(self.masters());
                 self.linked = true;
                 self.parts.metrics.linked.set(1);
                 self.parts.readiness.send_replace(Readiness::Ready);
@@ -271,7 +277,7 @@ impl Daemon {
 
     fn fetch(&mut self, package: BlobId) {
         let (packages, events) = (self.parts.packages.clone(), self.events.0.clone());
-        let masters = crate::core::Masters::new(self.configured(), self.core.memory().masters.clone()).all();
+        let masters = self.masters();
         self.tasks.spawn(async move {
             let fetched = packages.fetch(package, masters).await;
             let result = fetched.map_err(|error| error.to_string());
@@ -279,29 +285,23 @@ impl Daemon {
         });
     }
 
-    fn configured(&self) -> Vec<String> {
-        self.parts.config.masters.iter().map(ToString::to_string).collect()
+    /// Returns the addresses of the configured and the discovered masters.
+    fn masters(&self) -> Vec<String> {
+        let configured = self.parts.config.masters.iter().map(ToString::to_string).collect();
+        crate::core::Masters::new(configured, self.core.memory().masters.clone()).all()
     }
 
     async fn start(&mut self, number: u16, incarnation: SlotIncarnation, package: BlobId) {
         let place = self.place(number);
         let made = std::fs::create_dir_all(&place.folder).map_err(|error| slots::refused(&error));
-        let program = match made {
-            Ok(()) => {
-                let program = self.parts.packages.program(package).await;
-                let program = program.map_err(|error| NotStarted::Package(error.to_string()));
-                // It is wanted, or it wouldn't be started.
-                let wanted = self.core.memory().wanted.get(&number).map(|it| it.program.topology.clone());
-                program.and_then(|it| {
-                    Ok((it, wanted.ok_or_else(|| NotStarted::System("the slot has no assignment".to_owned()))?))
-                })
-            }
+        let launch = match made {
+            Ok(()) => launch(&self.parts.packages, package, self.core.memory().wanted.get(&number)).await,
             Err(error) => Err(error),
         };
-        match program {
-            Ok((program, topology)) => {
+        match launch {
+            Ok(launch) => {
                 self.parts.metrics.starts.inc();
-                let (handle, work) = slots::start(place, incarnation, program, topology);
+                let (handle, work) = slots::start(place, incarnation, launch);
                 self.slots.insert(number, handle);
                 self.tasks.spawn(work);
             }
@@ -315,15 +315,14 @@ impl Daemon {
 
     fn place(&self, number: u16) -> SlotContext {
         let slots = &self.parts.config.slots;
-        let environment =
-            slots.environment.iter().filter_map(|name| Some((name.clone(), std::env::var(name).ok()?))).collect();
         SlotContext {
             number,
             folder: self.parts.store.slot(number),
             owner: self.parts.store.owner(number),
             user: self.parts.user,
             limits: self.parts.limits.clone(),
-            environment,
+            environment: slots::environment(&self.parts.config, std::env::vars_os()),
+            cells: self.parts.cells.clone(),
             logs: (slots.log_size.get(), slots.log_files),
             worker: self.parts.name.clone(),
             keys: self.parts.keys.clone(),
@@ -335,7 +334,7 @@ impl Daemon {
     fn order(&self, number: u16, orders: &Orders) {
         let Parts { name, reach, config, keys, .. } = &self.parts;
         if let Some(handle) = self.slots.get(&number) {
-            handle.order(wire::orders(name, number, orders, reach, &config.slots, keys));
+            handle.order(wire::orders(name, number, orders, reach, &config.slots, keys), scope(&orders.wanted));
         }
     }
 
@@ -396,7 +395,10 @@ impl Daemon {
     }
 
     fn collect(&self) {
-        match self.parts.packages.collect(&self.core.packages(), Instant::now()) {
+        self.parts.cells.retain(&self.core.memory().wanted.values().map(scope).collect());
+        let mut used = self.core.packages();
+        used.extend(self.slots.keys().flat_map(|number| slots::linked_blobs(&self.parts.store.slot(*number))));
+        match self.parts.packages.collect(&used, Instant::now()) {
             Ok((packages, bytes)) => {
                 self.parts.metrics.packages.set(i64::try_from(packages).unwrap_or(i64::MAX));
                 self.parts.metrics.package_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -404,4 +406,21 @@ impl Daemon {
             Err(error) => tracing::warn!(error = chain(&error), "cannot scan the package cache"),
         }
     }
+}
+
+/// Verifies the cached files that a slot needs.
+async fn launch(packages: &Packages, package: BlobId, wanted: Option<&DesiredSlot>) -> Result<Launch, NotStarted> {
+    let lost = |error: std::io::Error| NotStarted::Package(error.to_string());
+    let program = packages.program(package).await.map_err(lost)?;
+    let wanted = wanted.ok_or_else(|| NotStarted::System("the slot has no assignment".to_owned()))?;
+    let listed: Vec<_> = wanted.attachments.iter().map(|(name, id)| (name.to_owned(), id)).collect();
+    let mut attachments = Vec::new();
+    for (name, id) in listed {
+        attachments.push((name, packages.program(id).await.map_err(lost)?));
+    }
+    Ok(Launch { topology: wanted.program.topology.clone(), program, attachments })
+}
+
+fn scope(wanted: &DesiredSlot) -> Scope {
+    Scope { topology: wanted.program.topology.clone(), store_id: wanted.store_id }
 }

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use crate::cells::Cells;
 use crate::config::WorkerConfig;
 use crate::core::Masters;
 use crate::daemon::{Daemon, EVENTS, Parts};
@@ -161,6 +162,7 @@ impl Node {
             capacity: capacity(&config),
             clock: Arc::new(Machine),
             random: Arc::new(Machine),
+            cells: Arc::new(Cells::new(name.clone(), peers.clone(), store.cells())),
             packages: Packages::new(store.packages(), peers, config.token_file.clone(), user.is_some()),
             user,
             limits,

@@ -1,4 +1,5 @@
-//! The package cache shared by a worker's slots. Downloads and verifies packages, and removes unused ones.
+//! The package cache shared by a worker's slots. Downloads and verifies programs and attachments, and removes
+//! unused ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};

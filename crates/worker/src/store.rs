@@ -32,6 +32,7 @@ impl Store {
         std::fs::create_dir_all(folder.join("slots")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("packages")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("keys")).map_err(disk)?;
+        std::fs::create_dir_all(folder.join("cells")).map_err(disk)?;
         let mode = if shared { 0o711 } else { 0o700 };
         for part in [folder.join("slots"), folder.join("packages")] {
             set_mode(&part, mode).map_err(disk)?;
@@ -40,6 +41,7 @@ impl Store {
         let before = std::fs::metadata(folder).map_err(disk)?.permissions().mode();
         set_mode(folder, if was_there { before | mode & 0o011 } else { mode }).map_err(disk)?;
         private(&folder.join("keys")).map_err(disk)?;
+        private(&folder.join("cells")).map_err(disk)?;
         let folder = folder.canonicalize().map_err(disk)?;
         let store = folder.join("lock");
         let lock = File::options().create(true).truncate(false).write(true).open(&store);
@@ -60,6 +62,11 @@ impl Store {
     /// Where packages are.
     pub(crate) fn packages(&self) -> PathBuf {
         self.folder.join("packages")
+    }
+
+    /// Returns the folder for local copies of cells.
+    pub(crate) fn cells(&self) -> PathBuf {
+        self.folder.join("cells")
     }
 
     /// Where slots' certificates are.

@@ -6,8 +6,8 @@ use squall_daemon::Sha256;
 use squall_proto::{internal, v1};
 use squall_types::TaskId;
 use squall_types::cluster::{
-    AssignmentVersion, Change, ClusterId, Epoch, ExecutorId, Fingerprint, Peer, Placement, Revision, SlotId,
-    SlotIncarnation, Step, TopologyVersion, WorkerName,
+    AssignmentVersion, Attachments, Change, ClusterId, Epoch, ExecutorId, Fingerprint, Peer, Placement, Revision,
+    SlotId, SlotIncarnation, Step, TopologyVersion, WorkerName,
 };
 use squall_types::topology::Topology;
 
@@ -84,6 +84,8 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<DesiredSlot, Unreadable
         latest: slots.get(own).and_then(|peer| peer.incarnation),
         active: slot.active,
         isolated: isolated(&slot.description),
+        attachments: Attachments::of(&slot.description).map_err(|error| unreadable("attachments", error))?,
+        store_id: slot.store_id,
         description: slot.description,
         placement: Placement {
             version: AssignmentVersion::new(slot.assignment_version),

@@ -11,6 +11,7 @@ mod ids;
 pub mod package;
 mod session;
 mod settings;
+pub mod submission;
 pub mod upload;
 pub mod wait;
 

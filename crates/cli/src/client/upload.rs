@@ -15,12 +15,22 @@ use crate::output::size;
 /// Stores a package on a majority of the masters. An interrupted upload resumes at the offset that the master reports,
 /// and the master verifies the checksum at the end.
 pub async fn upload(session: &mut Session, package: &Package) -> Result<PutBlobResponse, CliError> {
+    upload_as(session, package, &format!("package {}", package.id.short())).await
+}
+
+/// Like [`upload`], but the progress line names the file `label`.
+pub async fn upload_as(session: &mut Session, package: &Package, label: &str) -> Result<PutBlobResponse, CliError> {
     let deadline = Deadline::new(Some(package.size));
-    let call = |link| put(link, package.clone(), deadline.clone());
+    let call = |link| put(link, package.clone(), label, deadline.clone());
     session.client.send(&deadline, call).await
 }
 
-async fn put(link: Link, package: Package, deadline: Deadline) -> Result<Response<PutBlobResponse>, Status> {
+async fn put(
+    link: Link,
+    package: Package,
+    label: &str,
+    deadline: Deadline,
+) -> Result<Response<PutBlobResponse>, Status> {
     let mut client = BlobsClient::new(link);
     let header = |offset| {
         let header = PutBlobHeader { id: package.id.to_string(), size: package.size, offset };
@@ -34,7 +44,7 @@ async fn put(link: Link, package: Package, deadline: Deadline) -> Result<Respons
         0 => "uploading".to_owned(),
         some => format!("resuming upload at {}", size(some)),
     };
-    eprintln!("package {}, {}: {how}", package.id.short(), size(package.size));
+    eprintln!("{label}, {}: {how}", size(package.size));
     if received >= package.size {
         return Ok(known);
     }

@@ -13,8 +13,9 @@ use super::placement::{executor, named, place, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
 use super::views;
 use crate::client::package::{Package, describe};
+use crate::client::submission::{Attach, Submission};
 use crate::client::wait::{self, WaitArgs};
-use crate::client::{Client, Session, upload};
+use crate::client::{Client, Session};
 use crate::error::CliError;
 use crate::output::{Table, View, slot};
 
@@ -27,6 +28,9 @@ pub struct TopologyArgs {
     /// Read the topology description from this JSON file; without a binary, the topology is placed but cannot run
     #[arg(long, value_name = "FILE", conflicts_with = "args")]
     description: Option<PathBuf>,
+    /// Ship a file with the topology, under its own name or NAME; may be repeated
+    #[arg(long, value_name = "[NAME=]FILE", value_parser = Attach::parse)]
+    attach: Vec<Attach>,
     /// Override a topology setting
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
@@ -100,12 +104,6 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
     parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
-/// A submit request and its package.
-struct Submission {
-    header: v1::SubmitHeader,
-    package: Option<Package>,
-}
-
 impl TopologyArgs {
     fn submission(&self) -> Result<Submission, CliError> {
         let (description, package) = match (&self.program, &self.description) {
@@ -121,6 +119,14 @@ impl TopologyArgs {
             (None, Some(file)) => (read(file)?, None),
             (None, None) => unreachable!("clap wants one of them"),
         };
+        let mut submission = Submission::new(description, package);
+        for Attach { name, path } in &self.attach {
+            submission.attach(name, path)?;
+        }
+        Ok(submission)
+    }
+
+    fn header(&self, submission: &Submission) -> v1::SubmitHeader {
         let options = v1::SubmitOptions {
             inactive: self.inactive,
             update: self.update,
@@ -131,15 +137,7 @@ impl TopologyArgs {
             in_place: self.in_place,
             keep_old_ms: self.keep_old.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)),
         };
-        let header = v1::SubmitHeader {
-            mutation: None,
-            description,
-            package: package.as_ref().map(|package| package.id.to_string()).unwrap_or_default(),
-            package_size: package.as_ref().map_or(0, |package| package.size),
-            config: self.set.iter().cloned().collect(),
-            options: Some(options),
-        };
-        Ok(Submission { header, package })
+        v1::SubmitHeader { config: self.set.iter().cloned().collect(), options: Some(options), ..submission.header() }
     }
 }
 
@@ -160,12 +158,11 @@ fn read(path: &PathBuf) -> Result<String, CliError> {
     }
 }
 
-/// Submits a topology: its package first, then what it is.
+/// Uploads a topology's files, then submits it.
 pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode, CliError> {
-    let Submission { mut header, package } = args.what.submission()?;
-    if let Some(package) = &package {
-        upload::upload(session, package).await?;
-    }
+    let submission = args.what.submission()?;
+    submission.upload(session).await?;
+    let mut header = args.what.header(&submission);
     // Not before: a request is known for two minutes, and an upload may take longer.
     header.mutation = Client::mutation()?;
     let call = |link| {
@@ -184,7 +181,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     } else {
         wait::placed(session, &args.wait, &answer.name, state).await?;
     }
-    session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: package.is_some(), answer })
+    session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: submission.has_program(), answer })
 }
 
 struct Planned(v1::PlanResponse);
@@ -242,7 +239,11 @@ fn states(states: &[v1::StateMove]) -> String {
 pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     use v1::plan_request::What;
     let what = match &args.what {
-        PlanCommand::Submit(what) => What::Submit(what.submission()?.header),
+        PlanCommand::Submit(what) => {
+            let submission = what.submission()?;
+            submission.check_cluster(session).await?;
+            What::Submit(what.header(&submission))
+        }
         PlanCommand::Kill { name } => What::Kill(name.clone()),
         PlanCommand::Rebalance(args) => What::Rebalance(args.request(None)),
         PlanCommand::Rollback(args) => What::Rollback(args.request(None)),

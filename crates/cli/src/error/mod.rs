@@ -13,6 +13,7 @@ use squall_daemon::config::ConfigErrors;
 use squall_master::NodeError;
 use squall_master::offline::OfflineError;
 use squall_proto::Failure;
+use squall_types::cluster::AttachmentError;
 use squall_types::{Code, codes};
 use squall_worker::WorkerError;
 
@@ -135,6 +136,14 @@ pub enum CliError {
         /// The underlying error.
         source: io::Error,
     },
+    /// A file cannot be added to a topology's attachments.
+    #[error("cannot attach {}", path.display())]
+    Attachment {
+        /// The file's path.
+        path: PathBuf,
+        /// The reason.
+        source: AttachmentError,
+    },
     /// A certificate or key file already exists.
     #[error("{} already exists and will not be overwritten", .0.display())]
     CertExists(PathBuf),
@@ -237,6 +246,7 @@ impl CliError {
             | Self::Node(NodeError::Certificate(_))
             | Self::Worker(WorkerError::Certificate(_))
             | Self::NoSuchCode(_)
+            | Self::Attachment { .. }
             | Self::NoSdk { .. }
             | Self::PerDaemonSetting { .. }
             | Self::Demo(DemoError::Window(_) | DemoError::Pipe { .. }) => Exit::Usage,
@@ -296,7 +306,7 @@ impl CliError {
             Self::TimedOut { .. } => codes::TIMED_OUT,
             Self::NotAMaster { .. } => codes::NOT_A_MASTER,
             Self::NotDescribed { .. } => codes::NOT_DESCRIBED,
-            Self::File { .. } | Self::Exists(_) => codes::COMMAND_FILE,
+            Self::File { .. } | Self::Attachment { .. } | Self::Exists(_) => codes::COMMAND_FILE,
             Self::NoSdk { .. } => codes::NO_SDK,
             Self::NotOnePackage { .. } => codes::NOT_ONE_PACKAGE,
             Self::PerDaemonSetting { .. } => codes::CONFIG_BROKEN,
@@ -332,6 +342,7 @@ impl CliError {
             }
             Self::NotDescribed { .. } => "pass a binary that calls squall::main, or a JSON description with --description".to_owned(),
             Self::File { .. } => "check the path, its permissions and the free disk space".to_owned(),
+            Self::Attachment { .. } => "choose another name with --attach NAME=FILE, or attach fewer files".to_owned(),
             Self::Exists(_) => "choose another path, or delete the existing file".to_owned(),
             Self::NoSdk { .. } => "pass --path with a clone of Squall's repository, or --git with its URL".to_owned(),
             Self::NotOnePackage { .. } => "run `squall -o wide blobs list` and use a prefix that matches exactly one ID".to_owned(),

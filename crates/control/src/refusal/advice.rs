@@ -14,13 +14,14 @@ impl Refusal {
             Self::UnknownComponent { .. } => codes::NO_SUCH_COMPONENT,
             Self::RequestTooOld { .. } => codes::REQUEST_TOO_OLD,
             Self::RequestFromTheFuture { .. } => codes::REQUEST_FROM_THE_FUTURE,
-            Self::NotAsExpected { .. } => codes::NOT_AS_EXPECTED,
+            Self::NotAsExpected { .. } | Self::CellChanged(_) => codes::NOT_AS_EXPECTED,
+            Self::NotAssigned { .. } => codes::ROLE_TOO_WEAK,
             Self::NotNow { .. } => codes::NOT_IN_THIS_PHASE,
             Self::WaitNotOver { .. } => codes::WAIT_NOT_OVER,
             Self::UnknownVersion { .. } => codes::UNKNOWN_VERSION,
             Self::NameTaken(_) => codes::NAME_TAKEN,
             Self::KeyGroupsChanged { .. } => codes::KEY_GROUPS_CHANGED,
-            Self::Unreadable { .. } => codes::UNREADABLE_TOPOLOGY,
+            Self::Unreadable { .. } | Self::InvalidAttachments(_) => codes::UNREADABLE_TOPOLOGY,
             Self::Invalid { .. } => codes::INVALID_TOPOLOGY,
             Self::UnknownBlob(_) => codes::UNKNOWN_BLOB,
             Self::BlobInUse { .. } => codes::BLOB_IN_USE,
@@ -91,6 +92,9 @@ impl Refusal {
                  --in-place, which loses its keyed state"
             }
             Self::Overtaken { .. } => "retry the request",
+            Self::InvalidAttachments(_) => "remove `attachments` from the description, and submit with --attach",
+            Self::CellChanged(_) => "read the cell again, then retry",
+            Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
             Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } => {
                 "make the new version read the old state, rename the component, or replace the old version with \
                  --in-place, which loses its keyed state"
@@ -118,6 +122,7 @@ impl Refusal {
             | Self::NoRoomBeside { .. }
             | Self::Overtaken { .. }
             | Self::RequestFromTheFuture { .. }
+            | Self::NotAssigned { .. }
             | Self::UnknownMaster(_) => Retry::Later,
             Self::UnknownTopology { .. }
             | Self::UnknownWorker { .. }
@@ -139,6 +144,8 @@ impl Refusal {
             | Self::UnknownToken(_)
             | Self::TokenTaken(_)
             | Self::TooMuch { .. }
+            | Self::InvalidAttachments(_)
+            | Self::CellChanged(_)
             | Self::NotNewer { .. } => Retry::No,
         }
     }

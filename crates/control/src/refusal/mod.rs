@@ -312,6 +312,20 @@ pub enum Refusal {
         /// What the new version takes them for.
         reads: String,
     },
+    /// The description's list of attachments is invalid.
+    #[error("the description of topology {0} has an invalid list of attachments")]
+    InvalidAttachments(TopologyName),
+    /// A cell does not have the expected version.
+    #[error("a cell of topology {0} has changed since it was read")]
+    CellChanged(TopologyName),
+    /// A worker asked for the cells of a topology that it does not run.
+    #[error("permission denied: topology {name} is not assigned to worker {worker}, or was removed")]
+    NotAssigned {
+        /// The worker.
+        worker: WorkerName,
+        /// The topology.
+        name: TopologyName,
+    },
 }
 
 /// The reason an assignment is invalid.
@@ -431,6 +445,21 @@ pub enum Limit {
     /// Tokens.
     #[error("tokens in the cluster")]
     Tokens,
+    /// Bytes of a cell's key.
+    #[error("bytes in a cell's key")]
+    CellKey,
+    /// Bytes of a cell's value.
+    #[error("bytes in a cell's value")]
+    CellValue,
+    /// Cells of one topology.
+    #[error("cells in a topology")]
+    TopologyCells,
+    /// Bytes of one topology's cells.
+    #[error("bytes in a topology's cells")]
+    TopologyCellBytes,
+    /// Bytes of all cells.
+    #[error("bytes in the cells of all topologies")]
+    AllCellBytes,
 }
 
 /// The name that was probably meant.

@@ -80,7 +80,10 @@ impl State {
         };
         let events: Vec<_> = whats.into_iter().map(event).collect();
         self.events.add(&events);
-        self.requests.remember(envelope.request, self.now, self.revision, &reply);
+        // Swaps are frequent, and a repeated one already fails its own version check.
+        if !matches!(envelope.command, Command::SwapCell(_)) {
+            self.requests.remember(envelope.request, self.now, self.revision, &reply);
+        }
         Outcome { revision: self.revision, reply, events, repeated: false }
     }
 
@@ -111,6 +114,7 @@ impl State {
             Command::StoreBlob { id, size, held_by } => self.store_blob(*id, *size, held_by),
             Command::CollectBlobs(ids) => self.collect_blobs(ids),
             Command::LoseBlobs { master, ids } => self.lose_blobs(*master, ids),
+            Command::SwapCell(swap) => self.swap_cell(swap),
             Command::CreateToken(token) => self.create_token(token),
             Command::RevokeToken(id) => self.revoke_token(*id),
             Command::RaiseLevel(level) => self.raise_level(*level),
@@ -163,6 +167,7 @@ impl Command {
             | Self::CollectBlobs(_)
             | Self::LoseBlobs { .. }
             | Self::RecordLives { .. }
+            | Self::SwapCell(_)
             | Self::RaiseLevel(_)
             | Self::BeginEpoch(_)
             | Self::Audit(_) => None,

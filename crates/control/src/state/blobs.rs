@@ -1,15 +1,15 @@
-//! The package index: tracks each package, the masters that hold it and the references to it. Package contents are
-//! stored elsewhere.
+//! The package index: tracks each package, the masters that hold it and the references to it. Attachments are
+//! indexed as packages. Contents are stored elsewhere.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall_types::cluster::{BlobId, RaftId, Revision, TopologyName, TopologyVersion, UnixMillis};
+use squall_types::cluster::{Attachments, BlobId, RaftId, Revision, TopologyName, TopologyVersion, UnixMillis};
 
 use super::topologies::limit;
-use super::{Done, Reply, State};
-use crate::{BlobUse, EventKind, Limit, Refusal};
+use super::{Done, Reply, State, Version};
+use crate::{BlobUse, EventKind, Limit, Refusal, Supported};
 
 /// For how long a package is kept that nothing refers to.
 pub const UNUSED_BLOBS_KEPT: Duration = Duration::from_secs(3_600);
@@ -95,18 +95,38 @@ impl State {
         Ok((Reply::Done, lost))
     }
 
-    pub(super) fn refer(&mut self, package: Option<BlobId>, name: &TopologyName, version: TopologyVersion) {
-        if let Some(blob) = package.and_then(|id| self.blobs.get_mut(&id)) {
-            blob.used_by.insert((name.clone(), version));
-            blob.unused_since = None;
+    /// Checks that the attachments of a description are valid and stored.
+    pub(super) fn has_attachments(&self, name: &TopologyName, description: &str) -> Result<(), Refusal> {
+        if self.level < Supported::ATTACHMENTS {
+            return Ok(());
+        }
+        let attachments = Attachments::of(description).map_err(|_| Refusal::InvalidAttachments(name.clone()))?;
+        let missing = attachments.blobs().find(|id| !self.blobs.contains_key(id));
+        missing.map_or(Ok(()), |id| Err(Refusal::UnknownBlob(id)))
+    }
+
+    /// Returns a version's package and attachments. At earlier levels, all masters must ignore attachments alike.
+    fn blobs_of(&self, version: &Version) -> BTreeSet<BlobId> {
+        let attachments = (self.level >= Supported::ATTACHMENTS).then(|| Attachments::of(&version.description));
+        let attachments = attachments.and_then(Result::ok).unwrap_or_default();
+        version.package.into_iter().chain(attachments.blobs()).collect()
+    }
+
+    pub(super) fn refer(&mut self, name: &TopologyName, version: &Version) {
+        for id in self.blobs_of(version) {
+            if let Some(blob) = self.blobs.get_mut(&id) {
+                blob.used_by.insert((name.clone(), version.version));
+                blob.unused_since = None;
+            }
         }
     }
 
-    pub(super) fn unrefer(&mut self, package: Option<BlobId>, name: &TopologyName, version: TopologyVersion) {
-        let now = self.now;
-        if let Some(blob) = package.and_then(|id| self.blobs.get_mut(&id)) {
-            blob.used_by.remove(&(name.clone(), version));
-            blob.unused_since = blob.used_by.is_empty().then_some(now);
+    pub(super) fn unrefer(&mut self, name: &TopologyName, version: &Version) {
+        for id in self.blobs_of(version) {
+            if let Some(blob) = self.blobs.get_mut(&id) {
+                blob.used_by.remove(&(name.clone(), version.version));
+                blob.unused_since = blob.used_by.is_empty().then_some(self.now);
+            }
         }
     }
 

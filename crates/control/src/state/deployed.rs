@@ -177,6 +177,12 @@ impl Deployed {
         self.assignment.as_ref().map_or(self.born_after, |assignment| assignment.version)
     }
 
+    /// Returns a number that distinguishes this topology from earlier ones of the same name, so that their slots cannot
+    /// access its cells. It is the same for all versions, and changes when masters are restored or recovered.
+    pub fn store_id(&self) -> u64 {
+        self.born_after.get()
+    }
+
     /// Whether its assignment is for the executors it has now. Until a new one is, it is to be planned.
     pub fn is_assigned_as_it_is(&self) -> bool {
         self.assignment.as_ref().is_some_and(|it| {

@@ -3,6 +3,7 @@
 mod apply;
 mod assign;
 mod blobs;
+mod cells;
 mod compatibility;
 mod deployed;
 mod fencing;
@@ -30,6 +31,8 @@ use crate::{Command, EventKind, Refusal, Supported};
 
 pub use apply::{Outcome, Reply};
 pub use blobs::{Blob, UNUSED_BLOBS_KEPT};
+pub(crate) use cells::Cells;
+pub use cells::{Cell, CellScope};
 pub use deployed::{Deployed, VERSIONS_KEPT, Version};
 pub(crate) use fencing::SlotHistory;
 pub use members::{Member, RaftMember};
@@ -82,6 +85,9 @@ pub struct State {
     /// Where slots have begun anew, and which lives they have run. Written behind the upgrades, where there are any.
     #[serde(skip)]
     begun: SlotHistory,
+    /// The masters' store. Written after the slot history unless it is empty, as it always is before level 6.
+    #[serde(skip)]
+    cells: Cells,
     /// Whose each slot is. Follows from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
@@ -128,6 +134,7 @@ impl<'de> Deserialize<'de> for State {
             changes: BTreeMap::new(),
             upgrades: Upgrades::default(),
             begun: SlotHistory::default(),
+            cells: Cells::new(),
         })
     }
 }
@@ -154,16 +161,18 @@ impl State {
             changes: BTreeMap::new(),
             upgrades: Upgrades::default(),
             begun: SlotHistory::default(),
+            cells: Cells::new(),
             slots: BTreeMap::new(),
         }
     }
 
     /// What is written behind the rest.
     pub(crate) fn later(&self) -> Option<Later<'_>> {
-        let Self { changes, upgrades, begun, .. } = self;
-        let begun = (!begun.is_empty()).then_some(begun);
+        let Self { changes, upgrades, begun, cells, .. } = self;
+        let cells = (!cells.is_empty()).then_some(cells);
+        let begun = (!begun.is_empty() || cells.is_some()).then_some(begun);
         let upgrades = (!upgrades.is_empty() || begun.is_some()).then_some(upgrades);
-        (!changes.is_empty() || upgrades.is_some()).then_some(Later { changes, upgrades, begun })
+        (!changes.is_empty() || upgrades.is_some()).then_some(Later { changes, upgrades, begun, cells })
     }
 
     /// Takes what was written behind the rest. Whether it fits.
@@ -172,16 +181,22 @@ impl State {
         changes: BTreeMap<TopologyName, Change>,
         upgrades: Option<Upgrades>,
         begun: Option<SlotHistory>,
+        cells: Option<Cells>,
     ) -> bool {
-        let is_canonical = match (&begun, &upgrades) {
-            (Some(begun), _) => !begun.is_empty() && begun.is_canonical(),
-            (None, Some(upgrades)) => !upgrades.is_empty(),
-            (None, None) => !changes.is_empty(),
+        // The last section that was written is never empty.
+        let is_canonical = match (&cells, &begun, &upgrades) {
+            (Some(cells), _, _) => !cells.is_empty(),
+            (None, Some(begun), _) => !begun.is_empty(),
+            (None, None, Some(upgrades)) => !upgrades.is_empty(),
+            (None, None, None) => !changes.is_empty(),
         };
+        self.cells = cells.unwrap_or_default();
         (self.changes, self.upgrades, self.begun) = (changes, upgrades.unwrap_or_default(), begun.unwrap_or_default());
         let names: Vec<_> = self.changes.keys().chain(self.upgrades.beside.keys()).cloned().collect();
         names.iter().for_each(|name| self.claim_slots(name));
         is_canonical
+            && self.begun.is_canonical()
+            && self.cells_fit()
             && self.begun.names().all(|name| self.topologies.contains_key(name))
             && self.changes_fit()
             && self.upgrades_fit()
@@ -193,7 +208,15 @@ impl State {
     /// # Errors
     /// If the command came with a later feature level than the cluster has.
     pub fn may_propose(&self, command: &Command) -> Result<(), Refusal> {
-        let (needed, current) = (command.level(), self.level);
+        self.require_level(command.level())
+    }
+
+    /// Checks that the cluster has reached a feature level.
+    ///
+    /// # Errors
+    /// Fails if some master may not support `needed`.
+    pub fn require_level(&self, needed: FeatureLevel) -> Result<(), Refusal> {
+        let current = self.level;
         if needed <= current { Ok(()) } else { Err(Refusal::NotYetKnown { needed, current }) }
     }
 
@@ -209,14 +232,16 @@ pub(crate) struct Later<'s> {
     changes: &'s BTreeMap<TopologyName, Change>,
     upgrades: Option<&'s Upgrades>,
     begun: Option<&'s SlotHistory>,
+    cells: Option<&'s Cells>,
 }
 
 impl Serialize for Later<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match (self.upgrades, self.begun) {
-            (None, _) => self.changes.serialize(serializer),
-            (Some(upgrades), None) => (self.changes, upgrades).serialize(serializer),
-            (Some(upgrades), Some(begun)) => (self.changes, upgrades, begun).serialize(serializer),
+        match (self.upgrades, self.begun, self.cells) {
+            (None, _, _) => self.changes.serialize(serializer),
+            (Some(upgrades), None, _) => (self.changes, upgrades).serialize(serializer),
+            (Some(upgrades), Some(begun), None) => (self.changes, upgrades, begun).serialize(serializer),
+            (Some(upgrades), Some(begun), Some(cells)) => (self.changes, upgrades, begun, cells).serialize(serializer),
         }
     }
 }

@@ -35,6 +35,7 @@ impl State {
         within_limits(submit)?;
         let kept: usize = self.topologies.values().flat_map(Deployed::versions).map(|it| it.description.len()).sum();
         limit(Limit::AllDescriptions, kept + submit.description.len(), LONGEST_DESCRIPTIONS)?;
+        self.has_attachments(&submit.name, &submit.description)?;
         match submit.package.filter(|package| !self.blobs.contains_key(package)) {
             Some(package) => Err(Refusal::UnknownBlob(package)),
             None => Ok(()),
@@ -58,7 +59,7 @@ impl State {
             assignment: None,
             name: name.clone(),
         };
-        self.refer(submit.package, &name, deployed.current.version);
+        self.refer(&name, &deployed.current);
         self.topologies.insert(name.clone(), deployed);
         Ok(submitted(name, TopologyVersion::new(1), None))
     }
@@ -111,14 +112,13 @@ impl State {
         deployed.parallelism.clear();
         deployed.lifecycle = lifecycle.unwrap_or(deployed.lifecycle);
         deployed.revision = self.revision;
-        let (package, number) = (version.package, version.version);
-        deployed.earlier.push(std::mem::replace(&mut deployed.current, version));
+        deployed.earlier.push(std::mem::replace(&mut deployed.current, version.clone()));
         let surplus = deployed.earlier.len().saturating_sub(VERSIONS_KEPT - 1);
-        let dropped: Vec<_> = deployed.earlier.drain(..surplus).map(|it| (it.package, it.version)).collect();
-        self.refer(package, name, number);
+        let dropped: Vec<_> = deployed.earlier.drain(..surplus).collect();
+        self.refer(name, &version);
         self.drop_change(name);
-        for (package, version) in dropped {
-            self.unrefer(package, name, version);
+        for version in &dropped {
+            self.unrefer(name, version);
         }
         Ok(())
     }
@@ -213,10 +213,11 @@ impl State {
         self.retired = self.retired.max(gone.parent());
         self.changes.remove(name);
         self.begun.forget(name);
+        self.cells.remove(name);
         self.forget_upgrades(name);
         self.release_slots(name);
         for version in gone.versions() {
-            self.unrefer(version.package, name, version.version);
+            self.unrefer(name, version);
         }
         Ok((Reply::Done, vec![EventKind::TopologyForgotten(name.clone())]))
     }

@@ -158,7 +158,8 @@ impl State {
         let assignment = upgrade.assignment.as_ref().ok_or_else(|| Refusal::Overtaken { name: name.clone() })?;
         self.fits_beside(&other, assignment)?;
         other.assignment = Some(Arc::new(assignment.clone()));
-        let (package, version) = (other.current.package, other.current.version);
+        let version = other.current.version;
+        self.refer(name, &other.current);
         let beside = StandbyVersion {
             stage: Stage::Prepare,
             since: self.revision,
@@ -168,7 +169,6 @@ impl State {
             other,
         };
         self.upgrades.beside.insert(name.clone(), beside);
-        self.refer(package, name, version);
         self.claim_slots(name);
         if let Some(deployed) = self.topologies.get_mut(name) {
             deployed.revision = self.revision;
@@ -310,11 +310,11 @@ impl State {
         deployed.born_after = old.born_after;
         let surplus = deployed.earlier.len().saturating_sub(VERSIONS_KEPT - 1);
         // The old version still refers to its own.
-        let dropped: Vec<_> = deployed.earlier.drain(..surplus).map(|it| (it.package, it.version)).collect();
+        let dropped: Vec<_> = deployed.earlier.drain(..surplus).collect();
         self.renumber(name, parent);
         self.begin_opening(name);
-        for (package, version) in dropped {
-            self.unrefer(package, name, version);
+        for version in &dropped {
+            self.unrefer(name, version);
         }
     }
 
@@ -390,10 +390,10 @@ impl State {
     /// Ends the version beside a topology.
     fn drop_beside(&mut self, name: &TopologyName) {
         let Some(beside) = self.upgrades.beside.remove(name) else { return };
-        let Version { package, version, .. } = beside.other.current;
+        let version = beside.other.current.version;
         let kept = self.topologies.get(name).is_some_and(|it| it.versions().any(|it| it.version == version));
         if !kept {
-            self.unrefer(package, name, version);
+            self.unrefer(name, &beside.other.current);
         }
         self.release_slots(name);
         self.claim_slots(name);

@@ -55,15 +55,24 @@ fn golden(file: &str, now: &str) -> String {
 
 #[test]
 fn there_is_a_sample_of_each_kind_of_command() {
-    let kinds: BTreeSet<_> = samples::all().iter().map(samples::kind).collect();
-    assert_eq!(kinds.len(), 28);
+    let kinds: BTreeSet<_> = samples::all().iter().chain(&samples::level_6()).map(samples::kind).collect();
+    assert_eq!(kinds.len(), 29);
 }
 
 #[test]
 fn commands_of_earlier_releases_are_read_and_written_as_they_were() {
-    let (envelopes, _) = history();
+    matches_golden("commands.txt", history().0);
+}
+
+#[test]
+fn commands_of_level_6_keep_their_encoding() {
+    let mut log = Log::new();
+    matches_golden("commands-6.txt", samples::level_6().into_iter().map(|command| log.envelope(command)).collect());
+}
+
+fn matches_golden(file: &str, envelopes: Vec<Envelope>) {
     let line = |it: &Envelope| format!("{} {}\n", samples::kind(&it.command), hex(&it.encode().unwrap()));
-    let golden = golden("commands.txt", &envelopes.iter().map(line).collect::<String>());
+    let golden = golden(file, &envelopes.iter().map(line).collect::<String>());
     assert_eq!(golden.lines().count(), envelopes.len());
     for (line, envelope) in golden.lines().zip(envelopes) {
         let (kind, bytes) = line.split_once(' ').unwrap();
@@ -91,6 +100,31 @@ fn states_of_earlier_releases_are_read_and_written_as_they_were() {
     let decoded = State::decode(&unhex(golden.trim()), Supported::newest()).unwrap();
     assert_eq!(decoded, state);
     assert_eq!(hex(&decoded.encode()), golden.trim());
+}
+
+#[test]
+fn a_snapshot_with_cells_keeps_its_encoding_and_is_refused_by_level_5() {
+    let mut log = crate::cells::running(6);
+    crate::cells::put(&mut log, "positions/words", b"value");
+    let bytes = unhex(golden("state-6.txt", &(hex(&log.state.encode()) + "\n")).trim());
+    assert_eq!(State::decode(&bytes, Supported::newest()).unwrap(), log.state);
+    assert_eq!(log.state.encode(), bytes);
+    let error = State::decode(&bytes, Supported::level(FeatureLevel::new(5))).unwrap_err();
+    assert_eq!(error.code(), codes::WRITTEN_BY_NEWER);
+}
+
+#[test]
+fn a_snapshot_of_an_earlier_release_gains_cells_and_keeps_its_content() {
+    let old = State::decode(&unhex(golden("state.txt", &(hex(&full().encode()) + "\n")).trim()), Supported::newest());
+    let old = old.unwrap();
+    let mut log = Log { revision: old.revision().get(), now: old.now().get(), requests: 1_000, state: old.clone() };
+    crate::cells::raise_level(&mut log);
+    let scope = crate::cells::scope(&log, "w2", "second");
+    log.done(crate::cells::swap(&scope, "key", 0, b"value"));
+    let new = State::decode(&log.state.encode(), Supported::newest()).unwrap();
+    assert_eq!(*new.cell(&scope, "key").unwrap().unwrap().value, *b"value");
+    assert_eq!((new.topologies(), new.workers(), new.blobs()), (old.topologies(), old.workers(), old.blobs()));
+    assert!(new.tokens().eq(old.tokens()));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod assign;
+mod attachments;
+mod cells;
 mod cluster;
 mod codec;
 mod common;

@@ -14,6 +14,9 @@ use super::settings::{Configured, Setting};
 
 const PREFIX: &str = "SQUALL_";
 
+/// The prefix of variables that topologies may read as secrets by default. They are never settings.
+pub const SECRET_PREFIX: &str = "SQUALL_SECRET_";
+
 /// Variables that clients and slots read, and no daemon.
 const ELSEWHERE: [&str; 8] = ["CONNECT", "TOKEN", "CA", "CERT", "KEY", "TIMEOUT", "OUTPUT", "SLOT"];
 
@@ -190,7 +193,7 @@ impl<C: Configured> Loading<C> {
         let origin = Origin::Variable(name.to_owned());
         if let Some(setting) = C::settings().iter().find(|setting| setting.variable() == name) {
             self.set(origin, setting.key, &Raw::Word(value.to_owned()));
-        } else if !ELSEWHERE.contains(&rest) {
+        } else if !ELSEWHERE.contains(&rest) && !name.starts_with(SECRET_PREFIX) {
             let variables: Vec<_> = C::settings().iter().map(Setting::<C>::variable).collect();
             let known = variables.iter().filter_map(|variable| variable.strip_prefix(PREFIX));
             if let Some(nearest) = nearest(rest, known) {

@@ -19,7 +19,7 @@ mod value;
 
 pub use error::{ConfigError, ConfigErrors};
 pub use host::{HostPort, NotAHostPort};
-pub use layers::{Effective, Layers, Origin, Shown, default_data_dir, load, variable};
+pub use layers::{Effective, Layers, Origin, SECRET_PREFIX, Shown, default_data_dir, load, variable};
 pub use parts::{Http, Log, LogFormat, LogLevel, Tls, TlsFiles, name_of};
 pub use raw::Raw;
 pub use render::{sample, section};

@@ -76,6 +76,16 @@ pub enum Violation {
         /// How many there may be.
         most: u32,
     },
+    /// An entry of a worker's secret allow-lists is malformed.
+    #[error("{key} lists {entry:?}; expected {expected}")]
+    SecretRule {
+        /// The setting.
+        key: &'static str,
+        /// The malformed entry.
+        entry: String,
+        /// The form that entries must have.
+        expected: &'static str,
+    },
     /// It forms a cluster that it isn't in.
     #[error("masters does not include this master's own address, {own}")]
     NotListed {
@@ -97,6 +107,7 @@ impl Violation {
             | Self::RepeatedMaster { .. }
             | Self::NoMasters
             | Self::TooManySlots { .. }
+            | Self::SecretRule { .. }
             | Self::NotListed { .. } => codes::CONFIG_BROKEN,
         }
     }
@@ -117,6 +128,7 @@ impl Violation {
             Self::RepeatedMaster { .. } => "list each master once",
             Self::NoMasters => "list at least one master, such as masters = [\"127.0.0.1:7400\"]",
             Self::TooManySlots { .. } => "lower slots.count; one slot can run many executors",
+            Self::SecretRule { .. } => "correct or remove the entry",
             Self::NotListed { .. } => {
                 "add the address to masters on every master, or set advertise to an address in the list"
             }

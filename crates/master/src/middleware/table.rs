@@ -91,6 +91,7 @@ pub(crate) const CALLS: &[Call] = &[
     Call { path: "/squall.v1.Blobs/Get", access: Access::Package, place: Place::Here, sends: Sends::One },
     one("/squall.v1.Blobs/List", Role::Read, Place::LeaderOrStale),
     many("/squall.v1.WorkerLink/Link", Access::Worker, Place::Leader),
+    Call { path: "/squall.internal.v1.Store/Access", access: Access::Worker, place: Place::Leader, sends: Sends::One },
     many("/squall.internal.v1.Raft/Messages", Access::Master, Place::Here),
     many("/squall.internal.v1.Raft/InstallSnapshot", Access::Master, Place::Here),
     many("/squall.internal.v1.Formation/Identify", Access::Master, Place::Always),

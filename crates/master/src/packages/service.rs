@@ -112,10 +112,10 @@ impl BlobsService {
     }
 }
 
-/// Whether a slot of a worker is to run this package.
+/// Returns `true` if one of the worker's slots needs this package or attachment.
 fn runs(state: &State, worker: &WorkerName, id: BlobId) -> bool {
     let mut versions = state.slots_on(worker).filter_map(|(slot, name)| state.version_in(slot, name));
-    versions.any(|version| version.current().package == Some(id))
+    versions.any(|it| it.current().package == Some(id) || it.shape().attachments().blobs().any(|blob| blob == id))
 }
 
 /// Nobody has it, as far as the cluster knows.

@@ -111,8 +111,10 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
             let how = UpgradeOptions::of(header.options.as_ref());
             let has_program = !header.package.is_empty();
             let (submit, _) = read::submit(header.clone())?;
-            // The package comes with the submit itself.
-            Ok(Some(Versioned::submitted(Submit { package: None, ..submit }, has_program, how)))
+            read::attachments(state, &submit.description)?;
+            // The package and attachments are not uploaded for a plan, so leave them out.
+            let description = read::checked(read::topology(&submit.description)?)?.describe().to_string().into();
+            Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, how)))
         }
         What::Rebalance(request) => {
             let how = rebalance::how(request.in_place);

@@ -57,8 +57,8 @@ impl WorkerLink for LinkService {
     }
 }
 
-/// Whether who calls may say that it is this worker: its certificate says who it is. A master carries streams of workers that it has let in.
-fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
+/// Checks that a caller with a worker's certificate uses that worker's name. A master may act for any worker.
+pub(super) fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
     match caller {
         Caller::Worker(name) if name != worker => {
             Err(Denied::NotA { who: caller.to_string(), needs: format!("worker {worker}") }.into())

@@ -10,6 +10,7 @@ mod members;
 pub(crate) mod read;
 mod rebalance;
 mod state_moves;
+pub(crate) mod store;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topologies;

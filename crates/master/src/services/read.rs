@@ -5,10 +5,10 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use squall_control::{Options, Rebalance, Submit};
+use squall_control::{Options, Rebalance, State, Submit, Supported};
 use squall_proto::v1;
 use squall_types::ComponentId;
-use squall_types::cluster::{BlobId, Revision, Role, TopologyName, TopologyVersion};
+use squall_types::cluster::{Attachments, BlobId, Revision, Role, TopologyName, TopologyVersion};
 use squall_types::codes;
 use squall_types::topology::{Checked, Topology};
 
@@ -73,6 +73,14 @@ pub(crate) fn submit(header: v1::SubmitHeader) -> Answer<(Submit, u64)> {
         options: placement(options)?,
     };
     Ok((submit, package_size))
+}
+
+/// Checks that a description's attachments are valid, and that all masters would retain them.
+pub(crate) fn attachments(state: &State, description: &str) -> Answer<()> {
+    if !Attachments::of(description).map_err(|error| Fault::field("description", error))?.is_empty() {
+        state.require_level(Supported::ATTACHMENTS)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn topology(description: &str) -> Answer<Topology> {

@@ -34,7 +34,7 @@ pub(crate) fn grown(state: &State, rebalance: &Rebalance) -> Answer<Option<Submi
     options.max_slots = rebalance.max_slots.or(options.max_slots).filter(|slots| *slots > 0);
     Ok(Some(Submit {
         name: rebalance.name.clone(),
-        description: read::checked(grown)?.describe().to_string().into(),
+        description: topology.shape().describe(&read::checked(grown)?).into(),
         package: current.package,
         config: current.config.clone(),
         options,

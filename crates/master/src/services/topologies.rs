@@ -12,9 +12,10 @@ use super::{dry_run, logs, read, rebalance, upgrade};
 use crate::convert;
 use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
+use crate::health::components;
 use crate::health_issues::recent;
 use crate::packages;
-use crate::soft_state::SlotReports;
+use crate::soft_state::View;
 
 /// Answers what operators ask about topologies.
 #[derive(Clone)]
@@ -104,6 +105,7 @@ impl Topologies for TopologiesService {
         let meta = read::meta(header.mutation.clone(), context)?;
         let how = upgrade::UpgradeOptions::of(header.options.as_ref());
         let (submit, size) = read::submit(header)?;
+        read::attachments(&self.0.read(), &submit.description)?;
         if let Some(id) = submit.package {
             let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
             packages::put_unless_there(&self.0, by, id, size, &mut parts).await?;
@@ -124,30 +126,34 @@ impl Topologies for TopologiesService {
         request: Request<v1::ListTopologiesRequest>,
     ) -> Result<Response<v1::ListTopologiesResponse>, Status> {
         let stale = read::context(&request)?.stale;
-        let reported = if stale {
-            SlotReports::default()
+        let view = if stale {
+            View::default()
         } else {
             self.0.barrier().await?;
-            self.0.leading()?.view().await?.reported
+            self.0.leading()?.view().await?
         };
         let now = self.0.cluster_time();
         let state = self.0.read();
-        let recent = recent(&state, now, None);
-        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &reported), &recent);
+        let recent = [recent(&state, now, None), components::concerns(&state, &view, None)].concat();
+        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &view.reported), &recent);
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
     }
 
     async fn get(&self, request: Request<v1::GetTopologyRequest>) -> Result<Response<v1::Topology>, Status> {
         let stale = read::context(&request)?.stale;
-        let reported = if stale { SlotReports::default() } else { self.0.leading()?.view().await?.reported };
+        let view = if stale { View::default() } else { self.0.leading()?.view().await? };
         let (name, now) = (request.into_inner().name, self.0.cluster_time());
-        let show = |topology: &Deployed| v1::Topology { stale, ..convert::topology(topology, &reported) };
+        let show = |topology: &Deployed| v1::Topology { stale, ..convert::topology(topology, &view.reported) };
         let mut answer = self.latest(&name, stale, show).await?;
         let beside = name.parse().ok().and_then(|name| self.0.read().beside(&name).cloned());
         answer.get_mut().moving = name.parse().is_ok_and(|name| convert::is_moving(&self.0.read(), &name));
-        answer.get_mut().beside = beside.map(|beside| convert::beside(&beside, &reported));
-        let recent = name.parse().ok().map(|name| recent(&self.0.read(), now, Some(&name))).unwrap_or_default();
+        answer.get_mut().beside = beside.map(|beside| convert::beside(&beside, &view.reported));
+        let concerns = |name| {
+            let state = self.0.read();
+            [recent(&state, now, Some(&name)), components::concerns(&state, &view, Some(&name))].concat()
+        };
+        let recent = name.parse().ok().map(concerns).unwrap_or_default();
         let topology = answer.get_mut();
         topology.summary = topology.summary.take().map(|summary| convert::judged(summary, &recent));
         topology.concerns.extend(recent);

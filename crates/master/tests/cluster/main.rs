@@ -9,6 +9,7 @@ mod clocks;
 mod events;
 mod packages;
 mod reborn;
+mod store;
 mod support;
 mod three;
 mod tls;

@@ -16,6 +16,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
+use crate::store::access;
 use crate::support::{Worker, config, header, hello, mutation, now, submission, within};
 
 /// An authority, and what it has made.
@@ -171,6 +172,28 @@ async fn a_worker_is_no_other_than_its_certificate_says_through_whichever_master
         let Err(status) = Worker::attach_over(channel.clone(), hello("w2")).await else { panic!("it is let in as w2") };
         assert_eq!(Failure::from_status(&status).unwrap().code.to_string(), "SQ6203");
         assert!(Worker::attach_over(channel, hello("w1")).await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn cells_are_served_through_any_master_but_only_to_the_worker_that_runs_the_topology() {
+    let pki = Pki::new();
+    let (nodes, _disks) = three(&pki).await;
+    for node in &nodes {
+        within(node.ready()).await;
+    }
+    let identities = ["squall:worker:w1", "squall:worker:w2", "squall:user:admin:ann"];
+    let [own, other, user] = identities.map(|identity| pki.client(identity));
+    let mut worker = Worker::attach_over(connect(&own, &nodes[0]).await.unwrap(), hello("w1")).await.unwrap();
+    let mut topologies = TopologiesClient::new(connect(&user, &nodes[0]).await.unwrap());
+    within(topologies.submit(submission(header("words", 1)))).await.unwrap();
+    worker.told(|desired| !desired.slots.is_empty()).await;
+    for node in &nodes {
+        assert!(access(connect(&own, node).await.unwrap(), "w1", None).await.is_ok());
+        for (client, name) in [(&other, "w1"), (&other, "w2"), (&user, "w1")] {
+            let refused = access(connect(client, node).await.unwrap(), name, None).await;
+            assert_eq!(refused, Err(squall_types::codes::ROLE_TOO_WEAK));
+        }
     }
 }
 

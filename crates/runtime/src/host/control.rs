@@ -9,6 +9,7 @@ use futures_util::future::OptionFuture;
 use squall_proto::internal::from_slot::Kind as Up;
 use squall_proto::internal::to_slot::Kind as Down;
 use squall_proto::{internal, slot};
+use squall_types::cluster::Attachments;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
@@ -19,6 +20,7 @@ use super::orders::Orders;
 use super::port::Port;
 use super::service::Attached;
 use super::stats;
+use super::store::{Call, Relay};
 use super::{Build, Ended, HostError};
 use crate::clock::Clock;
 use crate::transport::grpc::{Credential, Known, Security, fingerprint};
@@ -45,6 +47,10 @@ pub(super) struct Control<'a> {
     daemon: Option<Attached>,
     /// Whether the daemon that is attached has said hello.
     greeted: bool,
+    /// The protocol level of the daemon that last said hello.
+    daemon_level: u32,
+    relay: Relay,
+    attachments: PathBuf,
     orders: Option<Orders>,
     address: String,
     port: Option<Port>,
@@ -73,6 +79,7 @@ enum Event {
     Attached(Attached),
     Said(Option<Down>),
     Happened(Happened),
+    Call(Call),
     Signal,
     Beat,
 }
@@ -86,6 +93,9 @@ impl<'a> Control<'a> {
             attached,
             daemon: None,
             greeted: false,
+            daemon_level: 0,
+            relay: Relay::new(),
+            attachments: folder.join(Attachments::FOLDER),
             orders: None,
             address: String::new(),
             port: None,
@@ -130,6 +140,7 @@ impl<'a> Control<'a> {
             happened = self.controller.next() => Event::Happened(happened),
             Some(said) = said => Event::Said(said.ok().flatten().and_then(|message| message.kind)),
             _ = self.beats.tick() => Event::Beat,
+            Some(call) = self.relay.next() => Event::Call(call),
             _ = hangup.recv() => Event::Beat,
             _ = interrupt.recv() => Event::Beat,
         }
@@ -140,13 +151,22 @@ impl<'a> Control<'a> {
             Event::Attached(attached) => {
                 self.daemon = Some(attached);
                 self.greeted = false;
+                self.relay.disconnect();
             }
-            Event::Said(Some(Down::Hello(_))) => self.greet(),
+            Event::Said(Some(Down::Hello(hello))) => self.greet(hello.level),
+            Event::Said(Some(Down::Cell(response))) => self.relay.receive(response),
+            Event::Call(call) => {
+                let daemon = self.daemon.as_ref().filter(|_| self.greeted);
+                self.relay.send(call, daemon.map(|daemon| (&daemon.up, self.daemon_level)));
+            }
             Event::Said(Some(Down::Orders(orders))) => self.obey(orders).await?,
             Event::Said(Some(Down::MastersHeard(_))) => self.heard = Instant::now(),
             Event::Said(Some(Down::Stop(stop))) => return Ok(self.stop(Duration::from_millis(stop.drain_ms))),
             // It is gone, or speaks of what this build doesn't know: it will be back, or say the rest again.
-            Event::Said(None) => self.daemon = None,
+            Event::Said(None) => {
+                self.daemon = None;
+                self.relay.disconnect();
+            }
             Event::Happened(happened) => match self.controller.take(happened)? {
                 Some(Turn::Runs { acceptor, monitor }) => {
                     self.monitor = Some(monitor);
@@ -221,8 +241,8 @@ impl<'a> Control<'a> {
         homeless
     }
 
-    fn greet(&mut self) {
-        self.greeted = true;
+    fn greet(&mut self, level: u32) {
+        (self.greeted, self.daemon_level) = (true, level);
         let identity = self.orders.as_ref().map(|orders| orders.identity.clone());
         let credential = self.orders.as_ref().and_then(|orders| orders.credential.as_ref());
         let shown = credential.map(|it| fingerprint(&it.certificate).as_bytes().to_vec());
@@ -243,7 +263,11 @@ impl<'a> Control<'a> {
     }
 
     async fn begin(&mut self, orders: &Orders) -> Result<(), HostError> {
+        if let Some((name, _)) = orders.attachments.iter().find(|(name, _)| !self.attachments.join(name).is_file()) {
+            return Err(HostError::NoAttachment(name.to_owned()));
+        }
         let program = (self.build)(orders.topology.clone()).map_err(HostError::Misfit)?;
+        let program = program.with_store(self.relay.store());
         self.heard = Instant::now();
         let security = match orders.credential.clone() {
             Some(internal::Credential { certificate, key, authorities }) => {
@@ -302,7 +326,7 @@ impl<'a> Control<'a> {
     fn tell_stats(&mut self) {
         if let Some(monitor) = self.monitor.as_ref().filter(|_| self.greeted) {
             let traffic = self.controller.slot().map_or_else(Traffic::default, Slot::traffic);
-            let stats = stats::of(&monitor.totals(), traffic);
+            let stats = stats::of(&monitor.totals(), &monitor.statuses(), traffic);
             self.say(Up::Stats(stats));
         }
     }

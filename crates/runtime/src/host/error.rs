@@ -46,6 +46,9 @@ pub enum HostError {
         /// How long it was under way.
         held: Duration,
     },
+    /// The worker started the slot without one of the topology's attachments.
+    #[error("the worker did not provide the attachment {0:?}; upgrade the worker")]
+    NoAttachment(String),
     /// The topology isn't this program's.
     #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
@@ -65,6 +68,7 @@ impl HostError {
             Self::Folder { .. } | Self::Taken { .. } | Self::Forgotten | Self::Port(_) => codes::SLOT_FOLDER,
             Self::Stuck { .. } => codes::SLOT_STUCK,
             Self::Certificate(_) => codes::SLOT_CERTIFICATE,
+            Self::NoAttachment(_) => codes::PACKAGE_NOT_HAD,
             Self::Misfit(_) => codes::SLOT_MISFIT,
             Self::Start(error) => error.code(),
         }
@@ -84,6 +88,7 @@ impl HostError {
             Self::Certificate(_) => {
                 "remove the slot's file under keys in the worker's data directory, and kill the slot"
             }
+            Self::NoAttachment(_) => "run the same release on the workers as on the masters",
             Self::Misfit(_) => "submit the topology again, with the program that it is to run",
             Self::Start(error) => error.next_step(),
         }

@@ -12,6 +12,7 @@ mod orders;
 mod port;
 mod service;
 mod stats;
+mod store;
 #[cfg(test)]
 mod tests;
 

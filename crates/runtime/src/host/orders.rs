@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use squall_proto::internal;
-use squall_types::cluster::{ClusterId, Fingerprint, Revision, SlotId, SlotIncarnation, TopologyName};
+use squall_types::cluster::{Attachments, ClusterId, Fingerprint, Revision, SlotId, SlotIncarnation, TopologyName};
 use squall_types::topology::Topology;
 
 use super::Misfit;
@@ -18,6 +18,7 @@ pub(super) struct Orders {
     pub own: SlotId,
     pub incarnation: SlotIncarnation,
     pub topology: Topology,
+    pub attachments: Attachments,
     pub wanted: Wanted,
     pub listen: String,
     pub advertised_host: String,
@@ -77,6 +78,7 @@ impl TryFrom<internal::Orders> for Orders {
             incarnation: SlotIncarnation::new(identity.incarnation),
             identity,
             topology,
+            attachments: Attachments::of(&orders.description).map_err(|error| misfit("topology", &error))?,
             wanted: Wanted {
                 placement: placement.try_into().map_err(|error| misfit("placement", &error))?,
                 active: orders.active,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{
-    AssignmentVersion, BlobId, ClusterId, Epoch, ExecutorId, Fingerprint, Placement, Revision, SlotId, SlotIncarnation,
-    TopologyName, TopologyVersion,
+    AssignmentVersion, Attachments, BlobId, ClusterId, Epoch, ExecutorId, Fingerprint, Placement, Revision, SlotId,
+    SlotIncarnation, TopologyName, TopologyVersion,
 };
 
 /// Orders desired states by cluster epoch, then by log revision.
@@ -55,6 +55,12 @@ pub struct DesiredSlot {
     /// Its latest life, as masters know: the next is no earlier.
     #[serde(default)]
     pub latest: Option<SlotIncarnation>,
+    /// The files that the description lists, which must be downloaded before the process starts.
+    #[serde(default)]
+    pub attachments: Attachments,
+    /// Distinguishes the topology's cells from those of earlier topologies with the same name.
+    #[serde(default)]
+    pub store_id: u64,
 }
 
 /// A slot's part in an upgrade.
@@ -153,6 +159,11 @@ impl Program {
 }
 
 impl DesiredSlot {
+    /// Returns the package and the attachments.
+    pub fn blobs(&self) -> impl Iterator<Item = BlobId> {
+        self.program.package.into_iter().chain(self.attachments.blobs())
+    }
+
     /// The assignment that placed it.
     pub const fn assignment(&self) -> AssignmentVersion {
         self.placement.version
@@ -215,6 +226,8 @@ mod tests {
             isolated: None,
             upgrade: None,
             latest: None,
+            attachments: Attachments::default(),
+            store_id: 0,
         }
     }
 

@@ -312,7 +312,7 @@ impl Core {
 
     /// The packages that may be needed.
     pub fn packages(&self) -> BTreeSet<BlobId> {
-        let wanted = self.memory.wanted.values().filter_map(|wanted| wanted.program.package);
+        let wanted = self.memory.wanted.values().flat_map(DesiredSlot::blobs);
         let alive = self.slots.values().filter_map(|slot| match &slot.life {
             ProcessState::Alive(process) => process.identity.program.package,
             ProcessState::Unknown | ProcessState::Empty { .. } => None,

@@ -54,7 +54,8 @@ impl Core {
             Err(NotStarted::Package(_)) => {
                 let package = process.identity.program.package;
                 self.slot(number, now).life = ProcessState::Empty { not_before: now };
-                package.into_iter().for_each(|package| self.packages.lost(package));
+                let wanted = self.memory.wanted.get(&number).into_iter().flat_map(DesiredSlot::blobs);
+                package.into_iter().chain(wanted).for_each(|blob| self.packages.lost(blob));
             }
             Err(NotStarted::System(why)) => {
                 let slot = self.slot(number, now);
@@ -181,29 +182,30 @@ impl Core {
         };
         let (program, epoch, latest) = (wanted.program.clone(), self.memory.age.epoch, wanted.latest);
         let Some(package) = program.package else { return Vec::new() };
-        match self.packages.want(package, now) {
-            Wait::Fetch => vec![Effect::Fetch(package)],
-            Wait::Until(_) => Vec::new(),
-            Wait::No => {
-                let incarnation = self.memory.next_slot_incarnation(number, latest);
-                self.dirty = true;
-                let identity = Identity { cluster, epoch, incarnation, program };
-                let slot = self.slot(number, now);
-                slot.restarts = slot.restarts.saturating_add(1);
-                slot.no_room = None;
-                slot.life = ProcessState::Alive(Box::new(Process {
-                    identity,
-                    pid: None,
-                    phase: Phase::Started,
-                    since: now,
-                    heard: now,
-                    beat: None,
-                    ordered: false,
-                    told: None,
-                }));
-                vec![Effect::Start { number, incarnation, package }]
+        for blob in wanted.blobs() {
+            match self.packages.want(blob, now) {
+                Wait::Fetch => return vec![Effect::Fetch(blob)],
+                Wait::Until(_) => return Vec::new(),
+                Wait::No => {}
             }
         }
+        let incarnation = self.memory.next_slot_incarnation(number, latest);
+        self.dirty = true;
+        let identity = Identity { cluster, epoch, incarnation, program };
+        let slot = self.slot(number, now);
+        slot.restarts = slot.restarts.saturating_add(1);
+        slot.no_room = None;
+        slot.life = ProcessState::Alive(Box::new(Process {
+            identity,
+            pid: None,
+            phase: Phase::Started,
+            since: now,
+            heard: now,
+            beat: None,
+            ordered: false,
+            told: None,
+        }));
+        vec![Effect::Start { number, incarnation, package }]
     }
 }
 

@@ -78,9 +78,9 @@ impl Core {
     fn of_none(&self, number: u16, slot: &Slot, wanted: &DesiredSlot, wait: Option<Duration>, now: Duration) -> Report {
         let text = match wanted.program.package {
             None => "the topology was submitted without a program".to_owned(),
-            Some(package) => {
+            Some(_) => {
                 let failed = slot.failures.text(wait);
-                let lacks = self.packages.text(package).map(str::to_owned);
+                let lacks = wanted.blobs().find_map(|blob| self.packages.text(blob)).map(str::to_owned);
                 let alone = wanted.isolated.filter(|_| self.is_isolated(wanted, now)).map(|after| {
                     let code = codes::SLOT_ISOLATED;
                     format!(

@@ -16,8 +16,8 @@ use tonic::transport::Endpoint;
 
 /// How long a process may take to answer.
 const ANSWER: Duration = Duration::from_secs(3);
-/// Messages down that wait.
-const DOWN: usize = 16;
+/// The capacity of the queue to a slot.
+pub(super) const DOWN: usize = 32;
 
 /// A stream to a process that has said who it is.
 pub(super) struct Attached {
@@ -66,7 +66,7 @@ async fn greet(socket: UnixStream) -> Option<Attached> {
     let mut up = SlotClient::new(channel).attach(downward).await.ok()?.into_inner();
     match up.message().await.ok()??.kind? {
         from_slot::Kind::Hello(hello) => Some(Attached { down, up, hello }),
-        from_slot::Kind::Beat(_) | from_slot::Kind::Stats(_) => None,
+        from_slot::Kind::Beat(_) | from_slot::Kind::Stats(_) | from_slot::Kind::Cell(_) => None,
     }
 }
 

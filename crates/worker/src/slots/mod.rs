@@ -1,7 +1,11 @@
 //! Runs slot processes, with one supervisor task for each.
 
 mod attach;
+mod attachments;
+mod environment;
 mod process;
 mod supervisor;
 
-pub(crate) use supervisor::{Handle, SlotContext, adopt, refused, start};
+pub(crate) use attachments::linked_blobs;
+pub(crate) use environment::environment;
+pub(crate) use supervisor::{Handle, Launch, SlotContext, adopt, refused, start};

@@ -2,18 +2,23 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use squall_daemon::chain;
-use squall_proto::internal::{self, FromSlot, ToSlot, from_slot, to_slot};
+use squall_proto::internal::cell_response::Outcome;
+use squall_proto::internal::{self, CellRequest, CellResponse, FromSlot, ToSlot, from_slot, to_slot};
 use squall_proto::{slot, v1};
 use squall_types::cluster::{Fingerprint, SlotIncarnation, TopologyName, WorkerName};
 use squall_types::codes;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::attach::{AttachError, Attached, attach, attach_soon};
+use super::attach::{AttachError, Attached, DOWN, attach, attach_soon};
+use super::attachments;
 use super::process::{self, Adopted, Process, Start};
+use crate::cells::{Cells, Scope};
 use crate::core::{Event, Exit, Identity, NotStarted};
 use crate::keys::Keys;
 use crate::limits::Cgroups;
@@ -42,6 +47,7 @@ pub(crate) struct SlotContext {
     pub limits: Option<Cgroups>,
     pub worker: WorkerName,
     pub keys: Keys,
+    pub cells: Arc<Cells>,
     pub events: mpsc::Sender<Event>,
     /// Takes what slots have counted.
     pub stats: mpsc::Sender<v1::SlotStats>,
@@ -66,6 +72,8 @@ impl SlotContext {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct DesiredState {
     orders: Option<internal::Orders>,
+    /// The cells that the process may access. Unset until it has orders.
+    scope: Option<Scope>,
     /// It is to end; what is in flight has so long.
     stop: Option<Duration>,
     /// How often it was to be killed.
@@ -78,9 +86,9 @@ struct DesiredState {
 pub(crate) struct Handle(watch::Sender<DesiredState>);
 
 impl Handle {
-    /// What it has to run.
-    pub(crate) fn order(&self, orders: internal::Orders) {
-        self.0.send_modify(|desired| desired.orders = Some(orders));
+    /// Sets the process's orders, and the cells that it may access.
+    pub(crate) fn order(&self, orders: internal::Orders, scope: Scope) {
+        self.0.send_modify(|desired| (desired.orders, desired.scope) = (Some(orders), Some(scope)));
     }
 
     /// Asks it to end.
@@ -99,12 +107,19 @@ impl Handle {
     }
 }
 
-/// Starts a process in a slot and sees to it.
+/// The verified files that a new slot process needs.
+pub(crate) struct Launch {
+    pub topology: TopologyName,
+    pub program: PathBuf,
+    /// Names and cached paths.
+    pub attachments: Vec<(String, PathBuf)>,
+}
+
+/// Starts a process in a slot and supervises it.
 pub(crate) fn start(
     place: SlotContext,
     incarnation: SlotIncarnation,
-    program: PathBuf,
-    topology: TopologyName,
+    Launch { topology, program, attachments }: Launch,
 ) -> (Handle, impl Future<Output = ()>) {
     let (desired, wishes) = watch::channel(DesiredState::default());
     let work = async move {
@@ -113,7 +128,7 @@ pub(crate) fn start(
         let stderr = std::fs::metadata(folder.join(slot::STDERR)).map_or(0, |it| it.len());
         let start = Start { program, folder, topology, owner, user, environment };
         let starved = place.starved();
-        let started = Process::start(&start);
+        let started = attachments::link(&start.folder, &attachments).and_then(|()| Process::start(&start));
         let result = match &started {
             Ok(process) => {
                 place.limit(process.pid());
@@ -133,6 +148,7 @@ pub(crate) fn start(
                 sent: DesiredState::default(),
                 stderr,
                 misfit: None,
+                requests: JoinSet::new(),
             };
             supervisor.run().await;
         }
@@ -164,9 +180,20 @@ pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
             // They may have been others, or none, when it was started.
             place.limit(pid);
             let starved = place.starved();
-            Supervisor { starved, place, incarnation, process, attached, wishes, sent, stderr, misfit: None }
-                .run()
-                .await;
+            Supervisor {
+                starved,
+                place,
+                incarnation,
+                process,
+                attached,
+                wishes,
+                sent,
+                stderr,
+                misfit: None,
+                requests: JoinSet::new(),
+            }
+            .run()
+            .await;
         }
     };
     (Handle(desired), work)
@@ -242,6 +269,8 @@ struct Supervisor {
     stderr: u64,
     /// Why it can't be a slot here.
     misfit: Option<String>,
+    /// Cell requests in flight.
+    requests: JoinSet<CellResponse>,
 }
 
 enum SupervisorEvent {
@@ -251,6 +280,7 @@ enum SupervisorEvent {
     Alone,
     Attached(Box<Attached>),
     Message(Option<FromSlot>),
+    Responded(CellResponse),
 }
 
 impl Supervisor {
@@ -277,6 +307,10 @@ impl Supervisor {
                 SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Stats(stats)) })) => {
                     self.pass_on(stats);
                 }
+                SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Cell(request)) })) => {
+                    self.access_cell(request);
+                }
+                SupervisorEvent::Responded(response) => self.respond(response),
                 SupervisorEvent::Message(Some(_)) => {}
                 SupervisorEvent::Message(None) => self.attached = None,
             }
@@ -295,6 +329,7 @@ impl Supervisor {
             biased;
             how = self.process.ended() => SupervisorEvent::Ended(how),
             changed = self.wishes.changed() => if changed.is_ok() { SupervisorEvent::Wished } else { SupervisorEvent::Alone },
+            Some(Ok(response)) = self.requests.join_next() => SupervisorEvent::Responded(response),
             heard = heard => heard,
         }
     }
@@ -330,6 +365,33 @@ impl Supervisor {
         }
     }
 
+    /// Starts a cell request in the background. The scope comes from the worker, never from the process.
+    fn access_cell(&mut self, CellRequest { id, operation }: CellRequest) {
+        let scope = self.wishes.borrow().scope.clone();
+        // Requests that the slot has abandoned may still be running.
+        let has_capacity = self.requests.len() < 2 * slot::MAX_CELL_REQUESTS;
+        let error = match scope {
+            Some(scope) if has_capacity => {
+                let cells = self.place.cells.clone();
+                self.requests.spawn(async move {
+                    let result = cells.access(scope, operation.unwrap_or_default()).await;
+                    CellResponse { id, outcome: Some(result.map_or_else(Outcome::Error, Outcome::Result)) }
+                });
+                return;
+            }
+            Some(_) => "the slot has too many requests to the masters' store in flight",
+            None => "the slot cannot use the masters' store until it has an assignment",
+        };
+        self.respond(CellResponse { id, outcome: Some(Outcome::Error(error.to_owned())) });
+    }
+
+    /// Sends a response unless the process has stopped reading. Half of the queue is reserved for orders.
+    fn respond(&self, response: CellResponse) {
+        if let Some(attached) = self.attached.as_ref().filter(|it| it.down.capacity() > DOWN / 2) {
+            let _ = attached.down.try_send(ToSlot { kind: Some(to_slot::Kind::Cell(response)) });
+        }
+    }
+
     /// The next are as good: those that there is no room for are left out.
     fn pass_on(&self, stats: v1::SlotStats) {
         let (number, incarnation) = (self.place.number.into(), self.incarnation.get());
@@ -361,7 +423,7 @@ impl Supervisor {
                     match message.kind {
                         Some(from_slot::Kind::Beat(beat)) => said.push(beat),
                         Some(from_slot::Kind::Stats(stats)) => counted = Some(stats),
-                        Some(from_slot::Kind::Hello(_)) | None => {}
+                        Some(from_slot::Kind::Hello(_) | from_slot::Kind::Cell(_)) | None => {}
                     }
                 }
             };
@@ -388,7 +450,7 @@ mod tests {
 
     #[test]
     fn a_program_of_the_level_before_is_a_slot_but_not_where_slots_speak_tls() {
-        assert_eq!(slot::LEVEL, 3);
+        assert_eq!(slot::LEVEL, 4);
         assert_eq!([misfit(false, 1), misfit(false, 2), misfit(true, 2), misfit(true, 3)], [None, None, None, None]);
         assert!(misfit(true, 1).is_some_and(|why| why.starts_with("SQ8012")));
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use squall_daemon::config::{Configured as _, Effective, Origin};
 use squall_master::config::MasterConfig;
+use squall_worker::config::Secrets;
 use tokio::net::TcpSocket;
 
 use crate::error::CliError;
@@ -80,8 +81,13 @@ pub(super) fn plan((masters, workers): (u16, u16), data_dir: &Path, shared: &Sha
     let list = addresses.join(",");
     let mut plan = Vec::new();
     let of_workers = if shared.from == 0 { 0 } else { WORKERS };
+    // The cluster listens only on loopback, so its topologies may read the same secrets as a local run.
+    let Secrets { environment, folders } = Secrets::unrestricted();
+    let mut worker_flags = shared.workers.clone();
+    worker_flags.push(("--secrets-environment".to_owned(), environment.join(",")));
+    worker_flags.push(("--secrets-folders".to_owned(), folders.join(",")));
     for (role, count, from, told) in
-        [("master", masters, shared.from, &shared.masters), ("worker", workers, of_workers, &shared.workers)]
+        [("master", masters, shared.from, &shared.masters), ("worker", workers, of_workers, &worker_flags)]
     {
         for name in named(role, count) {
             let folder = data_dir.join(&name);

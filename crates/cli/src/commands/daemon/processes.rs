@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use rustix::process::{Pid, Signal};
+use squall_daemon::config::SECRET_PREFIX;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::task::JoinSet;
@@ -79,7 +80,8 @@ impl Start {
         let Self { role, name, data_dir, arguments } = self;
         let program = std::env::current_exe()
             .map_err(|source| CliError::System { what: "locate the running executable", source })?;
-        let settings = std::env::vars().filter(|(name, _)| name.starts_with("SQUALL_"));
+        let is_setting = |name: &str| name.starts_with("SQUALL_") && !name.starts_with(SECRET_PREFIX);
+        let settings = std::env::vars().filter(|(name, _)| is_setting(name));
         let mut command = Command::new(program);
         for (name, _) in settings {
             command.env_remove(name);

@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Command, FromArgMatches};
 use squall_daemon::config::{self, Configured as _, HostPort};
 use squall_master::config::MasterConfig;
 use squall_worker::Secured;
-use squall_worker::config::WorkerConfig;
+use squall_worker::config::{Secrets, WorkerConfig};
 
 use super::args::DaemonArgs;
 use super::plan::Shared;
@@ -90,6 +90,9 @@ async fn serve(
     let Some((master, ready)) = started else { return Ok(ExitCode::SUCCESS) };
     let ready = ready.reached_at(advertise.as_ref());
     let mut config = worker_config(&data_dir, master.address().into());
+    if listen.ip().is_loopback() {
+        config.secrets = Secrets::unrestricted();
+    }
     let secured = match &tls {
         None => Secured::plain(),
         Some(files) => {

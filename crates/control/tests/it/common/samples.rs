@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use squall_control::{
-    Advance, Assign, Assignment, Audit, Command, Line, LivenessChange, NewToken, Options, Rebalance, RecoveryKind,
-    RollbackReason, Submit, Target, TokenId, Unplaced, Upgrade, UpgradeStep, WorkerRecord,
+    Advance, Assign, Assignment, Audit, CellScope, Command, Line, LivenessChange, NewToken, Options, Rebalance,
+    RecoveryKind, RollbackReason, Submit, SwapCell, Target, TokenId, Unplaced, Upgrade, UpgradeStep, WorkerRecord,
 };
 use squall_types::ComponentId;
 use squall_types::cluster::{
@@ -45,6 +45,7 @@ pub fn kind(command: &Command) -> &'static str {
         Command::Upgrade(_) => "upgrade",
         Command::StepUpgrade { .. } => "step-upgrade",
         Command::RecordLives { .. } => "record-lives",
+        Command::SwapCell(_) => "swap-cell",
     }
 }
 
@@ -112,6 +113,14 @@ pub fn all() -> Vec<Command> {
     ];
     all.extend(upgrades());
     all
+}
+
+/// The samples of level 6, which have their own golden file.
+pub fn level_6() -> Vec<Command> {
+    let scope = CellScope { worker: worker("w1"), topology: name("words"), store_id: 3 };
+    let swap =
+        SwapCell { scope, key: "positions/words".to_owned(), expected: Revision::new(9), value: [0, 255].into() };
+    vec![Command::SwapCell(Box::new(swap))]
 }
 
 fn upgrades() -> [Command; 5] {

@@ -66,6 +66,7 @@ const KILL: &str = "/squall.v1.Topologies/Kill";
 const BACKUP: &str = "/squall.v1.Cluster/Backup";
 const LINK: &str = "/squall.v1.WorkerLink/Link";
 const PACKAGE: &str = "/squall.v1.Blobs/Get";
+const STORE: &str = "/squall.internal.v1.Store/Access";
 const SEED: &str = "/squall.internal.v1.Formation/Seed";
 const RAFT: &str = "/squall.internal.v1.Raft/Messages";
 
@@ -127,7 +128,7 @@ fn daemons_calls_are_for_the_certificates_of_such_daemons() {
     assert!(ask(LINK, None, Some(&master), STRICT).is_ok(), "masters carry workers' streams");
     assert_eq!(refused(ask(LINK, None, Some(&admin), STRICT)), "SQ6203");
     assert!(ask(PACKAGE, None, Some(&worker), STRICT).is_ok(), "which one, the service asks");
-    for call in CALLS.iter().filter(|call| ![LINK, PACKAGE].contains(&call.path)) {
+    for call in CALLS.iter().filter(|call| ![LINK, PACKAGE, STORE].contains(&call.path)) {
         assert_eq!(refused(ask(call.path, None, Some(&worker), STRICT)), "SQ6203", "{}", call.path);
     }
 }

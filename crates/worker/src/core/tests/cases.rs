@@ -38,6 +38,20 @@ fn from_a_masters_word_to_a_process_that_runs() {
 }
 
 #[test]
+fn a_process_starts_only_once_its_attachments_are_downloaded() {
+    let (mut core, mut desired) = (fresh(), desired(1, 5, &[(0, 1)]));
+    desired.slots.get_mut(&0).unwrap().attachments.insert("a.csv", package(2)).unwrap();
+    let fetched = |number, result| Event::Fetched { package: package(number), result };
+    assert_eq!(core.handle(ms(0), 0, Event::Desired(desired)), [Effect::Fetch(package(1))]);
+    assert_eq!(core.handle(ms(1), 0, fetched(1, Ok(()))), [Effect::Fetch(package(2))]);
+    assert_eq!(core.handle(ms(2), 0, fetched(2, Err("the disk is full".to_owned()))), []);
+    assert!(report(&core, 2).text.contains("the disk is full"));
+    assert_eq!(core.handle(ms(300), 0, Event::Tick), [Effect::Fetch(package(2))]);
+    assert!(matches!(core.handle(ms(301), 0, fetched(2, Ok(())))[..], [Effect::Start { .. }]));
+    assert_eq!(core.packages(), [package(1), package(2)].into());
+}
+
+#[test]
 fn the_same_word_again_does_nothing_and_another_placement_is_passed_on() {
     let mut core = running();
     core.take_dirty();

@@ -41,6 +41,8 @@ pub fn wanted(number: u8, active: bool) -> DesiredSlot {
         isolated: None,
         upgrade: None,
         latest: None,
+        attachments: squall_types::cluster::Attachments::default(),
+        store_id: 0,
         program: program(number),
         active,
         description: String::new(),

@@ -1,0 +1,167 @@
+//! Collects a topology's description, program and attachments, and uploads them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use squall_proto::v1::cluster_client::ClusterClient;
+use squall_proto::{Failure, v1};
+use squall_types::cluster::Attachments;
+use squall_types::{Retry, codes};
+
+use super::package::Package;
+use super::session::Session;
+use super::upload;
+use crate::error::CliError;
+
+/// The first feature level at which masters keep attachments. Older masters would drop them silently.
+const ATTACHMENTS_LEVEL: u64 = 6;
+
+/// The value of `--attach`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Attach {
+    /// The name by which the topology finds the file.
+    pub name: String,
+    /// The local file.
+    pub path: PathBuf,
+}
+
+impl Attach {
+    /// Parses `FILE` or `NAME=FILE`. A `=` after a `/` is part of the path.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let (name, path) = match text.split_once('=').filter(|(name, _)| !name.contains('/')) {
+            Some((name, path)) => (Some(name), path),
+            None => (Path::new(text).file_name().and_then(|name| name.to_str()), text),
+        };
+        let name = name.filter(|_| !path.is_empty()).ok_or("expected FILE or NAME=FILE")?;
+        Ok(Self { name: name.to_owned(), path: path.into() })
+    }
+}
+
+/// A topology that is ready to be submitted or planned.
+pub struct Submission {
+    description: String,
+    program: Option<Package>,
+    attachments: Attachments,
+    files: Vec<(String, Package)>,
+}
+
+impl Submission {
+    /// Creates a submission from a description, which must be a JSON object, and the program that runs it.
+    pub fn new(description: String, program: Option<Package>) -> Self {
+        // The masters report a list that is invalid.
+        let attachments = Attachments::of(&description).unwrap_or_default();
+        Self { description, program, attachments, files: Vec::new() }
+    }
+
+    /// Adds a file, which slots find with `squall::attachment(name)`.
+    ///
+    /// # Errors
+    /// Fails if the file is not a readable regular file, the name is invalid or taken, or there are too many files.
+    pub fn attach(&mut self, name: &str, path: &Path) -> Result<(), CliError> {
+        // The file is read twice, which a pipe does not allow.
+        if path.metadata().is_ok_and(|found| !found.is_file()) {
+            let source = io::Error::other("not a regular file");
+            return Err(CliError::File { what: "attach", path: path.to_owned(), source });
+        }
+        let file = Package::of(path)?;
+        let added = self.attachments.insert(name, file.id);
+        added.map_err(|source| CliError::Attachment { path: path.to_owned(), source })?;
+        self.files.push((name.to_owned(), file));
+        Ok(())
+    }
+
+    /// Returns `true` if the topology has a program, and can therefore run.
+    pub const fn has_program(&self) -> bool {
+        self.program.is_some()
+    }
+
+    /// Returns a request header with the description and package set.
+    pub fn header(&self) -> v1::SubmitHeader {
+        let description = match serde_json::from_str::<Value>(&self.description) {
+            Ok(mut description) if !self.files.is_empty() => {
+                self.attachments.add_to(&mut description);
+                description.to_string()
+            }
+            Ok(_) | Err(_) => self.description.clone(),
+        };
+        v1::SubmitHeader {
+            description,
+            package: self.program.as_ref().map(|package| package.id.to_string()).unwrap_or_default(),
+            package_size: self.program.as_ref().map_or(0, |package| package.size),
+            ..v1::SubmitHeader::default()
+        }
+    }
+
+    /// Checks that the cluster supports the submission.
+    ///
+    /// # Errors
+    /// Fails if there are attachments and some masters are too old to keep them.
+    pub async fn check_cluster(&self, session: &mut Session) -> Result<(), CliError> {
+        if self.attachments.is_empty() {
+            return Ok(());
+        }
+        let call = |link| async move { ClusterClient::new(link).status(v1::StatusRequest {}).await };
+        let level = session.client.look(call).await?.feature_level;
+        if level >= ATTACHMENTS_LEVEL {
+            return Ok(());
+        }
+        Err(CliError::Refused(Failure {
+            grpc: tonic::Code::FailedPrecondition,
+            code: codes::LEVEL_OUT_OF_REACH,
+            cause: format!(
+                "attachments require feature level {ATTACHMENTS_LEVEL}, but the cluster is at level {level}"
+            ),
+            next_step: "upgrade all masters; `squall -o wide masters` shows their levels".to_owned(),
+            retry: Retry::Later,
+            leader: None,
+        }))
+    }
+
+    /// Stores the program and the attachments on the masters.
+    ///
+    /// # Errors
+    /// Fails if [`check_cluster`](Self::check_cluster) or an upload fails.
+    pub async fn upload(&self, session: &mut Session) -> Result<(), CliError> {
+        self.check_cluster(session).await?;
+        if let Some(program) = &self.program {
+            upload::upload(session, program).await?;
+        }
+        for (name, file) in &self.files {
+            upload::upload_as(session, file, &format!("attachment {name}")).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attachment_is_named_after_its_file_by_default() {
+        for (text, name, path) in
+            [("data/a.csv", "a.csv", "data/a.csv"), ("b=x=y.csv", "b", "x=y.csv"), ("d/day=1/c", "c", "d/day=1/c")]
+        {
+            assert_eq!(Attach::parse(text), Ok(Attach { name: name.to_owned(), path: path.into() }));
+        }
+        for text in ["", "..", "a="] {
+            assert!(Attach::parse(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_valid_attachment_changes_the_description() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a");
+        std::fs::write(&file, "abc").unwrap();
+        let original = "{ \"name\": \"t\" }";
+        let mut submission = Submission::new(original.to_owned(), None);
+        assert!(matches!(submission.attach("../a", &file), Err(CliError::Attachment { .. })));
+        assert!(matches!(submission.attach("a", dir.path()), Err(CliError::File { what: "attach", .. })));
+        assert_eq!(submission.header().description, original);
+        submission.attach("a", &file).unwrap();
+        let listed = Attachments::of(&submission.header().description).unwrap();
+        assert_eq!(listed.iter().collect::<Vec<_>>(), [("a", Package::of(&file).unwrap().id)]);
+    }
+}

@@ -1,0 +1,140 @@
+//! Implements [`Store`] for a slot by relaying operations over the worker's stream.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use squall_proto::internal::cell_response::Outcome;
+use squall_proto::internal::{CellOperation, CellRequest, CellResponse, CellResult, CellSwap, FromSlot, from_slot};
+use squall_proto::slot;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
+
+/// An operation and the channel for its outcome. Dropping it fails the operation.
+pub(super) struct Call {
+    operation: CellOperation,
+    reply: oneshot::Sender<Outcome>,
+}
+
+/// Matches the worker's responses with the calls of components.
+pub(super) struct Relay {
+    calls: (mpsc::Sender<Call>, mpsc::Receiver<Call>),
+    pending: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    last_id: u64,
+}
+
+impl Relay {
+    pub(super) fn new() -> Self {
+        Self { calls: mpsc::channel(slot::MAX_CELL_REQUESTS), pending: BTreeMap::new(), last_id: 0 }
+    }
+
+    /// Returns the store that components use.
+    pub(super) fn store(&self) -> Arc<dyn Store> {
+        Arc::new(WorkerStore(self.calls.0.clone()))
+    }
+
+    /// Waits for the next call, or returns `None` at once if too many are in flight. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Call> {
+        self.pending.retain(|_, reply| !reply.is_closed());
+        if self.pending.len() < slot::MAX_CELL_REQUESTS { self.calls.1.recv().await } else { None }
+    }
+
+    /// Sends a call to the worker, given its stream and protocol level if it is connected.
+    pub(super) fn send(&mut self, Call { operation, reply }: Call, worker: Option<(&mpsc::Sender<FromSlot>, u32)>) {
+        let Some((stream, level)) = worker else { return };
+        if level < slot::CELLS_LEVEL {
+            let _ = reply.send(Outcome::Error("this worker cannot store source positions; upgrade it".to_owned()));
+            return;
+        }
+        self.last_id += 1;
+        let request = CellRequest { id: self.last_id, operation: Some(operation) };
+        if stream.try_send(FromSlot { kind: Some(from_slot::Kind::Cell(request)) }).is_ok() {
+            self.pending.insert(self.last_id, reply);
+        }
+    }
+
+    /// Completes the call that a response belongs to.
+    pub(super) fn receive(&mut self, response: CellResponse) {
+        if let (Some(reply), Some(outcome)) = (self.pending.remove(&response.id), response.outcome) {
+            // The caller may have timed out.
+            let _ = reply.send(outcome);
+        }
+    }
+
+    /// Fails the calls in flight, because their stream has ended.
+    pub(super) fn disconnect(&mut self) {
+        self.pending.clear();
+    }
+}
+
+struct WorkerStore(mpsc::Sender<Call>);
+
+impl WorkerStore {
+    async fn call(&self, key: &str, swap: Option<CellSwap>) -> Result<CellResult, StoreError> {
+        let (reply, outcome) = oneshot::channel();
+        // If this fails, it drops `reply`, which is reported below.
+        drop(self.0.send(Call { operation: CellOperation { key: key.to_owned(), swap }, reply }).await);
+        match outcome.await {
+            Ok(Outcome::Result(result)) => Ok(result),
+            Ok(Outcome::Error(message)) => Err(StoreError::unavailable(message)),
+            Err(_) => Err(StoreError::unavailable("cannot reach the masters' store: the worker is not connected")),
+        }
+    }
+}
+
+impl Store for WorkerStore {
+    fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
+        Box::pin(async move {
+            let CellResult { version, value } = self.call(key, None).await?;
+            Ok((version > 0).then(|| Cell::new(version, value)))
+        })
+    }
+
+    fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap> {
+        Box::pin(async move {
+            if value.len() > MAX_CELL_BYTES {
+                let size = value.len();
+                return Err(StoreError::permanent(format!("cell {key:?} has {size} bytes; the limit is 1 MiB")));
+            }
+            let version = self.call(key, Some(CellSwap { expected: expected.unwrap_or(0), value })).await?.version;
+            Ok(if version > 0 { Swap::Stored(version) } else { Swap::Conflict })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads a cell through a worker of this level, which calls `then` once it has the request.
+    async fn get(level: u32, then: impl FnOnce(&mut Relay)) -> Result<Option<Cell>, StoreError> {
+        let (mut relay, (stream, _received)) = (Relay::new(), mpsc::channel(1));
+        let store = relay.store();
+        let worker = async {
+            let call = relay.next().await.unwrap();
+            relay.send(call, Some((&stream, level)));
+            then(&mut relay);
+        };
+        tokio::join!(store.get("key"), worker).0
+    }
+
+    #[tokio::test]
+    async fn a_response_completes_only_its_own_call() {
+        let respond = |relay: &mut Relay| {
+            for (id, version) in [(9, 2), (1, 7)] {
+                let outcome = Some(Outcome::Result(CellResult { version, value: "x".into() }));
+                relay.receive(CellResponse { id, outcome });
+            }
+        };
+        assert_eq!(get(slot::LEVEL, respond).await.unwrap(), Some(Cell::new(7, "x".into())));
+    }
+
+    #[tokio::test]
+    async fn an_old_or_lost_worker_fails_the_call_until_it_is_replaced() {
+        let old = get(slot::CELLS_LEVEL - 1, |_| {}).await.unwrap_err();
+        assert!(old.to_string().contains("upgrade it") && !old.is_permanent(), "{old}");
+        let lost = get(slot::LEVEL, Relay::disconnect).await.unwrap_err();
+        assert!(lost.to_string().contains("not connected") && !lost.is_permanent(), "{lost}");
+    }
+}

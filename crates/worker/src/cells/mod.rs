@@ -1,0 +1,191 @@
+//! Forwards the cell operations of slots to the masters, and answers reads from a local copy while they are down.
+
+mod copies;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use squall_daemon::{Peers, chain};
+use squall_proto::Failure;
+use squall_proto::internal::store_client::StoreClient;
+use squall_proto::internal::{AccessRequest, CellOperation, CellResult};
+use squall_types::cluster::{TopologyName, WorkerName};
+use tonic::{Code, Status};
+
+use copies::Copies;
+
+/// Time allowed for one master, and for all of them. Slots give up after 10 s.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Identifies the cells that a slot may access.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Scope {
+    pub topology: TopologyName,
+    /// Distinguishes the topology from earlier ones of the same name.
+    pub store_id: u64,
+}
+
+/// A client of the masters' store.
+pub(crate) struct Cells {
+    worker: WorkerName,
+    peers: Peers,
+    /// Addresses in the order in which to try them.
+    masters: Mutex<Vec<String>>,
+    copies: Arc<Mutex<Copies>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum AccessError {
+    #[error("cannot reach the masters' store: {0}")]
+    Unavailable(String),
+    #[error("the masters' store refused the request: {0}")]
+    Refused(String),
+}
+
+impl From<Status> for AccessError {
+    fn from(status: Status) -> Self {
+        match (status.code(), Failure::from_status(&status)) {
+            (Code::Unimplemented, _) => Self::Refused("it requires feature level 6; upgrade all masters".to_owned()),
+            (Code::Unavailable, Some(failure)) => Self::Unavailable(format!("{}: {}", failure.code, failure.cause)),
+            (Code::Cancelled | Code::DeadlineExceeded, _) | (_, None) => Self::Unavailable(status.message().to_owned()),
+            (_, Some(failure)) => Self::Refused(format!("{}: {}; {}", failure.code, failure.cause, failure.next_step)),
+        }
+    }
+}
+
+impl Cells {
+    /// Creates a client that keeps its copies in `folder`.
+    pub(crate) fn new(worker: WorkerName, peers: Peers, folder: PathBuf) -> Self {
+        Self { worker, peers, masters: Mutex::default(), copies: Arc::new(Mutex::new(Copies::new(folder))) }
+    }
+
+    /// Replaces the list of masters.
+    pub(crate) fn set_masters(&self, masters: Vec<String>) {
+        *lock(&self.masters) = masters;
+    }
+
+    /// Performs an operation, or returns a message for the slot.
+    ///
+    /// If no master is available, a read returns the last value that this worker saw, and a swap fails.
+    pub(crate) async fn access(&self, scope: Scope, operation: CellOperation) -> Result<CellResult, String> {
+        let answer = tokio::time::timeout(TIMEOUT, self.ask_masters(&scope, &operation)).await;
+        let answer = answer.unwrap_or_else(|_| Err(AccessError::Unavailable("no master responded".to_owned())));
+        let copies = self.copies.clone();
+        let finished = tokio::task::spawn_blocking(move || with_copy(&lock(&copies), &scope, operation, answer));
+        finished.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    /// Deletes the copies of all other scopes.
+    pub(crate) fn retain(&self, scopes: &BTreeSet<Scope>) {
+        if let Err(error) = lock(&self.copies).retain(scopes) {
+            tracing::warn!(error = chain(&error), "cannot delete unused copies of cells");
+        }
+    }
+
+    async fn ask_masters(&self, scope: &Scope, operation: &CellOperation) -> Result<CellResult, AccessError> {
+        let masters = lock(&self.masters).clone();
+        let mut last = AccessError::Unavailable("no master is known".to_owned());
+        for master in masters {
+            let mut request = tonic::Request::new(AccessRequest {
+                worker: self.worker.to_string(),
+                topology: scope.topology.to_string(),
+                store_id: scope.store_id,
+                operation: Some(operation.clone()),
+            });
+            request.set_timeout(ATTEMPT_TIMEOUT);
+            match StoreClient::new(self.peers.channel(&master)).access(request).await.map_err(AccessError::from) {
+                Ok(response) => return Ok(response.into_inner()),
+                Err(error @ AccessError::Refused(_)) => return Err(error),
+                Err(error) => last = error,
+            }
+            // Later operations try this master last.
+            lock(&self.masters).sort_by_key(|address| *address == master);
+        }
+        Err(last)
+    }
+}
+
+/// Updates the local copy from the masters' answer, or answers a read from it if there was none.
+fn with_copy(
+    copies: &Copies,
+    scope: &Scope,
+    CellOperation { key, swap }: CellOperation,
+    answer: Result<CellResult, AccessError>,
+) -> Result<CellResult, AccessError> {
+    let cell = match (&answer, swap) {
+        (Err(AccessError::Unavailable(_)), None) => return copies.read(scope, &key).map_or(answer, Ok),
+        (Ok(result), None) => result.clone(),
+        (Ok(result), Some(swap)) if result.version > 0 => CellResult { version: result.version, value: swap.value },
+        (Ok(_) | Err(_), _) => return answer,
+    };
+    // The masters have the value, so a failure here only leaves the copy stale.
+    if let Err(error) = copies.write(scope, &key, &cell) {
+        tracing::warn!(error = chain(&error), topology = %scope.topology, "cannot update the local copy of a cell");
+    }
+    answer
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_proto::internal::CellSwap;
+
+    use super::*;
+
+    fn scope(store_id: u64) -> Scope {
+        Scope { topology: "t".parse().unwrap(), store_id }
+    }
+
+    fn cell(version: u64, value: &'static str) -> CellResult {
+        CellResult { version, value: value.into() }
+    }
+
+    fn get() -> CellOperation {
+        CellOperation { key: "../a/b".to_owned(), swap: None }
+    }
+
+    fn swap(value: &'static str) -> CellOperation {
+        CellOperation { swap: Some(CellSwap { expected: 1, value: value.into() }), ..get() }
+    }
+
+    fn offline(copies: &Copies, scope: &Scope, operation: CellOperation) -> Option<CellResult> {
+        with_copy(copies, scope, operation, Err(AccessError::Unavailable(String::new()))).ok()
+    }
+
+    #[test]
+    fn the_copy_serves_reads_only_while_masters_are_unavailable() {
+        let dir = tempfile::tempdir().unwrap();
+        let copies = Copies::new(dir.path().to_owned());
+        assert_eq!(offline(&copies, &scope(1), get()), None, "an unknown cell is not reported as absent");
+        with_copy(&copies, &scope(1), get(), Ok(cell(0, ""))).unwrap();
+        assert_eq!(offline(&copies, &scope(1), get()), Some(cell(0, "")));
+        with_copy(&copies, &scope(1), swap("stored"), Ok(cell(5, ""))).unwrap();
+        with_copy(&copies, &scope(1), swap("conflict"), Ok(cell(0, ""))).unwrap();
+        with_copy(&copies, &scope(1), get(), Ok(cell(4, "delayed"))).unwrap();
+        assert_eq!(offline(&copies, &scope(1), swap("offline")), None);
+        assert_eq!(offline(&copies, &scope(1), get()), Some(cell(5, "stored")));
+        assert_eq!(offline(&copies, &scope(2), get()), None, "a new topology of the same name starts empty");
+        assert!(with_copy(&copies, &scope(1), get(), Err(AccessError::Refused(String::new()))).is_err());
+    }
+
+    #[test]
+    fn corrupt_and_unused_copies_are_not_served() {
+        let dir = tempfile::tempdir().unwrap();
+        let copies = Copies::new(dir.path().to_owned());
+        for store_id in 1..=3 {
+            with_copy(&copies, &scope(store_id), get(), Ok(cell(5, "stored"))).unwrap();
+        }
+        copies.retain(&[scope(1), scope(2)].into()).unwrap();
+        let file = std::fs::read_dir(dir.path().join("t.2")).unwrap().next().unwrap().unwrap().path();
+        let bytes = std::fs::read(&file).unwrap();
+        std::fs::write(&file, &bytes[..bytes.len() - 1]).unwrap();
+        let served = [1, 2, 3].map(|store_id| offline(&copies, &scope(store_id), get()).is_some());
+        assert_eq!(served, [true, false, false]);
+    }
+}

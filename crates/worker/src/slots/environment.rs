@@ -1,0 +1,42 @@
+//! Builds a slot's environment from the worker's.
+
+use std::ffi::OsString;
+
+use squall_types::cluster::SecretPolicy;
+
+use crate::config::WorkerConfig;
+
+/// Returns the variables that a slot inherits, the secrets that it may read, and the secret policy.
+pub(crate) fn environment(
+    config: &WorkerConfig,
+    own: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Vec<(String, String)> {
+    let policy = config.secrets.policy();
+    let mut passed = Vec::new();
+    for (name, value) in own {
+        let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) else { continue };
+        if policy.allows_variable(&name) {
+            passed.push((SecretPolicy::slot_variable(&name), value.clone()));
+        }
+        if config.slots.environment.contains(&name) {
+            passed.push((name, value));
+        }
+    }
+    let json = serde_json::to_string(&policy).expect("the policy's paths are made from strings");
+    passed.push((SecretPolicy::VARIABLE.to_owned(), json));
+    passed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn by_default_only_prefixed_variables_are_secrets() {
+        let mut config = WorkerConfig::new("/data");
+        config.slots.environment = vec!["TZ".to_owned()];
+        let own = ["TZ", "SQUALL_SECRET_DB", "SQUALL_TOKEN", "HOME"].map(|name| (name.into(), "x".into()));
+        let names: Vec<_> = environment(&config, own).into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["TZ", &SecretPolicy::slot_variable("SQUALL_SECRET_DB"), SecretPolicy::VARIABLE]);
+    }
+}
