@@ -70,18 +70,10 @@ impl Watermarks {
 
     /// Combines the senders' states. Returns `None` while one has sent nothing.
     fn combined(&self) -> Option<Mark> {
-        let (mut minimum, mut idle) = (Timestamp::MAX, false);
-        for sender in &self.senders {
-            match (*sender)? {
-                Mark::Watermark(at) => minimum = minimum.min(at),
-                _ => idle = true,
-            }
-        }
-        let ended = self.forwarded == Some(FINISHED);
-        Some(if idle && minimum == Timestamp::MAX && !ended {
-            Mark::Idle(self.highest)
-        } else {
-            Mark::Watermark(minimum)
+        Some(match Mark::combine(self.senders.iter().copied())? {
+            Mark::Idle(_) if self.forwarded == Some(FINISHED) => FINISHED,
+            Mark::Idle(_) => Mark::Idle(self.highest),
+            active => active,
         })
     }
 }

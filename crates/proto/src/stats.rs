@@ -1,6 +1,6 @@
-//! Converts histograms to and from their wire form.
+//! Converts histograms and event times to and from their wire form.
 
-use squall_types::Spread;
+use squall_types::{Mark, Spread, Timestamp};
 
 use crate::v1;
 
@@ -19,6 +19,20 @@ impl From<&v1::Spread> for Spread {
             spread.put(u16::try_from(*size).unwrap_or(u16::MAX), *count);
         }
         spread
+    }
+}
+
+impl From<Mark> for v1::EventTime {
+    fn from(mark: Mark) -> Self {
+        Self { watermark: mark.watermark().map(Timestamp::micros), idle: matches!(mark, Mark::Idle(_)) }
+    }
+}
+
+impl v1::EventTime {
+    /// Returns the watermark or idle mark, or `None` if the message holds neither.
+    pub fn mark(&self) -> Option<Mark> {
+        let watermark = self.watermark.map(Timestamp::from_micros);
+        if self.idle { Some(Mark::Idle(watermark)) } else { watermark.map(Mark::Watermark) }
     }
 }
 

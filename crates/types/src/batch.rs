@@ -57,6 +57,19 @@ impl Mark {
         }
     }
 
+    /// Combines the event-time marks of several senders into the minimum over the active ones. If all unfinished
+    /// senders are idle, so is the result, at their highest watermark. Returns `None` if a sender has no mark.
+    pub fn combine(senders: impl IntoIterator<Item = Option<Self>>) -> Option<Self> {
+        let (mut minimum, mut idle) = (Timestamp::MAX, None);
+        for sender in senders {
+            match sender? {
+                Self::Watermark(at) => minimum = minimum.min(at),
+                other => idle = Some(other.after(idle)),
+            }
+        }
+        Some(idle.filter(|_| minimum == Timestamp::MAX).unwrap_or(Self::Watermark(minimum)))
+    }
+
     /// Combines an event-time mark with the same sender's previous one: the higher watermark and the later idleness.
     #[must_use]
     pub fn after(self, previous: Option<Self>) -> Self {

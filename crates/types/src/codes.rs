@@ -381,6 +381,12 @@ codes! {
     SLOT_UNREACHED = Code::new(8021);
     /// A process of an earlier life of the cluster runs on.
     SLOT_KEPT = Code::new(8022);
+    /// A spout task holds back event time while others advance.
+    WATERMARK_HELD = Code::new(8023);
+    /// A component reports a problem that it is retrying.
+    COMPONENT_PROBLEM = Code::new(8024);
+    /// A component reports a fatal error.
+    COMPONENT_FAILED = Code::new(8025);
 }
 
 #[cfg(test)]

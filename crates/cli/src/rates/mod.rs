@@ -5,7 +5,7 @@ mod history;
 use std::collections::BTreeMap;
 
 use squall_proto::v1;
-use squall_types::Spread;
+use squall_types::{Mark, Spread};
 
 pub use history::History;
 
@@ -69,6 +69,10 @@ pub struct Component {
     pub gauges: BTreeMap<String, i64>,
     /// The component's own: one slot's, if several say something.
     pub texts: BTreeMap<String, String>,
+    /// The watermark or idle mark in each slot.
+    pub marks: Vec<Option<Mark>>,
+    /// The most severe problem that a task reports.
+    pub problem: Option<v1::TaskProblem>,
 }
 
 /// Rows that wait.
@@ -201,6 +205,18 @@ impl Component {
         now.counters.iter().for_each(|(name, count)| *self.counters.entry(name.clone()).or_default() += count);
         now.gauges.iter().for_each(|(name, value)| *self.gauges.entry(name.clone()).or_default() += value);
         self.texts.extend(now.texts.clone());
+        self.marks.push(now.event_time.as_ref().and_then(v1::EventTime::mark));
+        self.problem = self.problem.iter().chain(&now.problem).min_by_key(|it| !it.fatal).cloned();
+    }
+
+    /// Returns the component's watermark or idle mark over all slots.
+    pub fn mark(&self) -> Option<Mark> {
+        Mark::combine(self.marks.iter().copied()).filter(|_| !self.marks.is_empty())
+    }
+
+    /// Returns a source's unread records or bytes.
+    pub fn lag(&self) -> Option<i64> {
+        self.gauges.get("lag").copied().filter(|_| self.is_spout)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
+pub(crate) mod components;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use squall_control::plan::WorkerStatus;
@@ -135,6 +137,7 @@ impl ClusterSnapshot<'_> {
         let mut concerns = self.of_masters();
         concerns.extend(self.of_workers());
         concerns.extend(self.of_slots());
+        concerns.extend(self.view.into_iter().flat_map(|view| components::concerns(self.state, view, None)));
         concerns.extend(self.of_tuples());
         concerns.extend(recent(self.state, self.now, None));
         concerns.extend(self.of_executors());

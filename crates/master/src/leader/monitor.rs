@@ -318,6 +318,7 @@ impl WorkerMonitor {
         let PlannerStatus { broken, stuck, .. } = self.planned.borrow().clone();
         let tickets = self.streams.iter().map(|(name, it)| (name.clone(), it.ticket.clone())).collect();
         let roots = self.stats.roots(Instant::now());
-        View { workers, reported, concerns, turned_away, tickets, roots, broken, stuck }
+        let components = self.stats.components(Instant::now());
+        View { workers, reported, concerns, turned_away, tickets, roots, components, broken, stuck }
     }
 }

@@ -8,7 +8,7 @@ use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use tokio::time::Instant;
 
 use crate::convert;
-use crate::soft_state::{Mark, Roots, SlotMetrics, SlotReports};
+use crate::soft_state::{ComponentReport, Mark, Roots, SlotMetrics, SlotReports};
 
 /// Slots speak once a second: what one said that has been silent for so long says nothing of now.
 const SILENT: Duration = Duration::from_secs(5);
@@ -57,6 +57,22 @@ impl Stats {
             *sum = Roots { ended: sum.ended + since.ended, failed: sum.failed + since.failed };
         }
         roots
+    }
+
+    /// Returns the recent reports of spouts, and of components that have a problem.
+    pub(super) fn components(&self, now: Instant) -> Vec<ComponentReport> {
+        let mut reports = Vec::new();
+        for (slot, heard) in self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT) {
+            let relevant = heard.stats.components.iter().filter(|it| it.problem.is_some() || !it.task_times.is_empty());
+            reports.extend(relevant.map(|it| ComponentReport {
+                slot: slot.clone(),
+                topology: heard.stats.topology.clone(),
+                component: it.component.clone(),
+                task_times: it.task_times.clone(),
+                problem: it.problem.clone(),
+            }));
+        }
+        reports
     }
 
     /// What these slots do now. Only they count: whatever else was heard is of a place that its topology has left.

@@ -10,7 +10,7 @@ use squall_types::nearest;
 
 use crate::convert;
 use crate::fault::{Answer, Fault};
-use crate::health::ClusterSnapshot;
+use crate::health::{ClusterSnapshot, components};
 use crate::leader::planner_input;
 use crate::soft_state::Flows;
 
@@ -48,6 +48,7 @@ pub(crate) fn why(
         (None, [id]) => lines.push(line(known, topology, *id)),
         _ => lines.extend(troubled(known, topology, &ids)),
     }
+    lines.extend(known.view.into_iter().flat_map(|view| components::explain(known.state, view, name)));
     lines.extend(flows.waits());
     let considered = explained.map(considered).unwrap_or_default();
     Ok(v1::WhyResponse { executors, lines, stale: known.stale, considered })

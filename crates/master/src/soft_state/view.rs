@@ -29,6 +29,16 @@ pub(crate) fn is_gone(seen: &WorkerView, slot: &SlotId) -> bool {
     !seen.standing.keeps() || seen.lost.contains(&slot.number) || seen.kept.contains(&slot.number)
 }
 
+/// The event times and the problem that a component has recently reported from one slot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ComponentReport {
+    pub slot: SlotId,
+    pub topology: String,
+    pub component: String,
+    pub task_times: Vec<v1::TaskTime>,
+    pub problem: Option<v1::TaskProblem>,
+}
+
 /// A snapshot of the leader's unreplicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct View {
@@ -43,6 +53,8 @@ pub(crate) struct View {
     pub tickets: BTreeMap<WorkerName, String>,
     /// Root tuple outcomes per topology, over about one second.
     pub roots: BTreeMap<String, Roots>,
+    /// The spouts, and the components that report a problem.
+    pub components: Vec<ComponentReport>,
     /// Rules that the last plan broke.
     pub broken: Vec<String>,
     /// Executors that should leave a worker which is being drained, and can't.

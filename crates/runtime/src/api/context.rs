@@ -241,6 +241,11 @@ macro_rules! common {
             self.metrics.task_gauge(name, self.info.task)
         }
 
+        /// Returns this task's part of a gauge. The component's value is the sum over its tasks.
+        pub fn summed_gauge(&self, name: &str) -> Gauge {
+            self.metrics.summed_gauge(name, self.info.task)
+        }
+
         /// Returns the component's histogram with this name, creating it if needed.
         pub fn histogram(&self, name: &str) -> Histogram {
             self.metrics.histogram(name)

@@ -5,12 +5,12 @@ use squall_proto::v1;
 use squall_types::Spread;
 
 use crate::Traffic;
-use crate::metrics::{ComponentSnapshot, Latency, Snapshot, UserSnapshot};
+use crate::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, UserSnapshot};
 
 /// A slot's figures. Which slot it is, its daemon knows.
-pub(super) fn of(snapshot: &Snapshot, traffic: Traffic) -> v1::SlotStats {
-    let here = snapshot.components.iter().filter(|component| !component.tasks.is_empty());
-    let components = here.map(|it| component(it, snapshot.at_ns)).collect();
+pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Traffic) -> v1::SlotStats {
+    let here = snapshot.components.iter().zip(statuses).filter(|(component, _)| !component.tasks.is_empty());
+    let components = here.map(|(it, status)| component(it, status, snapshot.at_ns)).collect();
     let Traffic { slots_lost, refused, .. } = traffic;
     fitting(v1::SlotStats { at_ns: snapshot.at_ns, components, slots_lost, refused, ..v1::SlotStats::default() })
 }
@@ -23,7 +23,7 @@ fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
     if stats.encoded_len() > LARGEST {
         for component in &mut stats.components {
             (component.counters, component.gauges) = Default::default();
-            (component.histograms, component.texts) = Default::default();
+            (component.histograms, component.texts, component.task_times) = Default::default();
         }
     }
     if stats.encoded_len() > LARGEST {
@@ -32,13 +32,25 @@ fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
     stats
 }
 
-fn component(it: &ComponentSnapshot, now_ns: u64) -> v1::ComponentStats {
+fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v1::ComponentStats {
     let (total, queues) = (&it.total, it.lanes.iter().filter(|lane| !lane.chained && !it.is_spout));
     let oldest = total.oldest_pending_ns.map_or(0, |since| now_ns.saturating_sub(since));
     let inputs = it.inputs.iter().map(|input| v1::InputStats {
         from: input.from.to_string(),
         stream: input.stream.to_string(),
         taken: input.taken,
+    });
+    let age_ms = |since_ns: u64| now_ns.saturating_sub(since_ns) / 1_000_000;
+    let task_times = status.task_times.iter().map(|(task, time)| v1::TaskTime {
+        task: task.get().into(),
+        event_time: time.mark.map(Into::into),
+        unchanged_ms: age_ms(time.changed_ns),
+        previous_ms: age_ms(time.previous_ns),
+    });
+    let problem = status.report.clone().map(|it| v1::TaskProblem {
+        task: it.task.get().into(),
+        fatal: it.fatal,
+        cause: it.cause,
     });
     let UserSnapshot { counters, gauges, spreads, texts, .. } = &it.user;
     v1::ComponentStats {
@@ -73,6 +85,9 @@ fn component(it: &ComponentSnapshot, now_ns: u64) -> v1::ComponentStats {
         gauges: gauges.clone().into_iter().collect(),
         histograms: spreads.iter().map(|(name, spread)| (name.clone(), v1::Spread::from(spread))).collect(),
         texts: texts.clone().into_iter().filter(|(name, _)| name != crate::FATAL_METRIC).collect(),
+        event_time: status.mark.map(Into::into),
+        task_times: task_times.collect(),
+        problem,
     }
 }
 

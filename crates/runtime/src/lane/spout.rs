@@ -139,7 +139,11 @@ impl Head for SpoutHead {
     }
 
     async fn work(lane: &mut Lane<Self>) -> bool {
+        let was_active = lane.head.active;
         lane.head.follow_phase(lane.control.phase());
+        if lane.head.active && !was_active {
+            lane.chain.nodes[0].metrics.event_times.activate(lane.head.cells.len(), lane.chain.now_ns());
+        }
         for task in lane.control.take_kills(|task| lane.head.cells.iter().any(|cell| cell.task() == task)) {
             let mut env = env(&mut lane.chain);
             lane.head.cells.iter_mut().filter(|cell| cell.task() == task).for_each(|cell| cell.kill(&mut env));
@@ -300,6 +304,7 @@ impl Lane<SpoutHead> {
     }
 
     async fn advance_watermark(&mut self, index: usize, mark: Mark) {
+        self.chain.nodes[0].metrics.event_times.advance(index, mark, self.chain.now_ns());
         if let Some(mark) = self.head.watermarks.advance(index, mark) {
             self.pass_mark(mark).await;
         }

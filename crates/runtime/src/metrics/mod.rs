@@ -3,6 +3,7 @@
 //! Counts are exact. Latencies are HDR histograms in nanoseconds with two significant digits. The clock is read once
 //! per *run*, an uninterrupted sequence of calls to a component.
 
+mod event_time;
 mod snapshot;
 mod user;
 
@@ -10,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use squall_types::Spread;
 
+pub(crate) use event_time::{ComponentStatus, EventTimes};
 pub use snapshot::{ComponentSnapshot, InputSnapshot, LaneSnapshot, LatencySnapshot, Snapshot, TaskSnapshot};
 pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserSnapshot};
 
@@ -112,6 +114,7 @@ pub struct TaskMetrics {
 #[derive(Debug, Default)]
 pub struct NodeMetrics {
     tasks: Mutex<Vec<TaskMetrics>>,
+    pub(crate) event_times: EventTimes,
     /// Rows received, by input.
     taken: Box<[std::sync::atomic::AtomicU64]>,
     blocked_ns: std::sync::atomic::AtomicU64,

@@ -45,6 +45,15 @@ pub struct Gauge {
 struct GaugeEntry {
     shared: Arc<AtomicI64>,
     tasks: BTreeMap<(u16, TaskId), Arc<AtomicI64>>,
+    /// Snapshots show the sum over the tasks instead of the value set last.
+    summed: bool,
+}
+
+impl GaugeEntry {
+    fn value(&self) -> i64 {
+        let sum = || self.tasks.values().map(|own| own.load(Relaxed)).fold(0, i64::saturating_add);
+        if self.summed { sum() } else { self.shared.load(Relaxed) }
+    }
 }
 
 impl Gauge {
@@ -179,6 +188,13 @@ impl UserMetrics {
         })
     }
 
+    /// Returns a task's part of a gauge that snapshots sum over all tasks.
+    pub(crate) fn summed_gauge(&self, name: &str, task: TaskId) -> Gauge {
+        let Gauge { own, .. } = self.task_gauge(name, task);
+        self.with(|r| r.gauges.entry(name.to_owned()).or_default().summed = true);
+        Gauge { shared: own.clone(), own }
+    }
+
     /// Withdraws the gauges and reports of a task that has left this lane, because its new slot reports them.
     pub(crate) fn retire(&self, task: TaskId) {
         self.health.retire(self.lane, task);
@@ -208,7 +224,7 @@ impl UserMetrics {
     pub fn snapshot(&self) -> UserSnapshot {
         self.with(|r| UserSnapshot {
             counters: r.counters.iter().map(|(name, counter)| (name.clone(), counter.get())).collect(),
-            gauges: r.gauges.iter().map(|(name, gauge)| (name.clone(), gauge.shared.load(Relaxed))).collect(),
+            gauges: r.gauges.iter().map(|(name, gauge)| (name.clone(), gauge.value())).collect(),
             histograms: r.histograms.iter().map(|(name, h)| (name.clone(), h.snapshot())).collect(),
             spreads: r.histograms.iter().map(|(name, h)| (name.clone(), h.spread())).collect(),
             texts: r
@@ -225,6 +241,17 @@ impl UserMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_summed_gauge_adds_the_tasks_that_are_still_here() {
+        let metrics = UserMetrics::default();
+        for task in 1..=3 {
+            metrics.summed_gauge("lag", TaskId::new(task)).set(i64::from(task) * 10);
+        }
+        assert_eq!(metrics.snapshot().gauges["lag"], 60);
+        metrics.retire(TaskId::new(2));
+        assert_eq!(metrics.snapshot().gauges["lag"], 40);
+    }
 
     #[test]
     fn a_text_is_what_was_set_last_cut_between_letters_and_shown_once_it_was_set() {

@@ -23,6 +23,15 @@ impl Deadlines {
                 code: None,
             })
         };
+        // Only masters use this deadline, but they cannot refuse to start.
+        for (index, component) in topology.components().iter().enumerate() {
+            topology.watermark_timeout(index).map_err(|what| StartError::Prepare {
+                component: component.id.clone(),
+                task: topology.tasks_of(index).iter().next().unwrap_or(TaskId::new(1)),
+                what,
+                code: None,
+            })?;
+        }
         let Self { prepare, cleanup } = Self::default();
         Ok(Self {
             prepare: read("squall.prepare_timeout", prepare)?,

@@ -156,6 +156,11 @@ impl Monitor {
     pub fn totals(&self) -> Snapshot {
         self.registry.totals()
     }
+
+    /// Returns each component's event time and health, in declaration order.
+    pub(crate) fn statuses(&self) -> Vec<crate::metrics::ComponentStatus> {
+        self.registry.statuses()
+    }
 }
 
 impl Slot {

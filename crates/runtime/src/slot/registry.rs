@@ -5,14 +5,15 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use squall_types::topology::{Checked, Execution, Input, Kind};
-use squall_types::{ComponentId, TaskId};
+use squall_types::{ComponentId, Mark, TaskId};
 
 use super::lanes::LocalLane;
 use super::program::Program;
 use crate::clock::Clock;
 use crate::inbox::{Inbox, Message, Rest};
 use crate::metrics::{
-    ComponentSnapshot, InputSnapshot, LaneSnapshot, NodeMetrics, Snapshot, TaskMetrics, TaskSnapshot, UserMetrics,
+    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, NodeMetrics, Snapshot, TaskMetrics, TaskSnapshot,
+    UserMetrics,
 };
 
 /// An inbox, whatever it carries.
@@ -242,6 +243,22 @@ impl Registry {
     /// The same, but for each task's own: copying their histograms is most of the work where there are many.
     pub fn totals(&self) -> Snapshot {
         self.read(|_| TaskMetrics::default())
+    }
+
+    /// Returns each component's event time and health, in declaration order.
+    pub(crate) fn statuses(&self) -> Vec<ComponentStatus> {
+        let status = |user: &UserMetrics| ComponentStatus { report: user.report(), ..ComponentStatus::default() };
+        let mut statuses: Vec<_> = self.user.iter().map(status).collect();
+        let mut marks = vec![Vec::new(); statuses.len()];
+        for node in self.lanes().iter().filter(|lane| !lane.is_over()).flat_map(|lane| &lane.nodes) {
+            let times = &node.metrics.event_times;
+            marks[node.component].push(times.get());
+            statuses[node.component].task_times.extend(node.tasks.iter().copied().zip(times.tasks()));
+        }
+        for (status, marks) in statuses.iter_mut().zip(marks).filter(|(_, marks)| !marks.is_empty()) {
+            status.mark = Mark::combine(marks);
+        }
+        statuses
     }
 
     fn read(&self, of_task: impl Fn(&TaskMetrics) -> TaskMetrics) -> Snapshot {

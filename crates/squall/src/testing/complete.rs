@@ -184,12 +184,20 @@ impl Completed {
         self.elapsed
     }
 
+    /// Returns the [fatal error](crate::HealthReporter::fatal) that ended the run early, with the component's name.
+    pub fn fatal(&self) -> Option<String> {
+        crate::command::fatal(&self.metrics)
+    }
+
     /// Asserts that every root was eventually acked.
     ///
     /// # Panics
-    /// Panics on the first root that was not acked.
+    /// Panics on a fatal error, or on the first root that was not acked.
     #[track_caller]
     pub fn assert_all_acked(&self) {
+        if let Some(fatal) = self.fatal() {
+            panic!("{fatal}");
+        }
         for (spout, roots) in &self.roots {
             if let Some(root) = roots.iter().find(|root| root.fate != RootOutcome::Acked) {
                 panic!("a root of {spout} wasn't acked: {root:?}");
@@ -198,7 +206,8 @@ impl Completed {
     }
 }
 
-/// Runs a topology in simulated time until every spout is done and every root is acked or failed.
+/// Runs a topology in simulated time until every spout is done and every root is acked or failed, or until a
+/// component reports a [fatal error](Completed::fatal).
 ///
 /// Spouts that are not mocked must be finite. See the [module documentation](crate::testing) for examples.
 ///
@@ -311,6 +320,7 @@ async fn run(
         tokio::select! {
             biased;
             () = killing => {}
+            () = slot.failed() => {}
             () = ending => {}
         }
     };

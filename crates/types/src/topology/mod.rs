@@ -4,6 +4,7 @@ mod advice;
 mod checked;
 mod defaults;
 mod describe;
+mod event_time;
 mod graph;
 mod keying;
 mod local;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use squall_proto::v1;
-use squall_types::Spread;
+use squall_types::{Mark, Spread, Timestamp};
 
 use crate::output::{Grouped, Micros, Table, View, slot};
 use crate::rates::{Component, Edge, Queue, Topology};
@@ -74,7 +74,12 @@ fn one(topology: &Topology, wide: bool) -> String {
         rounded(spouts().map(|it| it.failed).sum()),
     );
     text += &components(&topology.components, wide).text("no components");
+    text += &progress(&topology.components);
     text += &edges(&topology.edges).text("no edges");
+    for (it, problem) in topology.components.iter().filter_map(|it| Some((it, it.problem.as_ref()?))) {
+        let cause: String = problem.cause.chars().filter(|letter| !letter.is_control()).take(200).collect();
+        text += &format!("{}: {}: {cause}\n", it.id, if problem.fatal { "failed" } else { "problem" });
+    }
     for it in topology.components.iter().filter(|it| it.errors > 0) {
         let last: String = it.last_error.chars().filter(|letter| !letter.is_control()).take(200).collect();
         text += &format!("{}: {} errors and panics, most recent: {last}\n", it.id, Grouped(it.errors));
@@ -111,6 +116,33 @@ fn components(components: &[Component], wide: bool) -> Table {
     table
 }
 
+/// Renders the event time, lag and bad records of the components that have any.
+fn progress(components: &[Component]) -> String {
+    let mut table = Table::new(["COMPONENT", "WATERMARK", "IDLE", "LAG", "REJECTED", "SKIPPED", "LATE"]);
+    let mut is_empty = true;
+    for it in components {
+        let time = it.mark().and_then(Mark::watermark);
+        let idle = if time.is_some() && is_idle(it) { "yes" } else { "" };
+        let lag = it.lag().map(|lag| Grouped(u64::try_from(lag).unwrap_or(0)).to_string());
+        let count = |name: &str| it.counters.get(name).map(|count| Grouped(*count).to_string()).unwrap_or_default();
+        let mut cells = vec![time.map(watermark).unwrap_or_default(), idle.to_owned(), lag.unwrap_or_default()];
+        cells.extend(["rejected", "skipped", "late"].map(count));
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            table.row(std::iter::once(it.id.clone()).chain(cells));
+            is_empty = false;
+        }
+    }
+    if is_empty { String::new() } else { table.text("") }
+}
+
+fn watermark(at: Timestamp) -> String {
+    if at == Timestamp::MAX { "end".to_owned() } else { at.to_string() }
+}
+
+fn is_idle(component: &Component) -> bool {
+    matches!(component.mark(), Some(Mark::Idle(_)))
+}
+
 fn edges(edges: &[Edge]) -> Table {
     let mut table = Table::new(["EDGE", "ROWS/S", "QUEUE", "SENDERS WAITING"]);
     for it in edges {
@@ -132,6 +164,8 @@ fn queue(queue: &Queue) -> Value {
 
 fn topology(it: &Topology) -> Value {
     let component = |it: &Component| {
+        let count = |name: &str| it.counters.get(name).copied().unwrap_or(0);
+        let problem = it.problem.as_ref().map(|it| json!({ "task": it.task, "fatal": it.fatal, "cause": it.cause }));
         json!({
             "component": it.id, "is_spout": it.is_spout, "tasks": it.tasks,
             "executed_per_s": it.executed, "emitted_per_s": it.emitted, "acked_per_s": it.acked, "failed_per_s": it.failed,
@@ -139,6 +173,8 @@ fn topology(it: &Topology) -> Value {
             "execute_ns": spread(&it.execute), "process_ns": spread(&it.process), "complete_ns": spread(&it.complete),
             "pending": it.pending, "oldest_pending_ms": it.oldest_ms, "errors": it.errors, "last_error": it.last_error,
             "counters": it.counters, "gauges": it.gauges, "texts": it.texts,
+            "watermark": it.mark().and_then(Mark::watermark).map(watermark), "idle": is_idle(it), "lag": it.lag(),
+            "rejected": count("rejected"), "skipped": count("skipped"), "late": count("late"), "problem": problem,
         })
     };
     let edge = |it: &Edge| json!({ "from": it.from, "stream": it.stream, "to": it.to, "rows_per_s": it.rows, "queue": queue(&it.queue) });
