@@ -135,6 +135,9 @@ impl<H: Head> Lane<H> {
             if self.is_stopping() || self.transfer.is_cancelled() || self.release().await {
                 break;
             }
+            if let Some(mark) = self.transfer.take_deferred() {
+                self.pass_mark(mark).await;
+            }
             self.chain.follow_kills(&self.control);
             let busy = H::work(&mut self).await;
             self.tick().await;
@@ -339,8 +342,7 @@ impl<H: Head> Lane<H> {
         !self.is_stopping()
     }
 
-    /// Fires the timers that are due between two batches, for at most [`SLOW_BATCH_NS`] per domain so that rows still
-    /// flow. Returns `true` if any fired.
+    /// Fires the timers that have become due between two batches. Returns `true` if any fired.
     async fn fire_due_timers(&mut self) -> bool {
         let mut fired = false;
         for domain in [TimeDomain::Event, TimeDomain::Processing] {
@@ -389,11 +391,23 @@ impl<H: Head> Lane<H> {
 
     /// Delivers a mark to every node, parents first, and forwards it behind their output.
     pub(super) async fn pass_mark(&mut self, mark: Mark) {
+        let is_event_time = matches!(mark, Mark::Watermark(_) | Mark::Idle(_));
+        if is_event_time {
+            // A command to defer watermarks may have arrived during the batch.
+            self.service(0);
+            if self.transfer.defer(mark) {
+                return;
+            }
+        }
         for node in 0..self.chain.nodes.len() {
             if !self.flush_node(node).await {
                 return;
             }
-            if let Some(to) = self.chain.mark_for(node, mark).watermark()
+            let received = self.chain.mark_for(node, mark);
+            if is_event_time {
+                self.chain.nodes[node].metrics.event_times.set(received);
+            }
+            if let Some(to) = received.watermark()
                 && !self.deliver_watermark(node, to).await
             {
                 return;

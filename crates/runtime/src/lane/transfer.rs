@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use squall_engine::state::{StateError, StateStore};
 use squall_types::cluster::AssignmentVersion;
-use squall_types::{Code, KeyGroup, TaskId};
+use squall_types::{Code, KeyGroup, Mark, TaskId};
 
 use super::chain::Chain;
 use super::mailbox::{LaneCommand, LaneEvent, Mailbox, SnapshotRequest};
@@ -47,12 +47,37 @@ pub struct Transfer {
     tokens_by_ns: Option<u64>,
     verification: Option<Verification>,
     cancelled: bool,
+    /// Tasks are about to leave. A sender that has already switched sends their rows to the new location, but still
+    /// sends its watermarks here, where they would fire timers before those rows are counted.
+    defers: bool,
+    /// The latest watermark or idle mark that was deferred.
+    deferred: Option<Mark>,
 }
 
 impl Transfer {
     /// Creates the transfer state of a lane in which the tasks in `waiting` expect state.
     pub fn new(mailbox: Arc<Mailbox>, waiting: BTreeSet<TaskId>) -> Self {
-        Self { mailbox, waiting, leaving: BTreeSet::new(), tokens_by_ns: None, verification: None, cancelled: false }
+        Self {
+            mailbox,
+            waiting,
+            leaving: BTreeSet::new(),
+            tokens_by_ns: None,
+            verification: None,
+            cancelled: false,
+            defers: false,
+            deferred: None,
+        }
+    }
+
+    /// Returns `true` and keeps an event-time mark if it must wait until tasks have left.
+    pub fn defer(&mut self, mark: Mark) -> bool {
+        self.deferred = self.defers.then_some(mark);
+        self.defers
+    }
+
+    /// Takes the deferred mark once it no longer has to wait.
+    pub fn take_deferred(&mut self) -> Option<Mark> {
+        self.deferred.take_if(|_| !self.defers)
     }
 
     /// Returns `true` while an incoming task waits for its state.
@@ -99,6 +124,7 @@ impl Transfer {
                 let groups = tasks.into_iter().flat_map(groups).collect();
                 self.verification = Some(Verification { version, groups, next_ns: 0 });
             }
+            LaneCommand::DeferWatermarks(defers) => self.defers = defers,
             LaneCommand::Release(tasks) => {
                 self.leaving.extend(tasks);
                 self.tokens_by_ns = Some(chain.now_ns().saturating_add(TOKENS_NS));
@@ -158,7 +184,7 @@ impl Transfer {
         if !quiesce(&self.leaving) || self.tokens_by_ns.is_some() && chain.keeps(&self.leaving) {
             return None;
         }
-        self.tokens_by_ns = None;
+        (self.tokens_by_ns, self.defers) = (None, false);
         Some(std::mem::take(&mut self.leaving))
     }
 
