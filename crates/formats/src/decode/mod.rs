@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, mem};
 
-use squall::{Timestamp, Value};
+use squall::{RecordBatch, Timestamp, Value};
 
 use self::csv::{Header, Splitter};
 use self::plan::Plan;
@@ -55,6 +55,22 @@ pub trait Output {
     fn skipped(&mut self, time: Option<Timestamp>);
     /// Receives a bad record.
     fn rejected(&mut self, record: &[u8], position: String, reason: String);
+}
+
+impl Output for RecordBatch {
+    #[inline]
+    fn row(&mut self, values: impl Iterator<Item = Value>) {
+        self.push(values);
+    }
+
+    #[inline]
+    fn skipped(&mut self, time: Option<Timestamp>) {
+        self.skip(time);
+    }
+
+    fn rejected(&mut self, record: &[u8], position: String, reason: String) {
+        self.reject(record, position, reason);
+    }
 }
 
 /// Decodes records into rows. Clones are cheap, and each thread uses its own.

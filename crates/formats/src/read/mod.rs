@@ -51,6 +51,11 @@ impl Chunk {
         self.end
     }
 
+    /// Returns the number of records, including blank ones.
+    pub fn records(&self) -> usize {
+        self.records.len()
+    }
+
     /// Estimates the bytes that the chunk and its decoded rows occupy.
     pub fn memory(&self) -> usize {
         self.buffer.capacity() + self.records.len() * (size_of::<Record>() + self.width * size_of::<Value>())

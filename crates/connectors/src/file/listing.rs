@@ -1,0 +1,61 @@
+//! Lists the files that a source's `path` names.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use glob::{MatchOptions, Pattern};
+
+pub(super) fn is_pattern(path: &str) -> bool {
+    path.contains(['*', '?', '['])
+}
+
+/// Returns the matching files in name order. Wildcards do not match names that start with a dot.
+pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
+    let pattern = match fs::metadata(path) {
+        Ok(found) if found.is_file() => return Ok(vec![path.to_owned()]),
+        Ok(found) if found.is_dir() => format!("{}/*", Pattern::escape(path.trim_end_matches('/'))),
+        Ok(_) => return Err(format!("{path} is not a regular file; to read a pipe, use `type = \"stdin\"`")),
+        Err(_) if is_pattern(path) => path.to_owned(),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(format!("cannot read {path}: {error}")),
+    };
+    // `require_literal_leading_dot` makes the iterator panic on names that are not UTF-8, so it is applied afterwards.
+    let visible = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
+    let invalid = |error| format!("{path} does not exist and is not a valid pattern: {error}");
+    let matcher = Pattern::new(&normalize(&pattern)).map_err(invalid)?;
+    let mut files = Vec::new();
+    for found in glob::glob(&pattern).map_err(invalid)? {
+        let found = found.map_err(|error| format!("cannot list {}: {}", error.path().display(), error.error()))?;
+        let name = found.to_string_lossy();
+        let is_hidden = matcher.matches(&normalize(&name)) && !matcher.matches_with(&normalize(&name), visible);
+        if found.is_file() && !is_hidden {
+            let name = found.to_str().ok_or_else(|| format!("the file name {name:?} is not UTF-8; rename it"))?;
+            files.push(name.to_owned());
+        }
+    }
+    files.sort_unstable();
+    files.dedup();
+    Ok(files)
+}
+
+/// Removes `.` components and repeated slashes.
+fn normalize(path: &str) -> String {
+    let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    parts.join("/")
+}
+
+/// Explains that `path` names no file, and suggests a similar name.
+pub(super) fn no_match(path: &str) -> String {
+    let place = match std::env::current_dir() {
+        Ok(folder) if Path::new(path).is_relative() => format!(" in {}", folder.display()),
+        _ => String::new(),
+    };
+    let entries = fs::read_dir(super::identity::parent(Path::new(path))).into_iter().flatten().flatten();
+    let names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).take(10_000).collect();
+    let name = path.rsplit('/').next().unwrap_or(path);
+    match squall_types::nearest(name, names.iter().map(String::as_str)).filter(|similar| *similar != name) {
+        Some(similar) => format!("no file matches {path}{place}; did you mean {similar:?}?"),
+        None => format!("no file matches {path}{place}; check `path`"),
+    }
+}

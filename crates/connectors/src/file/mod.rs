@@ -1,0 +1,25 @@
+//! Reads and writes local files.
+//!
+//! The source has one thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
+//! Each path is a split.
+
+pub(crate) mod feed;
+mod folder;
+mod identity;
+mod listing;
+mod output;
+mod reading;
+mod single;
+mod sink;
+mod source;
+mod tail;
+
+pub use sink::{FileSinkOptions, IfExists};
+pub use source::FileSourceOptions;
+use squall_formats::FormatError;
+
+use crate::registry::OptionError;
+
+pub(crate) fn option_error(error: FormatError) -> OptionError {
+    OptionError::new(error.key, error.message)
+}

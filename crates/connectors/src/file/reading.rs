@@ -1,0 +1,202 @@
+//! The thread of a file source task. It lists files and decides which one to read next.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use squall::{HealthReporter, RecordBatch, SplitHandle, SpoutWaker};
+
+use super::feed::{Event, Sender};
+use super::identity::Position;
+use super::listing;
+use super::tail::{Outcome, Shared, Tail};
+
+const MAX_OPEN_FILES: usize = 128;
+const POLL: Duration = Duration::from_millis(50);
+const RELIST: Duration = Duration::from_millis(500);
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(super) enum Command {
+    /// Splits that were assigned together.
+    Assign(Vec<(SplitHandle, String, Position)>),
+    Pause(SplitHandle, bool),
+}
+
+/// The latest list of files, or `None` before the first.
+pub(super) type Listing = Arc<Mutex<Option<Vec<String>>>>;
+
+struct Split {
+    handle: SplitHandle,
+    tail: Tail,
+    /// The last position that was sent to the task.
+    sent: Position,
+    paused: bool,
+    caught_up: bool,
+    finished: bool,
+    /// The last error and the time of the next attempt.
+    failure: Option<(String, Instant)>,
+}
+
+/// The thread must stop, because the task has closed or a fatal error was reported.
+struct Stop;
+
+pub(super) struct Reading {
+    pub path: String,
+    pub shared: Shared,
+    pub sender: Sender<Position>,
+    pub commands: Receiver<Command>,
+    pub listing: Listing,
+    pub health: HealthReporter,
+    pub waker: SpoutWaker,
+}
+
+impl Reading {
+    pub fn run(mut self) {
+        let Err(Stop) = self.serve();
+    }
+
+    fn serve(&mut self) -> Result<std::convert::Infallible, Stop> {
+        let mut splits = Vec::new();
+        let (mut listing_problem, mut listed) = (self.list()?, Instant::now());
+        let (mut reported, mut wait) = (None, Duration::ZERO);
+        loop {
+            self.receive(&mut splits, wait)?;
+            // Checking many files takes time, so they are checked less often.
+            let slack = Duration::from_micros(200) * splits.len() as u32;
+            if self.shared.follow && listed.elapsed() >= RELIST + slack {
+                (listing_problem, listed) = (self.list()?, Instant::now());
+            }
+            let mut busy = false;
+            for index in 0..splits.len() {
+                busy |= self.step(&mut splits, index)?;
+                // A bounded read stays with the first file that is not paused. Followed files take turns.
+                if busy && !self.shared.follow {
+                    break;
+                }
+            }
+            wait = if busy { Duration::ZERO } else { POLL + slack };
+            let problem = splits.iter().find_map(|it| Some(&it.failure.as_ref()?.0)).or(listing_problem.as_ref());
+            if problem != reported.as_ref() {
+                match problem {
+                    Some(problem) => self.health.problem(problem),
+                    None => self.health.clear(),
+                }
+                reported = problem.cloned();
+            }
+        }
+    }
+
+    fn send(&self, event: Event<Position>) -> Result<(), Stop> {
+        if self.sender.send(event) { Ok(()) } else { Err(Stop) }
+    }
+
+    /// Publishes the list of files. Returns the problem of a following source that has nothing to read.
+    fn list(&self) -> Result<Option<String>, Stop> {
+        let found = listing::list(&self.path);
+        let mut listing = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        let problem = match found {
+            Ok(files) if !files.is_empty() => {
+                *listing = Some(files);
+                self.waker.wake();
+                return Ok(None);
+            }
+            // Files may be absent for a moment during rotation.
+            Ok(_) if listing.is_some() => return Ok(None),
+            Ok(_) => listing::no_match(&self.path),
+            Err(problem) => problem,
+        };
+        if self.shared.follow {
+            return Ok(Some(problem));
+        }
+        self.health.fatal(&problem);
+        Err(Stop)
+    }
+
+    /// Applies all pending commands, and waits at most `wait` for the first.
+    fn receive(&self, splits: &mut Vec<Split>, mut wait: Duration) -> Result<(), Stop> {
+        loop {
+            let command = if wait.is_zero() && self.commands.is_empty() {
+                return Ok(());
+            } else {
+                self.commands.recv_timeout(std::mem::take(&mut wait))
+            };
+            match command {
+                Ok(Command::Assign(assigned)) => {
+                    for (handle, path, sent) in assigned {
+                        let tail = Tail::new(path, sent);
+                        self.send(Event::Progress(handle, sent.size, tail.length))?;
+                        let (paused, caught_up, finished) = (false, false, false);
+                        splits.push(Split { handle, tail, sent, paused, caught_up, finished, failure: None });
+                    }
+                }
+                Ok(Command::Pause(handle, paused)) => {
+                    splits.iter_mut().filter(|it| it.handle == handle).for_each(|it| it.paused = paused);
+                }
+                Err(RecvTimeoutError::Timeout) => return Ok(()),
+                Err(RecvTimeoutError::Disconnected) => return Err(Stop),
+            }
+        }
+    }
+
+    /// Gives one split a turn. Returns `true` if it may have more to read at once.
+    fn step(&mut self, splits: &mut [Split], index: usize) -> Result<bool, Stop> {
+        let split = &splits[index];
+        let is_waiting = split.failure.as_ref().is_some_and(|(_, retry)| Instant::now() < *retry);
+        if split.finished || split.paused || is_waiting || split.tail.is_dormant() {
+            return Ok(false);
+        }
+        if !split.tail.is_open() && splits.iter().filter(|it| it.tail.is_open()).count() >= MAX_OPEN_FILES {
+            let unused = splits.iter_mut().rev().find(|it| it.tail.is_open() && (it.paused || it.caught_up));
+            let Some(unused) = unused else { return Ok(false) };
+            unused.tail.close();
+        }
+        let (before, rest) = splits.split_at_mut(index);
+        let Some((split, after)) = rest.split_first_mut() else { return Ok(false) };
+        let is_claimed = |inode| before.iter().chain(after.iter()).any(|other| other.tail.claim() == Some(inode));
+        loop {
+            let outcome = split.tail.step(&mut self.shared, &is_claimed);
+            let (handle, position) = (split.handle, split.tail.position);
+            if !matches!(outcome, Ok(Outcome::Moved)) {
+                return self.report(split, outcome);
+            }
+            if (position.inode, position.cursor) != (split.sent.inode, split.sent.cursor) {
+                split.sent = position;
+                self.send(Event::Batch(handle, position, RecordBatch::new(self.shared.decoder.width())))?;
+            }
+        }
+    }
+
+    fn report(&self, split: &mut Split, outcome: Result<Outcome, String>) -> Result<bool, Stop> {
+        let (handle, position, length) = (split.handle, split.tail.position, split.tail.length);
+        let was_caught_up = std::mem::take(&mut split.caught_up);
+        split.failure = None;
+        match outcome {
+            Ok(Outcome::Chunk(chunk)) => {
+                split.sent = position;
+                if !self.sender.chunk(handle, position, chunk) {
+                    return Err(Stop);
+                }
+                self.send(Event::Progress(handle, position.size, length))?;
+                Ok(true)
+            }
+            Ok(Outcome::Finished) => {
+                split.finished = true;
+                self.send(Event::Progress(handle, length, length))?;
+                self.send(Event::Finished(handle)).map(|()| true)
+            }
+            Ok(Outcome::Idle | Outcome::Moved) => {
+                split.caught_up = true;
+                if !was_caught_up {
+                    self.send(Event::Progress(handle, length, length))?;
+                    self.send(Event::CaughtUp(handle))?;
+                }
+                Ok(false)
+            }
+            Err(error) if self.shared.follow => {
+                split.failure = Some((error, Instant::now() + RETRY));
+                self.send(Event::Behind(handle)).map(|()| false)
+            }
+            Err(error) => self.send(Event::Fatal(error)).and(Err(Stop)),
+        }
+    }
+}

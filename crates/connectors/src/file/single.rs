@@ -1,0 +1,131 @@
+//! Opens the file of a single-file sink, and remembers that the file belongs to the sink.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use squall::store::{Store, Swap};
+use squall::{Logger, SinkError};
+
+use super::identity::parent;
+use super::output::{Output, sync_parent};
+use super::sink::{IfExists, io_error};
+
+/// The file that a sink has started to write.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Claim {
+    path: PathBuf,
+    inode: u64,
+    /// The creation time, where the file system has one. It tells a reused inode from the original file.
+    created: Option<std::time::SystemTime>,
+    /// The length of the content that the file had before.
+    start: u64,
+}
+
+/// The places where a sink keeps its claim.
+#[derive(Clone, Default)]
+pub(super) struct Claims {
+    /// Shared by the sink's instances in this process, so that it survives a panic.
+    pub local: Arc<Mutex<Option<Claim>>>,
+    /// The topology's store and the key of the cell, so that it survives the process.
+    pub stored: Option<(Arc<dyn Store>, String)>,
+}
+
+impl Claims {
+    /// Returns the claim and the version of its cell.
+    async fn load(&self) -> Result<(Option<Claim>, Option<u64>), SinkError> {
+        let local = self.local.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some((store, key)) = &self.stored else { return Ok((local, None)) };
+        let Some(cell) = store.get(key).await.map_err(SinkError::retry)? else { return Ok((local, None)) };
+        Ok((Some(serde_json::from_slice(&cell.value).map_err(SinkError::fatal)?), Some(cell.version)))
+    }
+
+    async fn save(&self, claim: Claim, version: Option<u64>) -> Result<(), SinkError> {
+        if let Some((store, key)) = &self.stored {
+            let value = serde_json::to_vec(&claim).map_err(SinkError::fatal)?;
+            if store.swap(key, version, value.into()).await.map_err(SinkError::retry)? == Swap::Conflict {
+                return Err(SinkError::retry(io::Error::other("another instance of this sink is starting")));
+            }
+        }
+        *self.local.lock().unwrap_or_else(PoisonError::into_inner) = Some(claim);
+        Ok(())
+    }
+}
+
+pub(super) struct SingleFile<'a> {
+    pub path: &'a Path,
+    pub if_exists: IfExists,
+    pub is_csv: bool,
+    /// The header line with its line feed, or nothing.
+    pub header: &'a [u8],
+}
+
+impl SingleFile<'_> {
+    /// Opens the file, ready for the next record. A failed call can be repeated.
+    pub async fn open(&self, claims: &Claims, logger: &Logger) -> Result<Output, SinkError> {
+        let (path, io) = (self.path, |error| io_error(self.path, &error));
+        let (claim, version) = claims.load().await?;
+        fs::create_dir_all(parent(path)).map_err(io)?;
+        let is_special = fs::metadata(path).is_ok_and(|metadata| !metadata.is_file());
+        let file = File::options().read(!is_special).append(true).create(true).open(path);
+        let mut output = file.and_then(Output::new).map_err(io)?;
+        if output.is_regular {
+            let metadata = output.file.metadata().map_err(io)?;
+            let (inode, created) = (metadata.ino(), metadata.created().ok());
+            if let Some(own) = claim.filter(|it| it.path == path && it.inode == inode && it.created == created) {
+                let torn = output.cut_torn_tail(own.start.min(output.length), self.is_csv).map_err(io)?;
+                if torn > 0 {
+                    logger.warn(&format!("removed {torn} bytes of an incomplete record from {}", path.display()));
+                }
+                self.check_header(&output)?;
+            } else {
+                self.take_over(&mut output)?;
+                sync_parent(path).map_err(io)?;
+                claims.save(Claim { path: path.to_owned(), inode, created, start: output.length }, version).await?;
+            }
+        }
+        output.append(self.header, &[]).map_err(io)?;
+        Ok(output)
+    }
+
+    /// Applies `if_exists` to a file that this sink has not written.
+    fn take_over(&self, output: &mut Output) -> Result<(), SinkError> {
+        let io = |error| io_error(self.path, &error);
+        match self.if_exists {
+            _ if output.length == 0 => Ok(()),
+            IfExists::Fail => Err(self.refuse("already exists", "set `if_exists` to \"overwrite\" or \"append\"")),
+            IfExists::Overwrite => output.truncate(0).map_err(io),
+            IfExists::Append => {
+                self.check_header(output)?;
+                if output.end_of_lines().map_err(io)? < output.length {
+                    output.append(&[], b"\n").map_err(io)?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Refuses to add rows below the header of other columns.
+    fn check_header(&self, output: &Output) -> Result<(), SinkError> {
+        let Some(expected) = self.header.strip_suffix(b"\n").filter(|_| output.length > 0) else { return Ok(()) };
+        let mut start = vec![0; output.length.min(expected.len() as u64 + 4) as usize];
+        output.file.read_exact_at(&mut start, 0).map_err(|error| io_error(self.path, &error))?;
+        match start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start).strip_prefix(expected) {
+            Some([] | [b'\n' | b'\r', ..]) => Ok(()),
+            _ => {
+                let cause = format!("does not start with the header {:?}", String::from_utf8_lossy(expected));
+                Err(self.refuse(&cause, "write the same columns"))
+            }
+        }
+    }
+
+    fn refuse(&self, cause: &str, help: &str) -> SinkError {
+        SinkError::fatal(io::Error::other(format!(
+            "{} {cause}; remove it, change `path`, or {help}",
+            self.path.display()
+        )))
+    }
+}

@@ -1,0 +1,227 @@
+//! The file sink and its options.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::{
+    BoltContext, BoltDeclarer, Column, CommitId, Logger, OnError, Rejects, Rows, Sink, SinkError, TopologyBuilder,
+};
+use squall_formats::{EncodeOptions, Encoder, Format, Size};
+
+use super::folder::{Folder, FolderSettings};
+use super::option_error;
+use super::output::Output;
+use super::single::{Claims, SingleFile};
+use crate::registry::{OptionError, SinkConnector};
+
+const ROLL_SIZE: Size = Size(128 << 20);
+const ROLL_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The action when the output file has content that this sink did not write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum IfExists {
+    /// Stop with an error.
+    #[default]
+    Fail,
+    /// Replace the content.
+    Overwrite,
+    /// Add rows after the content.
+    Append,
+}
+
+/// Writes rows to one local file, or to a folder of rolled files.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FileSinkOptions {
+    /// The file, or, if it ends in `/`, the folder.
+    pub path: PathBuf,
+    /// The action when a single file has content that this sink did not write.
+    #[serde(default)]
+    pub if_exists: IfExists,
+    /// The size at which a file in a folder is finished. The default is `128MiB`.
+    #[serde(default)]
+    pub roll_size: Option<Size>,
+    /// The age at which a file in a folder is finished. The default is `5m`.
+    #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
+    #[schemars(with = "Option<String>")]
+    pub roll_interval: Option<Duration>,
+    /// The format of the files.
+    #[serde(flatten)]
+    pub encode: EncodeOptions,
+}
+
+impl FileSinkOptions {
+    /// Creates options with defaults for everything but the path.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        let (if_exists, encode) = (IfExists::Fail, EncodeOptions::default());
+        Self { path: path.into(), if_exists, roll_size: None, roll_interval: None, encode }
+    }
+
+    fn is_folder(&self) -> bool {
+        self.path.to_string_lossy().ends_with('/')
+    }
+
+    fn encoder(&self, input: &[Column]) -> Result<Encoder, OptionError> {
+        Encoder::new(&self.encode.for_path(&self.path), input).map_err(option_error)
+    }
+}
+
+impl SinkConnector for FileSinkOptions {
+    const TYPE: &'static str = "file";
+
+    fn check(&self, input: &[Column]) -> Vec<OptionError> {
+        let (path, is_folder) = (self.path.to_string_lossy(), self.is_folder());
+        let folder_only = "only a folder is rolled; end `path` with `/`, or remove this option";
+        let is_compressed = path.ends_with(".gz") || path.ends_with(".zst");
+        let keeps_files = "a folder only gains new files; remove `if_exists`";
+        let problems = [
+            (path.is_empty(), "path", "`path` is empty; name a file, or a folder with `/` at the end"),
+            (is_compressed, "path", "the file sink does not compress; remove the extension"),
+            (is_folder && self.if_exists != IfExists::Fail, "if_exists", keeps_files),
+            (!is_folder && self.roll_size.is_some(), "roll_size", folder_only),
+            (!is_folder && self.roll_interval.is_some(), "roll_interval", folder_only),
+            (self.roll_size == Some(Size(0)), "roll_size", "`roll_size` must be more than zero"),
+            (self.roll_interval == Some(Duration::ZERO), "roll_interval", "`roll_interval` must be more than zero"),
+        ];
+        let errors = problems.into_iter().filter(|it| it.0).map(|(_, key, message)| OptionError::new(key, message));
+        errors.chain(self.encoder(input).err()).collect()
+    }
+
+    fn is_single_task(&self) -> bool {
+        !self.is_folder()
+    }
+
+    fn local_path(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        if let Some(error) = self.check(input).into_iter().next() {
+            return Err(error);
+        }
+        let (options, encoder, claims) = (self.clone(), self.encoder(input)?, Claims::default());
+        let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+        Ok(topology.sink(id, on_error, move || FileSink {
+            options: options.clone(),
+            encoder: encoder.clone(),
+            header: header.clone(),
+            claims: claims.clone(),
+            task: None,
+            buffer: Vec::new(),
+            target: None,
+        }))
+    }
+}
+
+/// Classifies an I/O error. A wrong path needs an operator, while a full disk or a held lock may pass.
+pub(super) fn io_error(path: &Path, error: &io::Error) -> SinkError {
+    let (help, is_fatal) = match error.kind() {
+        ErrorKind::IsADirectory => ("; to write rolled files there, end `path` with `/`", true),
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => ("; change `path` or its permissions", true),
+        ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::InvalidFilename | ErrorKind::InvalidInput => {
+            ("; change `path`", true)
+        }
+        ErrorKind::BrokenPipe => ("", true),
+        _ => ("", false),
+    };
+    let error = io::Error::other(format!("cannot write {}: {error}{help}", path.display()));
+    if is_fatal { SinkError::fatal(error) } else { SinkError::retry(error) }
+}
+
+enum Target {
+    File(Output),
+    Folder(Folder),
+}
+
+struct FileSink {
+    options: FileSinkOptions,
+    encoder: Encoder,
+    header: Vec<u8>,
+    claims: Claims,
+    task: Option<(u32, Logger)>,
+    /// The encoded rows since the last commit.
+    buffer: Vec<u8>,
+    target: Option<Target>,
+}
+
+impl Sink for FileSink {
+    type Staged = ();
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
+        if context.tasks() > 1 && !self.options.is_folder() {
+            return Err(
+                io::Error::other("a single file needs one task; set `tasks = 1`, or end `path` with `/`").into()
+            );
+        }
+        self.task = Some((context.task_index() as u32, context.logger()));
+        Ok(())
+    }
+
+    async fn open(&mut self) -> Result<(), SinkError> {
+        let (options, format) = (&self.options, self.encoder.format());
+        let Some((task, logger)) = self.task.clone() else {
+            return Err(SinkError::fatal(io::Error::other("the sink was not prepared")));
+        };
+        // An earlier target would still hold its lock.
+        self.target = None;
+        self.target = Some(if options.is_folder() {
+            let settings = FolderSettings {
+                path: options.path.clone(),
+                format,
+                roll_size: options.roll_size.unwrap_or(ROLL_SIZE).0,
+                roll_interval: options.roll_interval.unwrap_or(ROLL_INTERVAL),
+            };
+            Target::Folder(Folder::open(settings, task, logger).map_err(|error| io_error(&options.path, &error))?)
+        } else {
+            let (path, if_exists, is_csv) = (&options.path, options.if_exists, format == Format::Csv);
+            Target::File(
+                SingleFile { path, if_exists, is_csv, header: &self.header }.open(&self.claims, &logger).await?,
+            )
+        });
+        Ok(())
+    }
+
+    async fn write(&mut self, rows: Rows<'_>, rejects: &mut Rejects) -> Result<(), SinkError> {
+        for row in rows.iter() {
+            if let Err(reason) = self.encoder.line(row, &mut self.buffer) {
+                rejects.push(row, reason);
+            }
+        }
+        Ok(())
+    }
+
+    async fn stage(&mut self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn commit(&mut self, _: Option<CommitId>, (): &(), _: &mut Rejects) -> Result<(), SinkError> {
+        let written = match &mut self.target {
+            _ if self.buffer.is_empty() => Ok(()),
+            Some(Target::File(output)) => output.append(&self.header, &self.buffer),
+            Some(Target::Folder(folder)) => folder.append(&self.header, &self.buffer),
+            None => Err(io::Error::other("the sink is not open")),
+        };
+        written.map_err(|error| io_error(&self.options.path, &error))?;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    async fn close(&mut self) -> Result<(), SinkError> {
+        if let Some(Target::Folder(folder)) = &self.target {
+            folder.close().map_err(|error| io_error(&self.options.path, &error))?;
+        }
+        self.target = None;
+        Ok(())
+    }
+}

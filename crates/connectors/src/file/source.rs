@@ -1,0 +1,178 @@
+//! The file source and its options.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
+use std::{mem, thread};
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{
+    Column, Discovery, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
+    TopologyBuilder,
+};
+use squall_formats::{DecodeOptions, Decoder, Pushdown};
+
+use super::feed::Feed;
+use super::identity::Position;
+use super::reading::{Command, Listing, Reading};
+use super::tail::Shared;
+use super::{listing, option_error};
+use crate::registry::{OptionError, SourceConnector};
+
+/// Reads records from local files.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FileSourceOptions {
+    /// A file, a folder, or a pattern such as `logs/**/*.jsonl`.
+    pub path: PathBuf,
+    /// Whether to keep reading as files grow, rotate and appear.
+    #[serde(default)]
+    pub follow: bool,
+    /// The format of the files.
+    #[serde(flatten)]
+    pub decode: DecodeOptions,
+}
+
+impl FileSourceOptions {
+    /// Creates options that read `path` once.
+    pub fn new(path: impl Into<PathBuf>, decode: DecodeOptions) -> Self {
+        Self { path: path.into(), follow: false, decode }
+    }
+}
+
+impl SourceConnector for FileSourceOptions {
+    const TYPE: &'static str = "file";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        let columns = self.decode.for_path(&self.path).check();
+        let columns = columns.map_err(|errors| errors.into_iter().map(option_error).collect::<Vec<_>>());
+        let problem = match self.path.to_str() {
+            None => "`path` is not UTF-8; rename the file",
+            Some("") => "`path` is empty; name a file, a folder or a pattern",
+            Some(_) => return columns,
+        };
+        Err([OptionError::new("path", problem)].into_iter().chain(columns.err().unwrap_or_default()).collect())
+    }
+
+    fn is_bounded(&self) -> bool {
+        !self.follow
+    }
+
+    fn is_replayable(&self) -> bool {
+        true
+    }
+
+    fn is_single_task(&self) -> bool {
+        // One task must see all names of a rotated file.
+        let path = self.path.to_string_lossy();
+        self.follow || !(listing::is_pattern(&path) || path.ends_with('/'))
+    }
+
+    fn local_path(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
+        let decoder = Decoder::new(&self.decode.for_path(&self.path), pushdown).map_err(option_error)?;
+        let (path, follow) = (self.path.to_string_lossy().into_owned(), self.follow);
+        Ok(topology.source(id, settings, move || FileSource {
+            path: path.clone(),
+            follow,
+            fields: columns.iter().map(|column| column.name.clone()).collect(),
+            decoder: decoder.clone(),
+            listing: Listing::default(),
+            assigned: Vec::new(),
+            running: None,
+        }))
+    }
+}
+
+struct FileSource {
+    path: String,
+    follow: bool,
+    fields: Vec<String>,
+    decoder: Decoder,
+    listing: Listing,
+    /// The splits that the thread does not know yet. It gets them together, because rotated files move among them.
+    assigned: Vec<(SplitHandle, String, Position)>,
+    /// Dropping this stops the thread. It is not joined, because a read from a lost mount can block without end.
+    running: Option<(Feed<Position>, crossbeam_channel::Sender<Command>)>,
+}
+
+impl FileSource {
+    fn command(&self, command: Command) {
+        if let Some((_, commands)) = &self.running {
+            // The thread has gone only after a fatal error, which is already reported.
+            let _ = commands.send(command);
+        }
+    }
+}
+
+impl Source for FileSource {
+    type Position = Position;
+
+    fn fields(&self) -> Vec<String> {
+        self.fields.clone()
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
+        if self.follow && context.tasks() > 1 {
+            return Err(std::io::Error::other("a file source with `follow` needs one task; set `tasks = 1`").into());
+        }
+        let (sender, feed) = Feed::open(&self.decoder, self.follow, context)?;
+        // Commands follow from splits and batches, whose numbers are bounded.
+        let (commands, receiver) = crossbeam_channel::unbounded();
+        let (decoder, logger) = (self.decoder.clone(), context.logger());
+        let reading = Reading {
+            path: self.path.clone(),
+            shared: Shared { decoder, logger, follow: self.follow, drained: VecDeque::new() },
+            sender,
+            commands: receiver,
+            listing: self.listing.clone(),
+            health: context.health(),
+            waker: context.waker(),
+        };
+        thread::Builder::new().name("squall-file".to_owned()).spawn(move || reading.run())?;
+        self.running = Some((feed, commands));
+        Ok(())
+    }
+
+    fn discover(&mut self) -> squall::Result<Discovery<Position>> {
+        let listing = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(files) = &*listing else { return Ok(Discovery::pending()) };
+        let splits = files.iter().map(|file| Split::new(file, Position::default())).collect();
+        Ok(if self.follow { Discovery::open(splits) } else { Discovery::complete(splits) })
+    }
+
+    fn assign(&mut self, split: SplitHandle, id: &str, from: Position) -> squall::Result {
+        self.assigned.push((split, id.to_owned(), from));
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> squall::Result<Next> {
+        let assigned = mem::take(&mut self.assigned);
+        let count = assigned.len();
+        if count > 0 {
+            self.command(Command::Assign(assigned));
+        }
+        let Some((feed, _)) = &mut self.running else { return Ok(Next::Wait) };
+        feed.unfinished += count;
+        Ok(feed.poll(out))
+    }
+
+    fn pause(&mut self, split: SplitHandle, paused: bool) {
+        self.command(Command::Pause(split, paused));
+    }
+
+    fn close(&mut self) {
+        self.running = None;
+    }
+}

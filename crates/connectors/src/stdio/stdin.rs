@@ -1,0 +1,134 @@
+//! The standard input source.
+
+use std::{io, thread};
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{
+    Column, Discovery, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
+    TopologyBuilder,
+};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, Reader, Step};
+
+use crate::file::feed::{Event, Feed, Sender};
+use crate::file::option_error;
+use crate::registry::{OptionError, SourceConnector};
+
+/// Reads records from standard input until it ends.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct StdinOptions {
+    /// The format of the input.
+    #[serde(flatten)]
+    pub decode: DecodeOptions,
+}
+
+impl StdinOptions {
+    /// Creates options.
+    pub fn new(decode: DecodeOptions) -> Self {
+        Self { decode }
+    }
+}
+
+impl SourceConnector for StdinOptions {
+    const TYPE: &'static str = "stdin";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        self.decode.check().map_err(|errors| errors.into_iter().map(option_error).collect())
+    }
+
+    fn is_bounded(&self) -> bool {
+        true
+    }
+
+    fn is_replayable(&self) -> bool {
+        false
+    }
+
+    fn is_single_task(&self) -> bool {
+        true
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
+        let decoder = Decoder::new(&self.decode, pushdown).map_err(option_error)?;
+        Ok(topology.source(id, settings, move || Stdin {
+            fields: columns.iter().map(|column| column.name.clone()).collect(),
+            decoder: decoder.clone(),
+            sender: None,
+            feed: None,
+            split: None,
+        }))
+    }
+}
+
+struct Stdin {
+    fields: Vec<String>,
+    decoder: Decoder,
+    sender: Option<Sender<()>>,
+    feed: Option<Feed<()>>,
+    split: Option<SplitHandle>,
+}
+
+impl Source for Stdin {
+    type Position = ();
+
+    fn fields(&self) -> Vec<String> {
+        self.fields.clone()
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
+        let (sender, feed) = Feed::open(&self.decoder, true, context)?;
+        (self.sender, self.feed) = (Some(sender), Some(feed));
+        Ok(())
+    }
+
+    fn discover(&mut self) -> squall::Result<Discovery<()>> {
+        Ok(Discovery::complete(vec![Split::new("stdin", ()).ordinal(0)]))
+    }
+
+    fn assign(&mut self, split: SplitHandle, _: &str, (): ()) -> squall::Result {
+        let (Some(sender), Some(feed)) = (self.sender.take(), &mut self.feed) else {
+            return Err(io::Error::other("cannot start a thread to read standard input").into());
+        };
+        // A blocked read cannot be interrupted, so the thread is not joined. It stops after its next read.
+        thread::Builder::new().name("squall-stdin".to_owned()).spawn(move || read(split, &sender))?;
+        (feed.unfinished, self.split) = (1, Some(split));
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, ()>) -> squall::Result<Next> {
+        let (Some(feed), Some(split)) = (&mut self.feed, self.split) else { return Ok(Next::Wait) };
+        let next = feed.poll(out);
+        if feed.unfinished > 0 && feed.is_empty() {
+            out.caught_up(split);
+        }
+        Ok(next)
+    }
+
+    fn close(&mut self) {
+        self.feed = None;
+    }
+}
+
+fn read(split: SplitHandle, sender: &Sender<()>) {
+    let mut reader = Reader::new(io::stdin(), "stdin", &sender.decoder);
+    let last = loop {
+        match reader.next(false) {
+            Ok(Step::Chunk(chunk)) => {
+                if !sender.chunk(split, (), chunk) {
+                    return;
+                }
+            }
+            Ok(Step::End) => break Event::Finished(split),
+            Err(error) => break Event::Fatal(error.to_string()),
+        }
+    };
+    sender.send(last);
+}
