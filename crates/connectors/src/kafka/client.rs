@@ -1,0 +1,247 @@
+//! The options that the source and the sink share, and the librdkafka configuration that they produce.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use rdkafka::ClientConfig;
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
+use rdkafka::error::KafkaError;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::Secret;
+
+use super::link::Link;
+use crate::outage::Fault;
+use crate::registry::OptionError;
+
+const DEFAULTS: &[(&str, &str)] = &[
+    ("client.id", "squall"),
+    ("reconnect.backoff.max.ms", "2000"),
+    ("socket.keepalive.enable", "true"),
+    ("enable.metrics.push", "false"),
+];
+
+/// The properties that cannot be passed through, by reason.
+const RESERVED: &[(&[&str], &str)] = &[
+    (&["bootstrap.servers", "metadata.broker.list"], "use the option `brokers`"),
+    (&["group.id"], "use the option `group`"),
+    (&["auto.offset.reset"], "use the options `start` and `on_loss`"),
+    (&["compression.codec", "compression.type"], "use the option `compression`"),
+    (
+        &[
+            "enable.auto.commit",
+            "auto.commit.enable",
+            "enable.auto.offset.store",
+            "enable.partition.eof",
+            "delivery.report.only.error",
+            "message.timeout.ms",
+            "delivery.timeout.ms",
+            "transactional.id",
+        ],
+        "the delivery guarantee depends on it",
+    ),
+    (
+        &["plugin.library.paths", "ssl.engine.location", "ssl.providers", "sasl.kerberos.kinit.cmd"],
+        "it loads or runs other programs",
+    ),
+];
+
+/// The options that select a topic and connect to its brokers.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ClientOptions {
+    /// The bootstrap brokers, as `HOST:PORT` separated by commas.
+    pub brokers: String,
+    /// The topic.
+    pub topic: String,
+    /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
+    pub tls: Option<Tls>,
+    /// Enables SASL authentication.
+    pub sasl: Option<Sasl>,
+    /// Further librdkafka properties, such as `{ "client.rack" = "eu-1" }`. A value may be a secret.
+    #[serde(default)]
+    pub properties: BTreeMap<String, Property>,
+}
+
+/// TLS settings. The broker's certificate and host name are verified.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Tls {
+    /// A PEM file of the certificate authorities to trust, instead of the system's.
+    pub ca_file: Option<PathBuf>,
+    /// A PEM file with the client's certificate.
+    pub cert_file: Option<PathBuf>,
+    /// A PEM file with the client's private key. It is read as a secret.
+    pub key_file: Option<PathBuf>,
+}
+
+/// SASL credentials.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Sasl {
+    /// The mechanism.
+    pub mechanism: Mechanism,
+    /// The user name.
+    pub username: Secret,
+    /// The password.
+    pub password: Secret,
+}
+
+impl Sasl {
+    /// Creates credentials.
+    pub fn new(mechanism: Mechanism, username: Secret, password: Secret) -> Self {
+        Self { mechanism, username, password }
+    }
+}
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum Mechanism {
+    /// Sends the password itself, so it needs TLS to be safe.
+    #[serde(rename = "PLAIN")]
+    Plain,
+    /// SCRAM with SHA-256.
+    #[serde(rename = "SCRAM-SHA-256")]
+    ScramSha256,
+    /// SCRAM with SHA-512.
+    #[serde(rename = "SCRAM-SHA-512")]
+    ScramSha512,
+}
+
+/// The value of a librdkafka property.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "expected a string, a boolean, an integer, { env = \"NAME\" } or { file = \"PATH\" }")]
+#[non_exhaustive]
+pub enum Property {
+    /// `true` or `false`.
+    Bool(bool),
+    /// An integer.
+    Int(i64),
+    /// Text, which may be a secret.
+    Text(Secret),
+}
+
+impl Property {
+    fn resolve(&self) -> Result<String, String> {
+        match self {
+            Self::Bool(truth) => Ok(truth.to_string()),
+            Self::Int(number) => Ok(number.to_string()),
+            Self::Text(secret) => resolve(secret),
+        }
+    }
+}
+
+impl ClientOptions {
+    /// Creates options for a connection without TLS or authentication.
+    pub fn new(brokers: impl Into<String>, topic: impl Into<String>) -> Self {
+        Self { brokers: brokers.into(), topic: topic.into(), tls: None, sasl: None, properties: BTreeMap::new() }
+    }
+
+    pub(super) fn check(&self) -> Vec<OptionError> {
+        let mut errors = Vec::new();
+        let is_address = |broker: &str| !broker.is_empty() && !broker.contains(['/', '@', ' ', '\0']);
+        if !self.brokers.split(',').map(str::trim).all(is_address) {
+            errors.push(OptionError::new("brokers", "list the brokers as HOST:PORT, separated by commas"));
+        }
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-');
+        if !(1..=249).contains(&self.topic.len()) || !self.topic.chars().all(is_legal) {
+            errors.push(OptionError::new("topic", "a topic name has 1 to 249 letters, digits, `.`, `_` or `-`"));
+        }
+        if self.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some() != tls.key_file.is_some()) {
+            errors.push(OptionError::new("tls", "set both `cert_file` and `key_file`, or neither"));
+        }
+        let invalid = self.properties.iter().filter_map(|(name, value)| check_property(name, value).err());
+        errors.extend(invalid.map(|message| OptionError::new("properties", message)));
+        errors
+    }
+
+    /// Resolves the secrets and creates a client. The user's properties override `settings`.
+    pub(super) fn create<T: FromClientConfigAndContext<Link>>(
+        &self,
+        settings: &[(&str, &str)],
+        link: Link,
+    ) -> Result<T, Fault> {
+        let client = self.config(settings).and_then(|config| config.create_with_context(link).map_err(describe));
+        client.map_err(|cause| Fault::setup(format!("cannot create a Kafka client for {}: {cause}", self.brokers)))
+    }
+
+    fn config(&self, settings: &[(&str, &str)]) -> Result<ClientConfig, String> {
+        let mut config = ClientConfig::new();
+        config.set_log_level(RDKafkaLogLevel::Warning).set("bootstrap.servers", &self.brokers);
+        for (name, value) in DEFAULTS.iter().chain(settings) {
+            config.set(*name, *value);
+        }
+        let protocol = match (&self.sasl, &self.tls) {
+            (None, None) => "plaintext",
+            (None, Some(_)) => "ssl",
+            (Some(_), None) => "sasl_plaintext",
+            (Some(_), Some(_)) => "sasl_ssl",
+        };
+        config.set("security.protocol", protocol);
+        if let Some(tls) = &self.tls {
+            for (name, path) in [("ssl.ca.location", &tls.ca_file), ("ssl.certificate.location", &tls.cert_file)] {
+                if let Some(path) = path {
+                    config.set(name, path.to_string_lossy());
+                }
+            }
+            if let Some(path) = &tls.key_file {
+                config.set("ssl.key.pem", resolve(&Secret::file(path))?);
+            }
+        }
+        if let Some(sasl) = &self.sasl {
+            let mechanism = match sasl.mechanism {
+                Mechanism::Plain => "PLAIN",
+                Mechanism::ScramSha256 => "SCRAM-SHA-256",
+                Mechanism::ScramSha512 => "SCRAM-SHA-512",
+            };
+            config.set("sasl.mechanisms", mechanism);
+            config.set("sasl.username", resolve(&sasl.username)?).set("sasl.password", resolve(&sasl.password)?);
+        }
+        for (name, value) in &self.properties {
+            config.set(canonical(name), value.resolve()?);
+        }
+        Ok(config)
+    }
+}
+
+/// Maps an alias to the name that the defaults use, since properties are applied in no particular order.
+fn canonical(name: &str) -> &str {
+    match name {
+        "sasl.mechanism" => "sasl.mechanisms",
+        other => other,
+    }
+}
+
+fn resolve(secret: &Secret) -> Result<String, String> {
+    secret.resolve().map_err(|error| error.to_string())
+}
+
+fn check_property(name: &str, value: &Property) -> Result<(), String> {
+    if let Some((_, reason)) = RESERVED.iter().find(|(names, _)| names.contains(&name)) {
+        return Err(format!("the property `{name}` cannot be set: {reason}"));
+    }
+    // The value of a secret is only available where the topology runs, but its name can be checked here.
+    let is_known = !matches!(value, Property::Text(secret) if !secret.is_literal());
+    let mut config = ClientConfig::new();
+    config.set(name, if is_known { value.resolve()? } else { String::new() });
+    match config.create_native_config() {
+        Err(KafkaError::ClientConfig(rdkafka::types::RDKafkaConfRes::RD_KAFKA_CONF_INVALID, ..)) if !is_known => Ok(()),
+        result => result.map(drop).map_err(describe),
+    }
+}
+
+/// Describes a configuration error without the value, which may be a secret.
+fn describe(error: KafkaError) -> String {
+    match error {
+        KafkaError::ClientConfig(rdkafka::types::RDKafkaConfRes::RD_KAFKA_CONF_UNKNOWN, _, name, _) => {
+            format!("librdkafka has no property `{name}`; see its CONFIGURATION.md")
+        }
+        KafkaError::ClientConfig(_, _, name, _) => {
+            format!("librdkafka does not support this value of `{name}`; see its CONFIGURATION.md")
+        }
+        KafkaError::ClientCreation(cause) => cause,
+        KafkaError::Nul(_) => "a setting holds the character NUL".to_owned(),
+        other => other.to_string(),
+    }
+}

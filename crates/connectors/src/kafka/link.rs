@@ -1,0 +1,154 @@
+//! Tracks why a client cannot reach its brokers.
+//!
+//! A librdkafka request that fails reports only a timeout. The cause, such as a refused password, arrives separately
+//! as an error event.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rdkafka::ClientContext;
+use rdkafka::client::Client;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::ConsumerContext;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::DeliveryResult;
+use rdkafka::producer::ProducerContext;
+use tokio::sync::Notify;
+
+use crate::outage::{Fault, SLOW};
+
+/// The state that a client's callbacks share with its owner.
+#[derive(Clone)]
+pub(super) struct Link(Arc<Inner>);
+
+struct Inner {
+    brokers: String,
+    /// The last connection error since the last successful request.
+    cause: Mutex<Option<(RDKafkaErrorCode, String)>>,
+    has_connected: AtomicBool,
+    on_down: Box<dyn Fn(Fault) + Send + Sync>,
+    deliveries: Mutex<Deliveries>,
+    all_delivered: Notify,
+}
+
+/// The delivery reports of a producer's current round of messages.
+#[derive(Default)]
+struct Deliveries {
+    /// Reports may arrive before their messages are counted, so this can be negative.
+    outstanding: isize,
+    failed: Vec<(usize, RDKafkaErrorCode)>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Link {
+    /// Creates the state. `on_down` is called when the client has lost all its connections.
+    pub(super) fn new(brokers: &str, on_down: impl Fn(Fault) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Inner {
+            brokers: brokers.to_owned(),
+            cause: Mutex::default(),
+            has_connected: AtomicBool::new(false),
+            on_down: Box::new(on_down),
+            deliveries: Mutex::default(),
+            all_delivered: Notify::new(),
+        }))
+    }
+
+    /// Records a successful request.
+    pub(super) fn succeeded(&self) {
+        self.0.has_connected.store(true, Ordering::Relaxed);
+        *lock(&self.0.cause) = None;
+    }
+
+    /// Describes an unanswered request. Refused credentials count as a wrong setup only if they have never worked.
+    pub(super) fn unreachable(&self) -> Fault {
+        let brokers = &self.0.brokers;
+        let Some((code, cause)) = lock(&self.0.cause).clone() else {
+            return Fault::outage(format!("Kafka at {brokers} has not answered for {} s", SLOW.as_secs()));
+        };
+        let is_refusal = matches!(code, RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SSL);
+        let is_setup = is_refusal && !self.0.has_connected.load(Ordering::Relaxed);
+        Fault { message: format!("cannot connect to Kafka at {brokers}: {cause}"), is_setup }
+    }
+
+    /// Describes a failed request about a topic.
+    pub(super) fn fault(&self, topic: &str, code: Option<RDKafkaErrorCode>) -> Fault {
+        let brokers = &self.0.brokers;
+        match code {
+            Some(RDKafkaErrorCode::UnknownTopicOrPartition | RDKafkaErrorCode::UnknownTopic) => {
+                Fault::outage(format!("the topic `{topic}` does not exist in Kafka at {brokers}; create it"))
+            }
+            Some(code) if (code as i32) > 0 => {
+                Fault::outage(format!("Kafka at {brokers} refuses a request for the topic `{topic}`: {code}"))
+            }
+            _ => self.unreachable(),
+        }
+    }
+
+    /// Returns the number of partitions of a topic. Blocks until the brokers answer, or for five seconds.
+    pub(super) fn count_partitions(&self, client: &Client<Self>, topic: &str) -> Result<usize, Fault> {
+        let metadata = client.fetch_metadata(Some(topic), SLOW);
+        let metadata = metadata.map_err(|error| self.fault(topic, error.rdkafka_error_code()))?;
+        self.succeeded();
+        match metadata.topics().first().map(|found| (found.error(), found.partitions().len())) {
+            Some((None, count)) if count > 0 => Ok(count),
+            Some((Some(error), _)) => Err(self.fault(topic, Some(error.into()))),
+            _ => Err(self.fault(topic, Some(RDKafkaErrorCode::UnknownTopic))),
+        }
+    }
+
+    /// Waits for the delivery reports of `sent` further messages, and returns the numbers of those that failed.
+    pub(super) async fn delivered(&self, sent: usize) -> Vec<(usize, RDKafkaErrorCode)> {
+        lock(&self.0.deliveries).outstanding += sent.cast_signed();
+        while lock(&self.0.deliveries).outstanding != 0 {
+            self.0.all_delivered.notified().await;
+        }
+        std::mem::take(&mut lock(&self.0.deliveries).failed)
+    }
+}
+
+impl ClientContext for Link {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!(facility, "librdkafka: {message}");
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        match error.rdkafka_error_code() {
+            Some(RDKafkaErrorCode::AllBrokersDown) => {
+                lock(&self.0.cause).get_or_insert((RDKafkaErrorCode::AllBrokersDown, "all brokers are down".into()));
+                (self.0.on_down)(self.unreachable());
+            }
+            Some(
+                code @ (RDKafkaErrorCode::BrokerTransportFailure
+                | RDKafkaErrorCode::Resolve
+                | RDKafkaErrorCode::Authentication
+                | RDKafkaErrorCode::SSL),
+            ) => {
+                // The suffix holds a duration, which would make each report look like a new problem.
+                let reason = reason.rsplit_once(" (after ").map_or(reason, |(reason, _)| reason);
+                *lock(&self.0.cause) = Some((code, reason.to_owned()));
+            }
+            // The caller of `poll` receives the other errors too.
+            _ => {}
+        }
+    }
+}
+
+impl ConsumerContext for Link {}
+
+impl ProducerContext for Link {
+    type DeliveryOpaque = usize;
+
+    fn delivery(&self, report: &DeliveryResult<'_>, number: usize) {
+        let mut deliveries = lock(&self.0.deliveries);
+        if let Err((error, _)) = report {
+            deliveries.failed.push((number, error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown)));
+        }
+        deliveries.outstanding -= 1;
+        if deliveries.outstanding == 0 {
+            self.0.all_delivered.notify_one();
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! A source that reads a Kafka topic, and a sink that writes one. Both use librdkafka.
+
+mod client;
+mod link;
+mod sink;
+mod source;
+
+pub use client::{ClientOptions, Mechanism, Property, Sasl, Tls};
+pub use sink::{Compression, KafkaSinkOptions};
+pub use source::{KafkaSourceOptions, KeyType, OnLoss, Start};

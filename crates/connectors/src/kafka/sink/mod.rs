@@ -1,0 +1,106 @@
+//! The Kafka sink.
+
+mod message;
+mod task;
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::{BoltDeclarer, Column, OnError, TopologyBuilder};
+use squall_formats::EncodeOptions;
+
+use self::message::Layout;
+use super::ClientOptions;
+use crate::registry::{OptionError, SinkConnector};
+
+/// Writes each row as one message to a Kafka topic.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KafkaSinkOptions {
+    /// The topic and the connection.
+    #[serde(flatten)]
+    pub client: ClientOptions,
+    /// The format of message values.
+    #[serde(flatten)]
+    pub encode: EncodeOptions,
+    /// The columns of the message key. One column is written as plain text or bytes, and several as a JSON object.
+    #[serde(default)]
+    pub key: Vec<String>,
+    /// The columns of the message value. The default is all but `headers_column` and `tombstone_column`.
+    #[serde(default)]
+    pub value: Vec<String>,
+    /// A `timestamp` column that sets the message's timestamp. The default is the time of sending.
+    pub timestamp_column: Option<String>,
+    /// A `json` column that holds the headers, as an object.
+    pub headers_column: Option<String>,
+    /// An `int` column that chooses the partition. The default follows from the key, as in the Java client.
+    pub partition_column: Option<String>,
+    /// A `bool` column. If it is true, the message has a null value.
+    pub tombstone_column: Option<String>,
+    /// The compression of message batches.
+    #[serde(default)]
+    pub compression: Compression,
+}
+
+/// A compression codec.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Compression {
+    /// No compression.
+    #[default]
+    None,
+    /// gzip.
+    Gzip,
+    /// Snappy.
+    Snappy,
+    /// LZ4.
+    Lz4,
+    /// Zstandard.
+    Zstd,
+}
+
+impl KafkaSinkOptions {
+    /// Creates options that write all columns as JSON, without a key.
+    pub fn new(client: ClientOptions) -> Self {
+        Self {
+            client,
+            encode: EncodeOptions::default(),
+            key: Vec::new(),
+            value: Vec::new(),
+            timestamp_column: None,
+            headers_column: None,
+            partition_column: None,
+            tombstone_column: None,
+            compression: Compression::default(),
+        }
+    }
+}
+
+impl SinkConnector for KafkaSinkOptions {
+    const TYPE: &'static str = "kafka";
+
+    fn check(&self, input: &[Column]) -> Vec<OptionError> {
+        let mut errors = self.client.check();
+        errors.extend(Layout::new(self, input).err().into_iter().flatten());
+        errors
+    }
+
+    fn key(&self) -> &[String] {
+        &self.key
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        self.client.check().into_iter().next().map_or(Ok(()), Err)?;
+        let layout = Arc::new(Layout::new(self, input).map_err(|mut errors| errors.swap_remove(0))?);
+        let options = Arc::new(self.clone());
+        Ok(topology.sink(id, on_error, move || task::KafkaSink::new(options.clone(), layout.clone())))
+    }
+}

@@ -1,0 +1,161 @@
+//! Copies consecutive messages of a partition, and decodes them into rows on another thread.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use rdkafka::Message;
+use rdkafka::message::{BorrowedMessage, Headers};
+use squall::{RecordBatch, Str, Timestamp, Value};
+use squall_formats::Decoder;
+
+const MAX_MESSAGES: usize = 2_048;
+const MAX_BYTES: usize = 256 << 10;
+
+/// The content of a column that follows the decoded fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extra {
+    TextKey,
+    BytesKey,
+    Timestamp,
+    Headers,
+    Partition,
+    Offset,
+    Tombstone,
+    /// Null, because no component reads the column.
+    Unused,
+}
+
+/// The way messages become rows.
+pub(super) struct Layout {
+    pub topic: String,
+    pub decoder: Decoder,
+    pub extras: Vec<Extra>,
+    pub keeps_tombstones: bool,
+}
+
+impl Layout {
+    pub(super) fn width(&self) -> usize {
+        self.decoder.width() + self.extras.len()
+    }
+}
+
+/// Consecutive messages of one partition.
+pub(super) struct Chunk {
+    pub partition: i32,
+    layout: Arc<Layout>,
+    data: Vec<u8>,
+    messages: Vec<Entry>,
+    /// The extra columns of all messages.
+    extras: Vec<Value>,
+    extra_bytes: usize,
+}
+
+struct Entry {
+    offset: i64,
+    /// The value's place in the chunk's data, or `None` for a tombstone.
+    value: Option<Range<usize>>,
+    /// The reason why an extra column could not be read.
+    invalid: Option<&'static str>,
+}
+
+impl Chunk {
+    pub(super) fn new(layout: Arc<Layout>, partition: i32) -> Self {
+        Self { partition, layout, data: Vec::new(), messages: Vec::new(), extras: Vec::new(), extra_bytes: 0 }
+    }
+
+    pub(super) fn push(&mut self, message: &BorrowedMessage<'_>) {
+        let mut invalid = None;
+        for extra in &self.layout.extras {
+            let value = extra_value(*extra, message).unwrap_or_else(|reason| {
+                invalid = Some(reason);
+                Value::Null
+            });
+            self.extra_bytes += value.heap_bytes();
+            self.extras.push(value);
+        }
+        let value = message.payload().map(|payload| {
+            self.data.extend_from_slice(payload);
+            self.data.len() - payload.len()..self.data.len()
+        });
+        self.messages.push(Entry { offset: message.offset(), value, invalid });
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.messages.len() >= MAX_MESSAGES || self.data.len() + self.extra_bytes >= MAX_BYTES
+    }
+
+    /// Returns the offset after the last message.
+    pub(super) fn next_offset(&self) -> Option<i64> {
+        self.messages.last().map(|entry| entry.offset + 1)
+    }
+
+    /// Estimates the memory of the chunk or of its rows, whichever is larger.
+    pub(super) fn bytes(&self) -> usize {
+        let per_message = size_of::<Entry>().max(self.layout.width() * size_of::<Value>());
+        self.data.len() + self.extra_bytes + self.messages.len() * per_message
+    }
+
+    pub(super) fn decode(self) -> RecordBatch {
+        let Layout { topic, decoder, extras, keeps_tombstones } = &*self.layout;
+        let mut decoder = decoder.clone();
+        let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.len());
+        for (index, entry) in self.messages.iter().enumerate() {
+            let extras = &self.extras[index * extras.len()..][..extras.len()];
+            let position = || format!("{topic}/{}@{}", self.partition, entry.offset);
+            match (entry.value.clone().map(|range| &self.data[range]), entry.invalid) {
+                (None, _) if !keeps_tombstones => batch.skip(None),
+                (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
+                (None, None) => decoder.null_message(extras, &mut batch),
+                (Some(value), None) => decoder.message(value, extras, position, &mut batch),
+            }
+        }
+        batch
+    }
+}
+
+fn extra_value(extra: Extra, message: &BorrowedMessage<'_>) -> Result<Value, &'static str> {
+    let value = match extra {
+        Extra::TextKey => {
+            let key = message.key().map(str::from_utf8).transpose();
+            key.map_err(|_| "the key is not valid UTF-8; set `key_type = \"bytes\"`")?.map(|key| Value::Str(key.into()))
+        }
+        Extra::BytesKey => message.key().map(|key| Value::Bytes(key.into())),
+        Extra::Timestamp => message.timestamp().to_millis().map(|it| Value::Timestamp(Timestamp::from_millis(it))),
+        // rdkafka panics on a name that is not UTF-8, and has no other way to read it.
+        Extra::Headers => Some(
+            catch_unwind(AssertUnwindSafe(|| headers(message))).map_err(|_| "a header's name is not valid UTF-8")?,
+        ),
+        Extra::Partition => Some(Value::Int(message.partition().into())),
+        Extra::Offset => Some(Value::Int(message.offset())),
+        Extra::Tombstone => Some(Value::Bool(message.payload().is_none())),
+        Extra::Unused => None,
+    };
+    Ok(value.unwrap_or_default())
+}
+
+fn headers(message: &BorrowedMessage<'_>) -> Value {
+    let mut entries = BTreeMap::new();
+    for header in message.headers().into_iter().flat_map(Headers::iter) {
+        entries.insert(Str::new(header.key), header.value.map_or(Value::Null, |value| Value::Str(escape(value))));
+    }
+    Value::Map(Arc::new(entries))
+}
+
+/// Writes each byte that is not part of valid UTF-8 as `\xNN`.
+fn escape(bytes: &[u8]) -> Str {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return Str::new(text);
+    }
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        for byte in chunk.invalid() {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text.into()
+}

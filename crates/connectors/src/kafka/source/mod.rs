@@ -1,0 +1,190 @@
+//! The Kafka source.
+//!
+//! Each task has one consumer, which is assigned its partitions directly and joins no group. The [`reader`] thread
+//! copies messages into chunks for the decoding pool. The [`monitor`] threads find partitions, measure lag and commit
+//! offsets. The [`task`] passes their results to the runtime.
+
+mod chunk;
+mod monitor;
+mod reader;
+mod task;
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::{Column, DataType, SourceSettings, SpoutDeclarer, TopologyBuilder};
+use squall_formats::{DecodeOptions, Decoder, Pushdown};
+
+use self::chunk::{Extra, Layout};
+use super::ClientOptions;
+use crate::registry::{OptionError, SourceConnector};
+
+/// Reads a Kafka topic. Each message is one record.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KafkaSourceOptions {
+    /// The topic and the connection.
+    #[serde(flatten)]
+    pub client: ClientOptions,
+    /// The format of message values.
+    #[serde(flatten)]
+    pub decode: DecodeOptions,
+    /// The first message to read if there is no saved position and no committed offset.
+    #[serde(default)]
+    pub start: Start,
+    /// A consumer group to which acked offsets are committed. A new topology continues from them.
+    pub group: Option<String>,
+    /// Stops at the end that each partition has when the source starts.
+    #[serde(default)]
+    pub bounded: bool,
+    /// The action when Kafka has deleted messages before they were read.
+    #[serde(default)]
+    pub on_loss: OnLoss,
+    /// Adds a column with this name that holds the message's key.
+    pub key_column: Option<String>,
+    /// The type of `key_column`.
+    #[serde(default)]
+    pub key_type: KeyType,
+    /// Adds a `timestamp` column that holds the message's timestamp.
+    pub timestamp_column: Option<String>,
+    /// Adds a `json` column that holds the headers, as an object of strings.
+    pub headers_column: Option<String>,
+    /// Adds an `int` column that holds the partition.
+    pub partition_column: Option<String>,
+    /// Adds an `int` column that holds the offset.
+    pub offset_column: Option<String>,
+    /// Adds a `bool` column that is true for a message with a null value. Without it, such messages are skipped.
+    pub tombstone_column: Option<String>,
+}
+
+/// The first message to read in each partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Start {
+    /// The oldest message that Kafka retains.
+    #[default]
+    Earliest,
+    /// The next message that is written.
+    Latest,
+}
+
+/// The action when a partition no longer holds the next offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum OnLoss {
+    /// Stops reading the partition and reports a fatal error.
+    #[default]
+    Fail,
+    /// Logs a warning and continues with the oldest retained message.
+    Skip,
+}
+
+/// The type of message keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum KeyType {
+    /// UTF-8 text. A message with another key is rejected.
+    #[default]
+    Text,
+    /// Any bytes.
+    Bytes,
+}
+
+impl KafkaSourceOptions {
+    /// Creates options that read a topic from its beginning, without a group or extra columns.
+    pub fn new(client: ClientOptions, decode: DecodeOptions) -> Self {
+        Self {
+            client,
+            decode,
+            start: Start::default(),
+            group: None,
+            bounded: false,
+            on_loss: OnLoss::default(),
+            key_column: None,
+            key_type: KeyType::default(),
+            timestamp_column: None,
+            headers_column: None,
+            partition_column: None,
+            offset_column: None,
+            tombstone_column: None,
+        }
+    }
+
+    /// Returns the option, content and declaration of each column that follows the decoded fields.
+    fn extras(&self) -> impl Iterator<Item = (&'static str, Extra, Column)> {
+        let (key, key_type) = match self.key_type {
+            KeyType::Text => (Extra::TextKey, DataType::Text),
+            KeyType::Bytes => (Extra::BytesKey, DataType::Bytes),
+        };
+        [
+            ("key_column", &self.key_column, key, key_type),
+            ("timestamp_column", &self.timestamp_column, Extra::Timestamp, DataType::Timestamp),
+            ("headers_column", &self.headers_column, Extra::Headers, DataType::Json),
+            ("partition_column", &self.partition_column, Extra::Partition, DataType::Int),
+            ("offset_column", &self.offset_column, Extra::Offset, DataType::Int),
+            ("tombstone_column", &self.tombstone_column, Extra::Tombstone, DataType::Bool),
+        ]
+        .into_iter()
+        .filter_map(|(option, name, extra, data_type)| Some((option, extra, Column::new(name.as_ref()?, data_type))))
+    }
+}
+
+impl SourceConnector for KafkaSourceOptions {
+    const TYPE: &'static str = "kafka";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        let mut errors = self.client.check();
+        let mut columns = self.decode.check().unwrap_or_else(|invalid| {
+            errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
+            Vec::new()
+        });
+        for (option, _, column) in self.extras() {
+            if column.name.is_empty() || columns.iter().any(|other| other.name == column.name) {
+                errors.push(OptionError::new(option, "choose a name that no other column of the source has"));
+            }
+            columns.push(column);
+        }
+        if self.group.as_ref().is_some_and(String::is_empty) {
+            errors.push(OptionError::new("group", "the group's name is empty; set a name, or remove the option"));
+        }
+        if errors.is_empty() { Ok(columns) } else { Err(errors) }
+    }
+
+    fn is_bounded(&self) -> bool {
+        self.bounded
+    }
+
+    fn is_replayable(&self) -> bool {
+        true
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
+        let decoder =
+            Decoder::new(&self.decode, pushdown).map_err(|error| OptionError::new(error.key, error.message))?;
+        let is_used = |column: usize| {
+            pushdown.used.as_ref().is_none_or(|used| used.contains(&column))
+                || pushdown.filter.as_ref().is_some_and(|(columns, _)| columns.contains(&column))
+                || pushdown.event_time == Some(column)
+        };
+        let extras = self.extras().zip(decoder.width()..);
+        let extras =
+            extras.map(|((_, extra, _), column)| if is_used(column) { extra } else { Extra::Unused }).collect();
+        let topic = self.client.topic.clone();
+        let layout = Arc::new(Layout { topic, decoder, extras, keeps_tombstones: self.tombstone_column.is_some() });
+        let fields: Vec<_> = columns.into_iter().map(|column| column.name).collect();
+        let options = Arc::new(self.clone());
+        Ok(topology
+            .source(id, settings, move || task::KafkaSource::new(options.clone(), layout.clone(), fields.clone())))
+    }
+}

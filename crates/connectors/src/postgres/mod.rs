@@ -1,0 +1,28 @@
+//! A sink that writes to PostgreSQL, and lookup tables that are loaded from it.
+//!
+//! Names are always quoted, and values travel as parameters or `COPY` data.
+
+mod connection;
+mod encode;
+mod names;
+mod sink;
+mod table;
+mod target;
+mod tls;
+mod url;
+mod write;
+
+use squall::Secret;
+
+pub use sink::PostgresSinkOptions;
+pub use table::{PostgresTableOptions, load_table};
+
+use crate::registry::OptionError;
+
+/// Checks a literal URL. Other secrets are only available where the topology runs.
+fn check_url(url: &Secret) -> Result<(), OptionError> {
+    match url.is_literal().then(|| url.resolve()) {
+        Some(Ok(url)) => url::Url::parse(&url).map(drop).map_err(|error| OptionError::new("url", error)),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,162 @@
+//! Loads a lookup table from PostgreSQL.
+
+use std::error::Error;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{Column, DataType, Secret, Timestamp, Value};
+use squall_formats::{Field, Fields};
+use tokio_postgres::Row;
+use tokio_postgres::types::{FromSql, Type};
+
+use super::connection::{Connection, describe};
+use super::{check_url, names};
+use crate::registry::{OptionError, TableConnector};
+
+const MAX_BYTES: usize = 256 << 20;
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// PostgreSQL counts time from 2000-01-01.
+const EPOCH_MICROS: i64 = 946_684_800_000_000;
+
+/// A lookup table that is read from a PostgreSQL table, view or query.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PostgresTableOptions {
+    /// The connection URL, as for the sink.
+    pub url: Secret,
+    /// The password, if it is not in the URL.
+    pub password: Option<Secret>,
+    /// The table or view, as `TABLE` or `SCHEMA.TABLE`. Set either this or `query`.
+    pub table: Option<String>,
+    /// A `SELECT` statement, which runs in a read-only transaction.
+    pub query: Option<String>,
+    /// The names and types of the columns to read.
+    pub fields: Fields,
+}
+
+impl PostgresTableOptions {
+    /// Creates options that read `fields` from `table`.
+    pub fn new(url: Secret, table: impl Into<String>, fields: Fields) -> Self {
+        Self { url, password: None, table: Some(table.into()), query: None, fields }
+    }
+
+    fn select(&self, columns: &[Column]) -> String {
+        let value = |column: &Column| {
+            let name = format!("source.{}", names::quote(&column.name));
+            match column.data_type {
+                // A direct cast would round 1.5 silently.
+                DataType::Int => format!("{name}::text::bigint"),
+                DataType::Json => format!("to_json({name})::text"),
+                other => format!("{name}::{}", super::target::sql_type(other)),
+            }
+        };
+        let source = match (&self.table, &self.query) {
+            (Some(table), _) => names::quote_table(table),
+            // The line break ends any comment on the query's last line.
+            (None, query) => format!("({}\n)", query.as_deref().unwrap_or_default().trim_end().trim_end_matches(';')),
+        };
+        format!("SELECT {} FROM {source} AS source", columns.iter().map(value).collect::<Vec<_>>().join(", "))
+    }
+}
+
+impl TableConnector for PostgresTableOptions {
+    const TYPE: &'static str = "postgres";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        let mut errors = Vec::from_iter(check_url(&self.url).err());
+        match (&self.table, &self.query) {
+            (Some(table), None) => {
+                errors.extend(names::check_table(table).err().map(|it| OptionError::new("table", it)))
+            }
+            (None, Some(_)) => {}
+            _ => errors.push(OptionError::new("table", "set either `table` or `query`")),
+        }
+        if self.fields.is_empty() {
+            errors.push(OptionError::new("fields", "declare at least one field, such as { id = \"int\" }"));
+        }
+        for (name, field) in self.fields.iter() {
+            errors.extend(names::check(name).err().map(|error| OptionError::new("fields", error)));
+            if *field != Field::new(field.kind) {
+                let message = format!("the field `{name}` can only have a type; rename or convert it in `query`");
+                errors.push(OptionError::new("fields", message));
+            }
+        }
+        if errors.is_empty() { Ok(self.fields.columns()) } else { Err(errors) }
+    }
+
+    fn load(&self) -> Result<Vec<Vec<Value>>, String> {
+        load_table(self)
+    }
+}
+
+/// Reads all rows of a table or query. This blocks, so do not call it from an async task.
+///
+/// # Errors
+/// Returns the cause if the options are invalid, the server or the query fails, a value does not fit its field, the
+/// rows take more than 256 MiB, or the load takes more than two minutes.
+pub fn load_table(options: &PostgresTableOptions) -> Result<Vec<Vec<Value>>, String> {
+    let columns = options.check().map_err(|mut errors| errors.swap_remove(0).message)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| format!("cannot start a runtime: {error}"))?.block_on(async {
+        let connection = Connection::open(&options.url, options.password.as_ref()).await.map_err(|it| it.message)?;
+        let rows = tokio::time::timeout(TIMEOUT, read(&connection, &options.select(&columns), &columns)).await;
+        rows.unwrap_or_else(|_| Err(format!("no result within {} s", TIMEOUT.as_secs())))
+            .map_err(|cause| format!("cannot load the table from PostgreSQL at {}: {cause}", connection.address))
+    })
+}
+
+async fn read(connection: &Connection, select: &str, columns: &[Column]) -> Result<Vec<Vec<Value>>, String> {
+    let (client, failed) = (&connection.client, |error| describe(&error));
+    let timeout = TIMEOUT.as_millis();
+    let begin = format!("BEGIN READ ONLY; SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = {timeout}");
+    client.batch_execute(&begin).await.map_err(failed)?;
+    let mut stream = pin!(client.query_raw(select, std::iter::empty::<i32>()).await.map_err(failed)?);
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    while let Some(row) = stream.try_next().await.map_err(failed)? {
+        let cell = |(index, column): (usize, &Column)| {
+            value(&row, index, column.data_type).map_err(|cause| format!("column `{}`: {cause}", column.name))
+        };
+        let row: Vec<Value> = columns.iter().enumerate().map(cell).collect::<Result<_, _>>()?;
+        bytes += size_of_val(&row) + row.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum::<usize>();
+        if bytes > MAX_BYTES {
+            return Err(format!("the rows take more than {} MiB; select fewer with `query`", MAX_BYTES >> 20));
+        }
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+fn value(row: &Row, index: usize, data_type: DataType) -> Result<Value, String> {
+    fn get<'a, T: FromSql<'a>>(row: &'a Row, index: usize) -> Result<Option<T>, String> {
+        row.try_get(index).map_err(|error| describe(&error))
+    }
+    let value = match data_type {
+        DataType::Bool => get(row, index)?.map(Value::Bool),
+        DataType::Int => get(row, index)?.map(Value::Int),
+        DataType::Float => get(row, index)?.map(Value::Float),
+        DataType::Bytes => get::<&[u8]>(row, index)?.map(|bytes| Value::Bytes(bytes.into())),
+        DataType::Timestamp => get::<Instant>(row, index)?.map(|instant| Value::Timestamp(instant.0)),
+        DataType::Json => get(row, index)?.map(|json| squall_formats::parse_json(json, data_type)).transpose()?,
+        _ => get::<&str>(row, index)?.map(|text| Value::Str(text.into())),
+    };
+    Ok(value.unwrap_or_default())
+}
+
+/// A `timestamptz` in the binary protocol.
+struct Instant(Timestamp);
+
+impl FromSql<'_> for Instant {
+    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let micros = i64::from_be_bytes(raw.try_into()?);
+        // The extremes stand for minus and plus infinity.
+        let micros = micros.checked_add(EPOCH_MICROS).filter(|_| micros != i64::MIN);
+        Ok(Self(Timestamp::from_micros(micros.ok_or("the timestamp is infinite or out of range")?)))
+    }
+
+    fn accepts(sql_type: &Type) -> bool {
+        *sql_type == Type::TIMESTAMPTZ
+    }
+}

@@ -1,0 +1,170 @@
+//! Compares a sink's input with its table, and builds the statements that write to it.
+
+use squall::{Column, DataType};
+use tokio_postgres::{Client, Error};
+
+use super::encode::Format;
+use super::names::{quote, quote_all, quote_table};
+
+/// Lists a table's columns with their base types. A cast to a domain or to `varchar(n)` truncates text silently, while
+/// assigning a value of the base type checks it.
+const COLUMNS: &str = "
+WITH RECURSIVE columns AS (
+    SELECT attnum, attname, atttypid AS type, attnotnull AND NOT atthasdef AND attidentity = '' AS required
+    FROM pg_catalog.pg_attribute
+    WHERE attrelid = pg_catalog.to_regclass($1::text) AND attnum > 0 AND NOT attisdropped
+  UNION ALL
+    SELECT attnum, attname, typbasetype, required AND typdefault IS NULL
+    FROM columns JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype = 'd'
+)
+SELECT attname::text, pg_catalog.format_type(type, -1), typcategory::text, required AND NOT relhastriggers
+FROM columns JOIN pg_catalog.pg_type t ON t.oid = type JOIN pg_catalog.pg_class c ON c.oid = pg_catalog.to_regclass($1)
+WHERE typtype <> 'd' ORDER BY attnum";
+
+/// A column of the table.
+pub(super) struct TableColumn {
+    name: String,
+    /// The base type as SQL, quoted by the server.
+    sql_type: String,
+    /// The type's `pg_type.typcategory`.
+    category: String,
+    /// Whether an insert that omits the column always fails.
+    required: bool,
+}
+
+/// Returns the table's columns, or none if it does not exist.
+pub(super) async fn read_columns(client: &Client, table: &str) -> Result<Vec<TableColumn>, Error> {
+    let column = |row: &tokio_postgres::Row| {
+        let (name, sql_type) = (row.try_get(0)?, row.try_get(1)?);
+        Ok(TableColumn { name, sql_type, category: row.try_get(2)?, required: row.try_get(3)? })
+    };
+    client.query(COLUMNS, &[&quote_table(table)]).await?.iter().map(column).collect()
+}
+
+/// The way rows are written to a table.
+pub(super) struct Target {
+    /// `COPY` without a key; otherwise an upsert that takes one `text[]` per column.
+    pub statement: String,
+    /// By input column.
+    pub formats: Vec<Format>,
+}
+
+impl Target {
+    /// Returns the target, or else the mismatch and the SQL that fixes it.
+    pub(super) fn new(table: &str, columns: &[TableColumn], input: &[Column], key: &[String]) -> Result<Self, String> {
+        let table = quote_table(table);
+        if columns.is_empty() {
+            return Err(format!("the table {table} does not exist; create it with: {}", create(&table, input, key)));
+        }
+        let find = |input: &Column| columns.iter().find(|column| column.name == input.name);
+        let Some(matched) = input.iter().map(find).collect::<Option<Vec<_>>>() else {
+            let missing: Vec<_> = input.iter().filter(|column| find(column).is_none()).collect();
+            return Err(missing_columns(&table, &missing, columns));
+        };
+        if let Some((input, column)) = input.iter().zip(&matched).find(|(input, column)| !fits(input, column)) {
+            return Err(format!(
+                "the column {} of {table} has the type {}, but the input has {}; cast the value in the query, or change \
+                 the column to {}",
+                quote(&column.name),
+                column.sql_type,
+                input.data_type,
+                sql_type(input.data_type),
+            ));
+        }
+        let is_written = |column: &TableColumn| input.iter().any(|input| input.name == column.name);
+        if let Some(column) = columns.iter().find(|column| column.required && !is_written(column)) {
+            return Err(format!(
+                "the column {} of {table} is NOT NULL without a default, and the input has no such column; add it to \
+                 the input, or give it a default",
+                quote(&column.name)
+            ));
+        }
+        let names = quote_all(input.iter().map(|column| &column.name));
+        let statement =
+            if key.is_empty() { format!("COPY {table} ({names}) FROM STDIN") } else { upsert(&table, &matched, key) };
+        let formats = input.iter().zip(&matched).map(|(input, column)| Format::new(input.data_type, &column.sql_type));
+        Ok(Self { statement, formats: formats.collect() })
+    }
+}
+
+/// Returns `false` if the column would refuse every value of the input's type. Text may be the notation of any type.
+fn fits(input: &Column, column: &TableColumn) -> bool {
+    let category = match input.data_type {
+        DataType::Bool => "B",
+        DataType::Int | DataType::Float => "N",
+        DataType::Timestamp => "D",
+        DataType::TextList => "A",
+        DataType::Bytes => "U",
+        _ => return true,
+    };
+    column.category == category || !["B", "N", "D", "A"].contains(&column.category.as_str())
+}
+
+fn upsert(table: &str, columns: &[&TableColumn], key: &[String]) -> String {
+    let list = |item: &dyn Fn(usize, &TableColumn) -> String| {
+        columns.iter().zip(1..).map(|(column, number)| item(number, column)).collect::<Vec<_>>().join(", ")
+    };
+    let updates: Vec<_> = columns
+        .iter()
+        .filter(|column| !key.contains(&column.name))
+        .map(|column| format!("{0} = EXCLUDED.{0}", quote(&column.name)))
+        .collect();
+    let action = if updates.is_empty() { "NOTHING".to_owned() } else { format!("UPDATE SET {}", updates.join(", ")) };
+    format!(
+        "INSERT INTO {table} AS target ({}) SELECT {} FROM unnest({}) AS batch({}) ON CONFLICT ({}) DO {action}",
+        list(&|_, column| quote(&column.name)),
+        list(&|number, column| format!("c{number}::{}", column.sql_type)),
+        list(&|number, _| format!("${number}::text[]")),
+        list(&|number, _| format!("c{number}")),
+        quote_all(key),
+    )
+}
+
+fn missing_columns(table: &str, missing: &[&Column], columns: &[TableColumn]) -> String {
+    let name = |column: &&Column| {
+        let nearest = squall_types::nearest(&column.name, columns.iter().map(|column| column.name.as_str()));
+        let hint = nearest.map(|nearest| format!(" (the nearest is {})", quote(nearest))).unwrap_or_default();
+        format!("{}{hint}", quote(&column.name))
+    };
+    let names: Vec<_> = missing.iter().map(name).collect();
+    let additions: Vec<_> = missing.iter().map(|column| format!("ADD COLUMN {}", definition(column))).collect();
+    format!(
+        "the table {table} has no column {}; change the input's columns, or run: ALTER TABLE {table} {};",
+        names.join(", "),
+        additions.join(", ")
+    )
+}
+
+/// Describes a table on which `ON CONFLICT` finds no index.
+pub(super) fn missing_index(table: &str, key: &[String]) -> String {
+    let (table, key) = (quote_table(table), quote_all(key));
+    format!(
+        "the table {table} has no unique index on ({key}); create one with: CREATE UNIQUE INDEX ON {table} ({key});"
+    )
+}
+
+fn create(table: &str, input: &[Column], key: &[String]) -> String {
+    let mut items: Vec<_> = input.iter().map(definition).collect();
+    if !key.is_empty() {
+        items.push(format!("PRIMARY KEY ({})", quote_all(key)));
+    }
+    format!("CREATE TABLE {table} ({});", items.join(", "))
+}
+
+fn definition(column: &Column) -> String {
+    format!("{} {}", quote(&column.name), sql_type(column.data_type))
+}
+
+/// Returns the PostgreSQL type that holds every value of a type.
+pub(super) fn sql_type(data_type: DataType) -> &'static str {
+    match data_type {
+        DataType::Bool => "boolean",
+        DataType::Int => "bigint",
+        DataType::Float => "double precision",
+        DataType::Bytes => "bytea",
+        DataType::Timestamp => "timestamptz",
+        DataType::Json => "jsonb",
+        DataType::TextList => "text[]",
+        _ => "text",
+    }
+}
