@@ -1,1 +1,66 @@
 //! Bolts for SQL queries, windows, joins and deduplication.
+//!
+//! Plan a query with [`squall_sql::plan`], then add its bolts to a topology with [`add_query`]. Other components read
+//! the results as they would from any bolt.
+//!
+//! ```
+//! use squall::testing::{CompleteOptions, assert_same_rows, complete_topology};
+//! use squall::{Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, Timestamp, TopologyBuilder};
+//! use squall_operators::{QueryOptions, add_query};
+//! use squall_sql::{Catalog, StreamSchema};
+//!
+//! struct Clicks;
+//!
+//! impl Spout for Clicks {
+//!     type Id = ();
+//!
+//!     fn declare(&self, streams: &mut Declarer) {
+//!         streams.stream("default", ["page", "at"]);
+//!     }
+//!
+//!     fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Result<Next> {
+//!         for (page, millis) in [("/", 1_000), ("/about", 2_000), ("/", 3_000), ("/", 61_000)] {
+//!             out.emit((page, Timestamp::from_millis(millis)));
+//!         }
+//!         // A live spout closes windows with `out.watermark`. The end of input closes them all.
+//!         Ok(Next::Done)
+//!     }
+//! }
+//!
+//! // The catalog gives the spout's fields their types, in the same order.
+//! let columns = vec![Column::new("page", DataType::Text), Column::new("at", DataType::Timestamp)];
+//! let mut catalog = Catalog::default();
+//! catalog.streams.insert("clicks".into(), StreamSchema::new(columns).with_event_time(1));
+//!
+//! let sql = "SELECT page, count(*) FROM TUMBLE(clicks, at, INTERVAL '1 minute') GROUP BY page, window_start";
+//! let query = squall_sql::plan(sql, &catalog).expect("the query is valid");
+//!
+//! let mut topology = TopologyBuilder::new("pages");
+//! topology.spout("clicks", || Clicks);
+//! add_query(&mut topology, "views", &query, QueryOptions::default());
+//!
+//! let done = complete_topology(topology, CompleteOptions::new())?;
+//! assert_same_rows(done.rows("views", "default"), [("/", 2), ("/about", 1), ("/", 1)]);
+//! # Ok::<(), squall::testing::CompleteError>(())
+//! ```
+//!
+//! To join a [`Table`], list its columns in the catalog and its loader in [`QueryOptions::tables`]. To drop repeated
+//! rows, use [`add_dedupe`].
+
+mod combine;
+mod dedupe;
+mod group;
+mod join;
+mod keyed;
+mod map;
+mod options;
+mod table;
+mod top_n;
+mod topology;
+mod transform;
+mod window;
+
+pub use dedupe::{DedupeError, DedupeOptions, DedupeTime, add_dedupe};
+pub use keyed::OPEN_WINDOWS;
+pub use options::{QueryOptions, Table};
+pub use topology::{Added, Pinned, add_query};

@@ -1,0 +1,162 @@
+//! The interval join of two streams. A row is kept until the watermark shows that no match can arrive.
+
+use std::collections::VecDeque;
+use std::iter::repeat_n;
+use std::ops::Range;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall_sql::stage::IntervalJoin;
+
+use crate::keyed::{self, Keyed};
+use crate::transform::{Checked, Transformer, all_hold, event_time};
+
+#[derive(Serialize, Deserialize)]
+struct Kept {
+    time: i64,
+    matched: bool,
+    row: Box<[Value]>,
+}
+
+/// The rows of one key, each side in time order.
+#[derive(Default, Serialize, Deserialize)]
+struct Sides {
+    left: VecDeque<Kept>,
+    right: VecDeque<Kept>,
+    /// The time of the earliest timer.
+    timer: Option<i64>,
+}
+
+impl Sides {
+    /// Returns the time of a new timer, if the first row to expire needs one.
+    fn arm(&mut self, join: &IntervalJoin) -> Option<i64> {
+        let left = self.left.front().map(|kept| kept.time + join.upper + 1);
+        let right = self.right.front().map(|kept| kept.time - join.lower + 1);
+        let next = left.into_iter().chain(right).min().filter(|next| self.timer.is_none_or(|timer| *next < timer))?;
+        self.timer = Some(next);
+        Some(next)
+    }
+}
+
+fn between(rows: &VecDeque<Kept>, first: i64, last: i64) -> Range<usize> {
+    rows.partition_point(|kept| kept.time < first)..rows.partition_point(|kept| kept.time <= last)
+}
+
+pub(crate) struct JoinBolt {
+    transformer: Transformer,
+    keys: usize,
+    join: IntervalJoin,
+    keyed: Keyed<Sides>,
+    /// The joined rows of the current call, one after another.
+    joined: Vec<Value>,
+    /// The positions of the current row's matches.
+    matches: Vec<usize>,
+}
+
+impl JoinBolt {
+    pub fn new(transformer: Transformer, keys: usize, join: IntervalJoin) -> Self {
+        Self { transformer, keys, join, keyed: Keyed::default(), joined: Vec::new(), matches: Vec::new() }
+    }
+
+    /// Joins a row with the other side and keeps it. State changes only after every condition has been evaluated.
+    fn add(&mut self, key: &[Value], is_left: bool, time: &Value, row: &[Value], out: &mut Collector<'_>) -> Checked {
+        let (join, time) = (&self.join, event_time(time)?);
+        if time < keyed::watermark(out) {
+            return Err(format!(
+                "the row is late: the watermark has passed its event time {}",
+                Timestamp::from_micros(time)
+            ));
+        }
+        if key.iter().any(Value::is_null) {
+            if is_left && join.outer {
+                self.joined.extend(row.iter().cloned().chain(repeat_n(Value::Null, join.right_width)));
+            }
+            return Ok(());
+        }
+        // A new entry has no candidates, so an error below cannot leave an empty entry behind.
+        let sides = self.keyed.state(out).get_or_default(key);
+        let (own, other, first, last) = if is_left {
+            (&mut sides.left, &mut sides.right, time + join.lower, time + join.upper)
+        } else {
+            (&mut sides.right, &mut sides.left, time - join.upper, time - join.lower)
+        };
+        self.matches.clear();
+        for position in between(other, first, last) {
+            let (start, candidate) = (self.joined.len(), &*other[position].row);
+            let (left, right) = if is_left { (row, candidate) } else { (candidate, row) };
+            self.joined.extend(left.iter().chain(right).cloned());
+            if all_hold(&join.conditions, &self.joined[start..])? {
+                self.matches.push(position);
+            } else {
+                self.joined.truncate(start);
+            }
+        }
+        self.matches.iter().for_each(|position| other[*position].matched = true);
+        let kept = Kept { time, matched: !self.matches.is_empty(), row: row.into() };
+        own.insert(own.partition_point(|kept| kept.time <= time), kept);
+        if let Some(at) = sides.arm(join) {
+            self.keyed.set_timer(out, key, at);
+        }
+        Ok(())
+    }
+
+    fn emit(&mut self, out: &mut Collector<'_>) {
+        for row in self.joined.chunks(self.join.left_width + self.join.right_width) {
+            self.transformer.emit(row, out);
+        }
+    }
+}
+
+impl Bolt for JoinBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        self.transformer.declare(streams);
+        self.keyed.declare(streams, TimeDomain::Event);
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.keyed.prepare(context)?;
+        self.transformer.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (key, rest) = tuple.values().split_at(self.keys);
+        let (is_left, row) = (rest[0] == Value::Bool(true), &rest[2..]);
+        self.joined.clear();
+        match self.add(key, is_left, &rest[1], row, out) {
+            Ok(()) => self.emit(out),
+            Err(reason) => {
+                let first = if is_left { 0 } else { self.join.left_width };
+                out.reject_row(&self.transformer.input()[first..], row, reason);
+            }
+        }
+        Ok(())
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let ((key, at), watermark, join) = (self.keyed.fired(timer)?, keyed::watermark(out), &self.join);
+        // A timer that an earlier one replaced is ignored.
+        let Some(sides) = self.keyed.state(out).get_mut(key).filter(|sides| sides.timer == Some(at)) else {
+            return Ok(());
+        };
+        self.joined.clear();
+        while let Some(kept) = sides.left.pop_front_if(|kept| kept.time + join.upper < watermark) {
+            if join.outer && !kept.matched {
+                self.joined.extend(kept.row.into_iter().chain(repeat_n(Value::Null, join.right_width)));
+            }
+        }
+        while sides.right.pop_front_if(|kept| kept.time - join.lower < watermark).is_some() {}
+        sides.timer = None;
+        match sides.arm(join) {
+            Some(at) => self.keyed.set_timer(out, key, at),
+            None => drop(self.keyed.state(out).remove(key)),
+        }
+        self.emit(out);
+        Ok(())
+    }
+
+    /// A result carries the time of a kept row, which can be this far behind the watermark.
+    fn watermark_delay(&self) -> Duration {
+        Duration::from_micros(self.join.upper.max(-self.join.lower).max(0).unsigned_abs())
+    }
+}

@@ -1,0 +1,80 @@
+//! The run-time settings of a query.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall::{OnError, Value};
+
+/// The run-time settings of a query. Start from the default and set fields.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct QueryOptions {
+    /// The number of executors. Defaults to that of the input.
+    ///
+    /// In a stateful query, this applies only to the bolts with keyed state. The others stay chained to their input.
+    pub parallelism: Option<u32>,
+    /// The number of tasks of the same bolts. Defaults to that of the input, and is at least the parallelism.
+    pub tasks: Option<u32>,
+    /// The action for a row that causes an error.
+    pub on_error: OnError,
+    /// For `GROUP BY` without a window: the time after its last row at which a key is forgotten. Defaults to never.
+    pub ttl: Option<Duration>,
+    /// The tables that the query joins, by name.
+    pub tables: BTreeMap<String, Table>,
+    /// The components and streams behind a stream name. By default, `a` is the default stream of component `a`, and
+    /// `a.b` is its stream `b`.
+    pub inputs: BTreeMap<String, Vec<(String, String)>>,
+}
+
+impl QueryOptions {
+    /// Returns the components and streams behind a stream name.
+    pub(crate) fn resolve(&self, name: &str) -> Vec<(String, String)> {
+        let (component, stream) = name.split_once('.').unwrap_or((name, "default"));
+        self.inputs.get(name).cloned().unwrap_or_else(|| vec![(component.to_owned(), stream.to_owned())])
+    }
+}
+
+type Load = dyn Fn() -> Result<Vec<Vec<Value>>, String> + Send + Sync;
+
+/// The source of a table's rows.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use squall_operators::{QueryOptions, Table};
+///
+/// let sites = Table::new(|| Ok(vec![vec!["pump-1".into(), "Oslo".into()]])).refresh(Duration::from_secs(60));
+/// let mut options = QueryOptions::default();
+/// options.tables.insert("sites".into(), sites);
+/// ```
+#[derive(Clone)]
+pub struct Table {
+    pub(crate) load: Arc<Load>,
+    pub(crate) refresh: Option<Duration>,
+}
+
+impl Table {
+    /// Creates a table that is loaded once in each process. `load` runs on its own thread and may block. It returns
+    /// rows with the columns that the catalog lists.
+    ///
+    /// If the first load fails, the topology does not start.
+    pub fn new(load: impl Fn() -> Result<Vec<Vec<Value>>, String> + Send + Sync + 'static) -> Self {
+        Self { load: Arc::new(load), refresh: None }
+    }
+
+    /// Loads the table again this long after each load. If that fails, the join keeps the previous rows and reports a
+    /// problem.
+    #[must_use]
+    pub fn refresh(mut self, every: Duration) -> Self {
+        self.refresh = Some(every);
+        self
+    }
+}
+
+impl fmt::Debug for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Table").field("refresh", &self.refresh).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,165 @@
+//! Loads and refreshes the table of a join on a background thread. A bolt's tasks in one process share the rows.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use hashbrown::HashMap;
+use squall::{HealthReporter, Value};
+use squall_sql::stage::Lookup;
+
+use crate::Table;
+use crate::transform::Checked;
+
+/// The longest wait before a failed refresh is retried.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// A table's rows by join key. Rows with a null in the key match nothing and are left out.
+pub(crate) type Index = HashMap<Box<[Value]>, Vec<Vec<Value>>>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A table and the key to index it by.
+#[derive(Clone)]
+struct Loader {
+    table: Table,
+    lookup: Lookup,
+}
+
+impl Loader {
+    fn load(&self) -> Checked<Arc<Index>> {
+        let rows = catch_unwind(AssertUnwindSafe(|| (self.table.load)())).map_err(|_| "the loader panicked")??;
+        let mut index = Index::new();
+        for (number, row) in (1_u64..).zip(rows) {
+            if row.len() != self.lookup.width {
+                return Err(format!(
+                    "row {number} has {} values, but the table has {} columns",
+                    row.len(),
+                    self.lookup.width
+                ));
+            }
+            let key = self.lookup.table_keys.iter().map(|item| item.eval(&row)).collect::<Checked<Box<[Value]>>>();
+            let key = key.map_err(|reason| format!("row {number}: {reason}"))?;
+            if !key.iter().any(Value::is_null) {
+                index.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(row);
+            }
+        }
+        Ok(Arc::new(index))
+    }
+
+    /// Sends the first result, then refreshes the table until its last reader is dropped.
+    fn run(&self, first: &SyncSender<Checked<Arc<Loaded>>>) {
+        let (alive, stopped) = sync_channel(0);
+        let loaded = self.load().map(|index| {
+            Arc::new(Loaded { index: index.into(), version: 0.into(), readers: Mutex::default(), _alive: alive })
+        });
+        let weak = loaded.as_ref().map(Arc::downgrade).unwrap_or_default();
+        if let (Ok(()), Some(every)) = (first.send(loaded), self.table.refresh) {
+            self.refresh(every, &weak, &stopped);
+        }
+    }
+
+    fn refresh(&self, every: Duration, loaded: &Weak<Loaded>, stopped: &Receiver<()>) {
+        let (name, mut wait) = (&self.lookup.table, every);
+        while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
+            let result = self.load();
+            let Some(loaded) = loaded.upgrade() else { return };
+            match result {
+                Ok(index) => {
+                    let previous = std::mem::replace(&mut *lock(&loaded.index), index);
+                    loaded.version.fetch_add(1, Ordering::Release);
+                    drop(previous);
+                    loaded.report(HealthReporter::clear);
+                    wait = every;
+                }
+                Err(error) => {
+                    let problem = format!("failed to refresh table {name:?}; the join uses its previous rows: {error}");
+                    loaded.report(|health| health.problem(&problem));
+                    wait = every.min(RETRY);
+                }
+            }
+        }
+    }
+}
+
+/// The latest rows of a table.
+struct Loaded {
+    index: Mutex<Arc<Index>>,
+    version: AtomicU64,
+    readers: Mutex<Vec<Weak<HealthReporter>>>,
+    /// Dropping this stops the thread. It is not joined, because a load cannot be interrupted.
+    _alive: SyncSender<()>,
+}
+
+impl Loaded {
+    /// Reports through the oldest task that still reads the table. One report per process is enough.
+    fn report(&self, report: impl FnOnce(&HealthReporter)) {
+        let mut readers = lock(&self.readers);
+        readers.retain(|reader| reader.strong_count() > 0);
+        if let Some(health) = readers.iter().find_map(Weak::upgrade) {
+            report(&health);
+        }
+    }
+}
+
+/// A table that is loaded while any task reads it.
+pub(crate) struct SharedTable {
+    loader: Loader,
+    loaded: Mutex<Weak<Loaded>>,
+}
+
+impl SharedTable {
+    pub fn new(table: Table, lookup: Lookup) -> Self {
+        Self { loader: Loader { table, lookup }, loaded: Mutex::default() }
+    }
+
+    /// Returns a reader. Blocks until the table is loaded.
+    pub fn open(&self, health: HealthReporter) -> Checked<TableReader> {
+        let mut shared = lock(&self.loaded);
+        let loaded = match shared.upgrade() {
+            Some(loaded) => loaded,
+            None => {
+                self.start().map_err(|error| format!("failed to load table {:?}: {error}", self.loader.lookup.table))?
+            }
+        };
+        *shared = Arc::downgrade(&loaded);
+        let index = Arc::clone(&lock(&loaded.index));
+        let health = Arc::new(health);
+        lock(&loaded.readers).push(Arc::downgrade(&health));
+        Ok(TableReader { loaded, index, version: 0, _health: health })
+    }
+
+    fn start(&self) -> Checked<Arc<Loaded>> {
+        let (loader, (first, result)) = (self.loader.clone(), sync_channel(1));
+        let thread = std::thread::Builder::new().name("squall-table".to_owned());
+        thread.spawn(move || loader.run(&first)).map_err(|error| error.to_string())?;
+        result.recv().map_err(|_| "the loader stopped")?
+    }
+}
+
+/// One task's view of a table.
+pub(crate) struct TableReader {
+    loaded: Arc<Loaded>,
+    index: Arc<Index>,
+    version: u64,
+    _health: Arc<HealthReporter>,
+}
+
+impl TableReader {
+    /// Switches to the latest rows. Takes a lock only after a refresh.
+    pub fn update(&mut self) {
+        let version = self.loaded.version.load(Ordering::Acquire);
+        if version != self.version {
+            let latest = Arc::clone(&lock(&self.loaded.index));
+            (self.index, self.version) = (latest, version);
+        }
+    }
+
+    pub fn index(&self) -> &Index {
+        &self.index
+    }
+}

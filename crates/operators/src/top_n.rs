@@ -1,0 +1,96 @@
+//! `QUALIFY`: keeps the first rows of each partition, and emits them when their window closes.
+
+use std::cmp::Ordering;
+
+use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall_sql::stage::{SortOrder, TopN};
+
+use crate::keyed::{self, Keyed, OpenWindows};
+use crate::transform::{Transformer, event_time};
+
+pub(crate) struct TopNBolt {
+    transformer: Transformer,
+    keys: usize,
+    top: TopN,
+    /// Each partition's rows in rank order.
+    keyed: Keyed<Vec<Vec<Value>>>,
+    open: OpenWindows,
+}
+
+/// Compares by the sort keys, and breaks ties by the remaining columns in ascending order.
+fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
+    let orders = order.iter().chain(std::iter::repeat(&SortOrder { descending: false, nulls_first: false }));
+    let by_column = |((a, b), order): ((&Value, &Value), &SortOrder)| {
+        let (ordering, reversed) = match a.is_null().cmp(&b.is_null()) {
+            Ordering::Equal => (a.cmp(b), order.descending),
+            by_null => (by_null, order.nulls_first),
+        };
+        if reversed { ordering.reverse() } else { ordering }
+    };
+    a.iter().zip(b).zip(orders).map(by_column).find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal)
+}
+
+impl TopNBolt {
+    pub fn new(transformer: Transformer, keys: usize, top: TopN, open: OpenWindows) -> Self {
+        Self { transformer, keys, top, keyed: Keyed::default(), open }
+    }
+}
+
+impl Bolt for TopNBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        self.transformer.declare(streams);
+        self.keyed.declare(streams, TimeDomain::Event);
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.open.prepare(context);
+        self.keyed.prepare(context)?;
+        self.transformer.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        self.open.count_once(&self.keyed, out, |_| 1);
+        let (key, row) = tuple.values().split_at(self.keys);
+        let end = match event_time(&key[self.top.window_key]).map(|time| time + self.top.window_offset + 1) {
+            Ok(end) if end > keyed::watermark(out) => end,
+            other => {
+                out.reject(other.err().as_deref().unwrap_or("the row is late: its window has closed"));
+                return Ok(());
+            }
+        };
+        let rows = self.keyed.state(out).get_or_default(key);
+        let is_new = rows.is_empty();
+        let position = rows.partition_point(|kept| compare(&self.top.order, kept, row).is_le());
+        if position < self.top.last {
+            let mut buffer = if rows.len() >= self.top.last { rows.pop().unwrap_or_default() } else { Vec::new() };
+            row.clone_into(&mut buffer);
+            rows.insert(position, buffer);
+        }
+        if is_new {
+            self.open.change(0, 1);
+            self.keyed.set_timer(out, key, end);
+        }
+        Ok(())
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        self.open.count_once(&self.keyed, out, |_| 1);
+        let (key, _) = self.keyed.fired(timer)?;
+        let Some(rows) = self.keyed.state(out).remove(key) else { return Ok(()) };
+        self.open.change(1, 0);
+        for (rank, mut row) in (1..).zip(rows).skip(self.top.first - 1) {
+            row.push(Value::Int(rank));
+            self.transformer.emit(&row, out);
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+        self.open.publish();
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.flush(out)
+    }
+}

@@ -1,0 +1,205 @@
+//! Adds a query's stages to a topology, and chooses their parallelism and groupings.
+
+use std::sync::Arc;
+
+use squall::{BoltDeclarer, CustomGrouping, REJECTED, TaskId, TopologyBuilder, Value};
+use squall_sql::Query;
+use squall_sql::stage::{Operator, Stage, StageInput, Step, Window};
+use squall_types::topology::{Component, Execution, Kind};
+
+use crate::QueryOptions;
+use crate::combine::CombineBolt;
+use crate::group::GroupBolt;
+use crate::join::JoinBolt;
+use crate::keyed::OpenWindows;
+use crate::map::MapBolt;
+use crate::table::SharedTable;
+use crate::top_n::TopNBolt;
+use crate::transform::{Setup, Transformer};
+use crate::window::{Panes, Sessions, WindowBolt};
+
+/// The components that were added to a topology.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Added {
+    /// The component ids, each after its inputs. The last one emits the results.
+    pub components: Vec<String>,
+    /// The components and streams that carry rejected rows.
+    pub rejected: Vec<(String, String)>,
+}
+
+impl Added {
+    pub(crate) fn new(components: Vec<String>) -> Self {
+        Self { rejected: components.iter().map(|id| (id.clone(), REJECTED.to_owned())).collect(), components }
+    }
+}
+
+/// Adds the bolts of a query. The results are the default stream of the component `id`.
+///
+/// Other bolts are named after `id`, as in `id.combine`. Add the query's inputs first, so that the bolts can take
+/// their parallelism and be chained to them. The topology fails to start if `options` lacks a table, or if an input's
+/// fields differ from the catalog's columns.
+pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options: QueryOptions) -> Added {
+    let names = component_names(id, query.stages());
+    for (stage, name) in query.stages().iter().zip(&names) {
+        let streams = |input: &StageInput| match input {
+            StageInput::Stream(stream) => options.resolve(stream),
+            StageInput::Stage(stage) => vec![(names[*stage].clone(), "default".to_owned())],
+        };
+        let inputs: Vec<_> = stage.inputs.iter().flat_map(streams).collect();
+        let is_sized = stage.keys > 0 || !query.is_stateful();
+        let (parallelism, tasks) = size(builder, &inputs, is_sized.then_some(&options));
+        let setup = setup(builder, query, stage, &inputs, &options);
+        // The first rows must wait for the tables to load, which must not block a core.
+        let is_blocking = setup.tables.iter().any(Option::is_some);
+        let is_chained = match inputs.as_slice() {
+            [(input, _)] if !is_blocking => find(builder, input).is_some_and(|it| can_chain(it, parallelism)),
+            _ => false,
+        };
+        let mut bolt = add_bolt(builder, name, setup, &options).parallelism(parallelism).tasks(tasks);
+        if is_blocking {
+            bolt = bolt.blocking();
+        }
+        if let Some(version) = stage.state_version() {
+            bolt = bolt.state_version(version, version);
+        }
+        for (input, (component, stream)) in inputs.iter().enumerate() {
+            let stream = (component.as_str(), stream.as_str());
+            bolt = match stage.inputs.get(input) {
+                Some(StageInput::Stage(from)) if stage.keys > 0 => {
+                    bolt.fields(stream, &query.stages()[*from].fields[..stage.keys])
+                }
+                _ if is_chained => bolt.local_or_shuffle(stream),
+                _ => bolt.custom(stream, Pinned::default),
+            };
+        }
+    }
+    Added::new(names)
+}
+
+fn component_names(id: &str, stages: &[Stage]) -> Vec<String> {
+    let name = |(index, stage): (usize, &Stage)| match stages[..index]
+        .iter()
+        .filter(|earlier| earlier.role == stage.role)
+        .count()
+    {
+        _ if index + 1 == stages.len() => id.to_owned(),
+        0 => format!("{id}.{}", stage.role),
+        earlier => format!("{id}.{}{}", stage.role, earlier + 1),
+    };
+    stages.iter().enumerate().map(name).collect()
+}
+
+fn find<'a>(builder: &'a TopologyBuilder, id: &str) -> Option<&'a Component> {
+    builder.topology().components.iter().find(|component| component.id.as_str() == id)
+}
+
+fn can_chain(input: &Component, parallelism: u32) -> bool {
+    input.parallelism == parallelism && (input.kind == Kind::Spout || input.execution == Execution::Sync)
+}
+
+/// Returns the number of executors and tasks: those in `options`, or else those of the largest input.
+pub(crate) fn size(
+    builder: &TopologyBuilder,
+    inputs: &[(String, String)],
+    options: Option<&QueryOptions>,
+) -> (u32, u32) {
+    let inputs = || inputs.iter().filter_map(|(component, _)| find(builder, component));
+    let (parallelism, tasks) = options.map_or((None, None), |options| (options.parallelism, options.tasks));
+    let inherited = inputs().map(|input| input.parallelism).max().unwrap_or(1);
+    let parallelism = parallelism.unwrap_or_else(|| inherited.min(tasks.unwrap_or(u32::MAX)));
+    (parallelism, tasks.or_else(|| inputs().map(|input| input.tasks).max()).unwrap_or(1).max(parallelism))
+}
+
+/// Checks that the declared inputs have these columns. Rows are read by position.
+pub(crate) fn check_fields(
+    builder: &TopologyBuilder,
+    inputs: &[(String, String)],
+    columns: &[String],
+) -> Result<(), String> {
+    for (component, stream) in inputs {
+        let declared = find(builder, component).and_then(|it| it.streams.iter().find(|it| it.id.as_str() == stream));
+        let Some(fields) = declared.map(|stream| stream.fields.iter().collect::<Vec<_>>()) else { continue };
+        let is_misplaced = |(column, field): (&String, &&str)| column != field && fields.contains(&column.as_str());
+        if fields.len() != columns.len() || columns.iter().zip(&fields).any(is_misplaced) {
+            let (fields, columns) = (fields.join(", "), columns.join(", "));
+            return Err(format!(
+                "{component} emits the fields {fields}, but its schema lists {columns}; make them equal"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn setup(
+    builder: &TopologyBuilder,
+    query: &Query,
+    stage: &Stage,
+    inputs: &[(String, String)],
+    options: &QueryOptions,
+) -> Setup {
+    let mut error = match stage.inputs.as_slice() {
+        [StageInput::Stream(_)] => check_fields(builder, inputs, &stage.transform.input).err(),
+        _ => None,
+    };
+    if options.ttl.is_some() && query.output().update_key.is_none() {
+        error = Some("ttl applies only to GROUP BY without a window; remove it".to_owned());
+    }
+    let table = |step: &Step| {
+        let Step::Lookup(lookup) = step else { return None };
+        let table = options.tables.get(&lookup.table);
+        if table.is_none() {
+            error = Some(format!("the query joins table {:?}; add it to QueryOptions::tables", lookup.table));
+        }
+        Some(SharedTable::new(table?.clone(), lookup.clone()))
+    };
+    let tables = stage.transform.steps.iter().map(table).collect();
+    Setup { stage: stage.clone(), on_error: options.on_error, tables, error }
+}
+
+fn add_bolt<'a>(builder: &'a mut TopologyBuilder, id: &str, setup: Setup, options: &QueryOptions) -> BoltDeclarer<'a> {
+    let (operator, keys, ttl) = (setup.stage.operator.clone(), setup.stage.keys, options.ttl);
+    let (setup, total) = (Arc::new(setup), Arc::default());
+    let transformer = move || Transformer::new(Arc::clone(&setup));
+    let open = move || OpenWindows::new(Arc::clone(&total));
+    match operator {
+        Operator::Map => builder.bolt(id, move || MapBolt(transformer())),
+        Operator::Combine(groups, window) => {
+            builder.bolt(id, move || CombineBolt::new(transformer(), groups.clone(), window))
+        }
+        Operator::Window(groups, Window::Fixed(window)) => {
+            builder.bolt(id, move || WindowBolt::<Panes>::new(transformer(), groups.clone(), window, open()))
+        }
+        Operator::Window(groups, Window::Session { gap }) => {
+            builder.bolt(id, move || WindowBolt::<Sessions>::new(transformer(), groups.clone(), gap, open()))
+        }
+        Operator::Group(groups) => builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl)),
+        Operator::TopN(top) => builder.bolt(id, move || TopNBolt::new(transformer(), keys, top.clone(), open())),
+        Operator::Join(join) => builder.bolt(id, move || JoinBolt::new(transformer(), keys, join.clone())),
+    }
+}
+
+/// A grouping that sends all rows of a sender to one task, which keeps their order where chaining is not possible.
+///
+/// Use it with `.custom(stream, Pinned::default)`.
+#[derive(Debug, Default)]
+pub struct Pinned {
+    sender: usize,
+    senders: usize,
+    receiver: usize,
+}
+
+impl CustomGrouping for Pinned {
+    fn set_sender(&mut self, index: usize, tasks: usize) {
+        (self.sender, self.senders) = (index, tasks);
+    }
+
+    fn prepare(&mut self, tasks: &[TaskId]) {
+        // An executor has consecutive tasks, so scaling the index spreads senders over the executors.
+        self.receiver = self.sender * tasks.len() / self.senders.max(1);
+    }
+
+    fn choose(&mut self, _: &[Value], chosen: &mut Vec<usize>) {
+        chosen.push(self.receiver);
+    }
+}

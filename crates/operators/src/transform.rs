@@ -1,0 +1,292 @@
+//! Runs a stage's stateless part: filters, `UNNEST`, table joins and the select list.
+
+use std::sync::Arc;
+
+use squall::{BoltContext, Collector, Declarer, IntoRow, OnError, Result, RowWriter, Timestamp, Value};
+use squall_sql::Expr;
+use squall_sql::stage::{FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Stage, Step};
+
+use crate::table::{Index, SharedTable, TableReader};
+
+/// The outcome of a step that can reject a row. The error is the reason.
+pub(crate) type Checked<T = ()> = Result<T, String>;
+
+/// The parts of a stage that all its tasks share.
+pub(crate) struct Setup {
+    pub stage: Stage,
+    pub on_error: OnError,
+    /// For each step, the table that it joins.
+    pub tables: Vec<Option<SharedTable>>,
+    /// A mistake in the topology, reported when a task starts.
+    pub error: Option<String>,
+}
+
+/// The location of an output value.
+#[derive(Clone, Copy)]
+enum Slot {
+    Input(usize),
+    Computed(usize),
+}
+
+/// An output row. It borrows plain columns from the input row, so reading them copies nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct Row<'a> {
+    input: &'a [Value],
+    computed: &'a [Value],
+    slots: &'a [Slot],
+}
+
+impl<'a> Row<'a> {
+    #[inline]
+    pub fn get(&self, column: usize) -> &'a Value {
+        match self.slots[column] {
+            Slot::Input(at) => &self.input[at],
+            Slot::Computed(at) => &self.computed[at],
+        }
+    }
+}
+
+impl IntoRow for Row<'_> {
+    fn fields() -> Option<&'static [&'static str]> {
+        None
+    }
+
+    #[inline]
+    fn write(self, row: &mut RowWriter<'_>) {
+        row.extend((0..self.slots.len()).map(|column| self.get(column).clone()));
+    }
+}
+
+/// Returns an event time in microseconds.
+#[inline]
+pub(crate) fn event_time(value: &Value) -> Checked<i64> {
+    match value {
+        Value::Timestamp(at) if (-MAX_EVENT_TIME..=MAX_EVENT_TIME).contains(&at.micros()) => Ok(at.micros()),
+        Value::Timestamp(at) => Err(format!("the event time {at} is out of range")),
+        other => Err(format!("the event time is {}, not a timestamp", other.type_name())),
+    }
+}
+
+pub(crate) fn timestamp(micros: i64) -> Value {
+    Value::Timestamp(Timestamp::from_micros(micros))
+}
+
+/// Returns `true` if all conditions hold.
+pub(crate) fn all_hold(conditions: &[Expr], row: &[Value]) -> Checked<bool> {
+    conditions
+        .iter()
+        .try_fold(true, |all, condition| Ok(all && condition.test(row).map_err(|error| error.to_string())?))
+}
+
+/// One task's instance of a transform. Its buffers are reused for every row.
+pub(crate) struct Transformer {
+    setup: Arc<Setup>,
+    slots: Vec<Slot>,
+    /// The items that are neither columns nor constants.
+    formulas: Vec<Item>,
+    /// The constants, followed by the current row's values of `formulas`.
+    computed: Vec<Value>,
+    constants: usize,
+    /// The slots of a row in `Buffers::results`.
+    consecutive: Vec<Slot>,
+    tables: Vec<Option<TableReader>>,
+    buffers: Buffers,
+}
+
+#[derive(Default)]
+struct Buffers {
+    row: Vec<Value>,
+    key: Vec<Value>,
+    results: Vec<Value>,
+}
+
+impl Transformer {
+    pub fn new(setup: Arc<Setup>) -> Self {
+        let items = &setup.stage.transform.items;
+        let constants = items.iter().filter(|item| matches!(item, Item::Constant(_))).count();
+        let (mut computed, mut formulas) = (Vec::new(), Vec::new());
+        let slot = |item: &Item| match item {
+            Item::Column(column) => Slot::Input(*column),
+            Item::Constant(value) => {
+                computed.push(value.clone());
+                Slot::Computed(computed.len() - 1)
+            }
+            formula => {
+                formulas.push(formula.clone());
+                Slot::Computed(constants + formulas.len() - 1)
+            }
+        };
+        let slots = items.iter().map(slot).collect();
+        let consecutive = (0..items.len()).map(Slot::Input).collect();
+        Self {
+            setup,
+            slots,
+            formulas,
+            computed,
+            constants,
+            consecutive,
+            tables: Vec::new(),
+            buffers: Buffers::default(),
+        }
+    }
+
+    pub fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", &self.setup.stage.fields).rejected(self.setup.on_error);
+    }
+
+    /// Waits until the tables are loaded.
+    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        if let Some(error) = &self.setup.error {
+            return Err(error.as_str().into());
+        }
+        let open = |table: &Option<SharedTable>| table.as_ref().map(|table| table.open(context.health())).transpose();
+        self.tables = self.setup.tables.iter().map(open).collect::<Checked<_>>()?;
+        Ok(())
+    }
+
+    /// Calls `each` with the output rows for one input row. If the transform fails, it does so before the first call.
+    #[inline]
+    pub fn run(&mut self, input: &[Value], mut each: impl FnMut(Row<'_>) -> Checked) -> Checked {
+        let steps = &self.setup.stage.transform.steps;
+        let mut step = 0;
+        while let Some(Step::Filter(condition)) = steps.get(step) {
+            if !condition.test(input).map_err(|error| error.to_string())? {
+                return Ok(());
+            }
+            step += 1;
+        }
+        if step < steps.len() {
+            self.expand(input, step)?;
+            let mut results = self.buffers.results.chunks(self.consecutive.len());
+            return results.try_for_each(|input| each(Row { input, computed: &[], slots: &self.consecutive }));
+        }
+        self.computed.truncate(self.constants);
+        for formula in &self.formulas {
+            self.computed.push(formula.eval(input)?);
+        }
+        each(Row { input, computed: &self.computed, slots: &self.slots })
+    }
+
+    /// Collects the output rows in `buffers.results`.
+    fn expand(&mut self, input: &[Value], step: usize) -> Checked {
+        self.tables.iter_mut().flatten().for_each(TableReader::update);
+        let buffers = &mut self.buffers;
+        buffers.results.clear();
+        buffers.row.clear();
+        buffers.row.extend_from_slice(input);
+        let transform = &self.setup.stage.transform;
+        Expansion { steps: &transform.steps, items: &transform.items, tables: &self.tables, buffers, rows: 0 }.run(step)
+    }
+
+    /// Emits the output rows for a result of the stage's operator, or rejects that result.
+    pub fn emit(&mut self, result: &[Value], out: &mut Collector<'_>) {
+        let emitted = self.run(result, |row| {
+            out.emit(row);
+            Ok(())
+        });
+        if let Err(reason) = emitted {
+            self.reject(result, &reason, out);
+        }
+    }
+
+    /// Returns the names of the transform's input columns.
+    pub fn input(&self) -> &[String] {
+        &self.setup.stage.transform.input
+    }
+
+    /// Rejects a result of the stage's operator. It may lack its last columns.
+    pub fn reject(&self, result: &[Value], reason: &str, out: &mut Collector<'_>) {
+        out.reject_row(self.input(), result, reason);
+    }
+}
+
+/// A depth-first run of the steps that append columns.
+struct Expansion<'a> {
+    steps: &'a [Step],
+    items: &'a [Item],
+    tables: &'a [Option<TableReader>],
+    buffers: &'a mut Buffers,
+    /// The number of extended rows so far.
+    rows: usize,
+}
+
+impl Expansion<'_> {
+    fn run(&mut self, step: usize) -> Checked {
+        let Buffers { row, results, .. } = &mut *self.buffers;
+        match self.steps.get(step) {
+            None => self.items.iter().try_for_each(|item| item.eval(row).map(|value| results.push(value))),
+            Some(Step::Filter(condition)) => {
+                if condition.test(row).map_err(|error| error.to_string())? {
+                    self.run(step + 1)
+                } else {
+                    Ok(())
+                }
+            }
+            Some(Step::WindowTime { column, offset }) => {
+                let time = row[*column].as_timestamp().map(|at| timestamp(at.micros().saturating_add(*offset)));
+                self.extend(step, [time.unwrap_or_default()])
+            }
+            Some(Step::Unnest(list)) => match list.eval(row).map_err(|error| error.to_string())? {
+                Value::List(elements) => elements.iter().try_for_each(|element| self.extend(step, [element.clone()])),
+                Value::Null => Ok(()),
+                other => Err(format!("UNNEST expected a list, but found {}", other.type_name())),
+            },
+            Some(Step::Windows { time, window }) => {
+                let time = event_time(&row[*time])?;
+                self.windows(step, time, *window)
+            }
+            Some(Step::Lookup(lookup)) => match self.tables.get(step) {
+                Some(Some(table)) => self.lookup(step, lookup, table.index()),
+                _ => Err(format!("table {:?} is not loaded", lookup.table)),
+            },
+        }
+    }
+
+    /// Runs the steps after `step` on the row with `values` appended.
+    fn extend(&mut self, step: usize, values: impl IntoIterator<Item = Value>) -> Checked {
+        let width = self.buffers.row.len();
+        self.buffers.row.extend(values);
+        self.descend(step)?;
+        self.buffers.row.truncate(width);
+        Ok(())
+    }
+
+    fn descend(&mut self, step: usize) -> Checked {
+        self.rows += 1;
+        if self.rows > MAX_FAN_OUT {
+            return Err(format!("the row expands to more than {MAX_FAN_OUT} rows"));
+        }
+        self.run(step + 1)
+    }
+
+    fn windows(&mut self, step: usize, time: i64, window: FixedWindow) -> Checked {
+        let mut end = window.first_end(time);
+        while end - window.size <= time {
+            self.extend(step, [end - window.size, end, end - 1].map(timestamp))?;
+            end += window.slide;
+        }
+        Ok(())
+    }
+
+    fn lookup(&mut self, step: usize, lookup: &Lookup, index: &Index) -> Checked {
+        let Buffers { row, key, .. } = &mut *self.buffers;
+        key.clear();
+        for item in &lookup.stream_keys {
+            key.push(item.eval(row)?);
+        }
+        let (width, mut matched) = (row.len(), false);
+        for candidate in index.get(key.as_slice()).into_iter().flatten() {
+            self.buffers.row.extend_from_slice(candidate);
+            if all_hold(&lookup.conditions, &self.buffers.row)? {
+                matched = true;
+                self.descend(step)?;
+            }
+            self.buffers.row.truncate(width);
+        }
+        if lookup.outer && !matched {
+            self.extend(step, std::iter::repeat_n(Value::Null, lookup.width))
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The state of `TUMBLE` and `HOP` for one key.
+//!
+//! A row is added to one pane, and a window is the merge of its panes. To make that take a constant number of merges on
+//! average, the panes form a queue of two stacks: each older pane holds the total from itself to the end of the older
+//! part, and one running total covers the newer part.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+use squall_sql::stage::{Accumulator, Aggregate, Aggregation, FixedWindow};
+
+use super::{Closed, Merged, Windows, merge};
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Panes {
+    /// The panes that have rows, by start time.
+    panes: VecDeque<(i64, Vec<Accumulator>)>,
+    /// Each pane before this position includes the later panes before it.
+    folded: usize,
+    /// `total` covers the panes from `folded` up to this position.
+    totalled: usize,
+    total: Vec<Accumulator>,
+    /// The end of the last window that was emitted.
+    closed: Option<i64>,
+}
+
+impl Panes {
+    /// Returns the merge of the first `count` panes, which must all be complete.
+    fn merged(&mut self, count: usize, calls: &Aggregation) -> Merged<Vec<Accumulator>> {
+        // Running totals of sets and sketches would multiply their memory by the number of panes.
+        if calls.aggregates.iter().any(Aggregate::is_collection) {
+            let mut result = self.panes[0].1.clone();
+            return self.panes.range(1..count).try_for_each(|(_, pane)| merge(&mut result, pane)).map(|()| result);
+        }
+        if self.folded == 0 {
+            for later in (1..count).rev() {
+                let suffix = std::mem::take(&mut self.panes[later].1);
+                merge(&mut self.panes[later - 1].1, &suffix)?;
+                self.panes[later].1 = suffix;
+            }
+            (self.folded, self.totalled) = (count, count);
+            self.total.clear();
+            self.total.extend(calls.start());
+        }
+        self.panes.range(self.totalled..count).try_for_each(|(_, pane)| merge(&mut self.total, pane))?;
+        self.totalled = count;
+        let mut result = self.panes[0].1.clone();
+        merge(&mut result, &self.total).map(|()| result)
+    }
+}
+
+impl Windows for Panes {
+    type Shape = FixedWindow;
+
+    fn is_late(&self, window: FixedWindow, first: i64, watermark: i64) -> bool {
+        window.first_end(first) <= self.closed.map_or(watermark, |closed| closed.max(watermark))
+    }
+
+    fn open(
+        &mut self,
+        window: FixedWindow,
+        (first, _): (i64, i64),
+        calls: &Aggregation,
+    ) -> Merged<(&mut [Accumulator], Option<i64>)> {
+        let start = first - first.rem_euclid(window.pane);
+        let (position, timer) = match self.panes.binary_search_by_key(&start, |(start, _)| *start) {
+            Ok(position) => (position, None),
+            Err(position) => {
+                self.panes.insert(position, (start, calls.start().collect()));
+                (position, Some(window.first_end(start)))
+            }
+        };
+        Ok((&mut self.panes[position].1, timer))
+    }
+
+    fn close(&mut self, window: FixedWindow, end: i64, calls: &Aggregation) -> Merged<(Option<Closed>, Option<i64>)> {
+        let count = self.panes.partition_point(|(start, _)| *start < end);
+        if count == 0 {
+            return Ok((None, None));
+        }
+        self.closed = Some(end);
+        let (start, next_end) = (end - window.size, end + window.slide);
+        if window.size == window.slide {
+            return Ok((self.panes.pop_front().map(|(_, accumulators)| Closed { start, accumulators }), None));
+        }
+        let accumulators = self.merged(count, calls)?;
+        let expired = self.panes.partition_point(|(own, _)| *own < start + window.slide);
+        self.panes.drain(..expired);
+        (self.folded, self.totalled) = (self.folded.saturating_sub(expired), self.totalled.saturating_sub(expired));
+        let has_next = self.panes.front().is_some_and(|(start, _)| *start < next_end);
+        Ok((Some(Closed { start, accumulators }), has_next.then_some(next_end)))
+    }
+
+    fn count(&self) -> usize {
+        self.panes.len()
+    }
+}

@@ -1,0 +1,103 @@
+//! A topology with two mocked streams, `a` and `b`, and a table `sites`.
+
+use squall::testing::{CompleteOptions, Completed, Mock, complete_topology};
+use squall::{Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, Timestamp, TopologyBuilder, Value};
+use squall_operators::{QueryOptions, Table, add_query};
+use squall_sql::{Catalog, Query, StreamSchema};
+
+pub const FIELDS: [&str; 6] = ["id", "k", "n", "x", "tags", "at"];
+
+/// A spout that tests replace with a mock.
+pub struct Events;
+
+impl Spout for Events {
+    type Id = ();
+
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", FIELDS);
+    }
+
+    fn next(&mut self, _: &mut SpoutCollector<'_, ()>) -> Result<Next> {
+        Ok(Next::Done)
+    }
+}
+
+pub fn catalog() -> Catalog {
+    use DataType::{Float, Int, Text, TextList, Timestamp};
+    let types = [Int, Text, Int, Float, TextList, Timestamp];
+    let columns = FIELDS.into_iter().zip(types).map(|(name, data_type)| Column::new(name, data_type));
+    let schema = StreamSchema::new(columns.collect()).with_event_time(5);
+    let mut catalog = Catalog::default();
+    catalog.streams.extend(["a", "b"].map(|name| (name.to_owned(), schema.clone())));
+    let sites = [("k", Text), ("site", Text), ("floor", Float)].map(|(name, data_type)| Column::new(name, data_type));
+    catalog.tables.insert("sites".into(), sites.into());
+    catalog
+}
+
+pub fn sites() -> Vec<Vec<Value>> {
+    let rows =
+        [(Some("k0"), "north", 1.0), (Some("k1"), "north", 2.0), (Some("k1"), "south", 3.0), (None, "none", 4.0)];
+    rows.map(|(k, site, floor)| vec![k.into(), site.into(), floor.into()]).into()
+}
+
+pub fn plan(sql: &str) -> Query {
+    squall_sql::plan(sql, &catalog()).unwrap_or_else(|errors| panic!("{sql}: {errors:?}"))
+}
+
+pub fn second(seconds: i64) -> Timestamp {
+    Timestamp::from_millis(seconds * 1_000)
+}
+
+/// Returns a row of `a` or `b`.
+pub fn event(k: &str, n: i64, seconds: i64) -> Vec<Value> {
+    vec![0.into(), k.into(), n.into(), Value::Null, Value::Null, second(seconds).into()]
+}
+
+pub struct Pipeline {
+    pub builder: TopologyBuilder,
+    pub catalog: Catalog,
+    pub options: QueryOptions,
+}
+
+impl Pipeline {
+    pub fn new(parallelism: u32, tasks: u32) -> Self {
+        let mut builder = TopologyBuilder::new("test");
+        builder.spout("a", || Events).parallelism(parallelism).tasks(tasks);
+        builder.spout("b", || Events).parallelism(parallelism).tasks(tasks);
+        let mut options = QueryOptions::default();
+        options.tables.insert("sites".into(), Table::new(|| Ok(sites())));
+        Self { builder, catalog: catalog(), options }
+    }
+
+    pub fn query(mut self, id: &str, sql: &str) -> Self {
+        let query = squall_sql::plan(sql, &self.catalog).unwrap_or_else(|errors| panic!("{sql}: {errors:?}"));
+        add_query(&mut self.builder, id, &query, self.options.clone());
+        self.catalog.streams.insert(id.into(), query.output().clone());
+        self
+    }
+
+    pub fn run(self, a: Mock, b: Mock) -> Completed {
+        let done = complete_topology(self.builder, CompleteOptions::new().mock("a", a).mock("b", b)).expect("it runs");
+        for component in &done.metrics().components {
+            assert_eq!(component.total.errors.last, None, "{} failed", component.id);
+        }
+        done.assert_all_acked();
+        done
+    }
+}
+
+/// Runs one query named `q` over `a`, with one task.
+pub fn run(sql: &str, a: Mock) -> Completed {
+    Pipeline::new(1, 1).query("q", sql).run(a, Mock::new())
+}
+
+pub fn rows(done: &Completed, component: &str) -> Vec<Vec<Value>> {
+    done.rows(component, "default").iter().map(|row| row.values().to_vec()).collect()
+}
+
+/// Returns the record and the reason of every rejected row.
+pub fn rejected(done: &Completed) -> Vec<(String, String)> {
+    let streams = done.streams().filter(|(_, stream, _)| stream.as_str() == squall::REJECTED);
+    let text = |value: &Value| value.as_str().expect("text").to_owned();
+    streams.flat_map(|(_, _, rows)| rows.iter()).map(|row| (text(&row.values()[0]), text(&row.values()[2]))).collect()
+}

@@ -1,0 +1,307 @@
+//! Compares streaming queries with batch queries in PostgreSQL, over the same seeded, out-of-order rows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use squall::testing::{Completed, Mock};
+use squall::{DataType, Timestamp, Value};
+use squall_test_servers::Postgres;
+
+use crate::common::{Pipeline, rejected, rows, sites};
+
+/// Rows are this many milliseconds out of order at most.
+const DISORDER: i64 = 3_000;
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: i64) -> i64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as i64 % bound
+    }
+
+    fn or_null(&mut self, value: impl Into<Value>) -> Value {
+        if self.below(8) == 0 { Value::Null } else { value.into() }
+    }
+}
+
+/// Returns rows and a mock that emits them with watermarks.
+///
+/// Times are multiples of 250 ms, so many fall on a boundary. They start before the epoch and have pauses.
+fn stream(seed: u64) -> (Vec<Vec<Value>>, Mock) {
+    let (mut random, mut rows, mut mock, mut now) = (Random(seed), Vec::new(), Mock::new(), -40_000);
+    for id in 0..500_i64 {
+        now += if random.below(60) == 0 { 15_000 } else { 250 * random.below(2) };
+        if random.below(5) == 0 {
+            mock = mock.watermark(Timestamp::from_millis(now)).wait(Duration::from_millis(1));
+        }
+        let (k, n, x) = (format!("k{}", random.below(5)), random.below(20) - 5, random.below(400) as f64 / 4.0);
+        let tags: Vec<_> = (0..random.below(4)).map(|_| format!("t{}", random.below(6))).collect();
+        let at = Timestamp::from_millis(now + 250 * random.below(DISORDER / 250));
+        let row =
+            vec![id.into(), random.or_null(k), random.or_null(n), random.or_null(x), random.or_null(tags), at.into()];
+        mock = mock.row(row.clone());
+        rows.push(row);
+    }
+    (rows, mock)
+}
+
+fn literal(value: &Value) -> String {
+    match value {
+        Value::Null => "NULL".into(),
+        Value::Int(number) => number.to_string(),
+        Value::Float(number) => number.to_string(),
+        Value::Str(text) => format!("'{text}'"),
+        Value::Timestamp(at) => format!("'{at}'"),
+        Value::List(items) => format!("ARRAY[{}]::text[]", Vec::from_iter(items.iter().map(literal)).join(",")),
+        other => panic!("no literal for {other:?}"),
+    }
+}
+
+fn parse(text: &str, data_type: DataType) -> Value {
+    match data_type {
+        _ if text.is_empty() => Value::Null,
+        DataType::Bool => (text == "t").into(),
+        DataType::Int => text.parse::<i64>().expect("an int").into(),
+        DataType::Float => text.parse::<f64>().expect("a float").into(),
+        DataType::Timestamp => format!("{}:00", text.replace(' ', "T")).parse::<Timestamp>().expect("a time").into(),
+        _ => text.into(),
+    }
+}
+
+/// Batch forms of the window functions over `a`.
+const WINDOWS: &str = "
+CREATE FUNCTION hop(slide interval, size interval)
+RETURNS TABLE (id bigint, k text, n bigint, x float8, tags text[], at timestamptz, window_start timestamptz, window_end timestamptz)
+LANGUAGE sql AS $$
+  SELECT a.*, s, s + size FROM a, generate_series(date_bin(slide, at - size, 'epoch'), at, slide) AS s WHERE at < s + size
+$$;
+CREATE FUNCTION sessions(gap interval, keyed bool)
+RETURNS TABLE (k text, n bigint, x float8, window_start timestamptz, window_end timestamptz)
+LANGUAGE sql AS $$
+  WITH keys AS (SELECT *, CASE WHEN keyed THEN k END AS key FROM a),
+  starts AS (SELECT *, coalesce(at - lag(at) OVER (PARTITION BY key ORDER BY at, id) >= gap, true) AS new FROM keys),
+  numbered AS (SELECT *, sum(new::int) OVER (PARTITION BY key ORDER BY at, id) AS session FROM starts)
+  SELECT k, n, x, min(at) OVER w, max(at) OVER w + gap FROM numbered WINDOW w AS (PARTITION BY key, session)
+$$;";
+
+struct Oracle {
+    postgres: Postgres,
+    a: Mock,
+    b: Mock,
+}
+
+impl Oracle {
+    fn start(seed: u64) -> Self {
+        let (postgres, (a_rows, a), (b_rows, b)) = (Postgres::start(), stream(seed), stream(seed + 100));
+        let columns = "id bigint, k text, n bigint, x float8, tags text[], at timestamptz";
+        let tables =
+            [("a", columns, a_rows), ("b", columns, b_rows), ("sites", "k text, site text, floor float8", sites())];
+        for (name, columns, rows) in tables {
+            let row = |row: &Vec<Value>| format!("({})", Vec::from_iter(row.iter().map(literal)).join(","));
+            let values = Vec::from_iter(rows.iter().map(row)).join(",");
+            postgres.psql(&format!("CREATE TABLE {name} ({columns}); INSERT INTO {name} VALUES {values};"));
+        }
+        postgres.psql(WINDOWS);
+        Self { postgres, a, b }
+    }
+
+    /// Runs queries named `q1`, `q2` and so on, and compares the results of the last one with `batch`.
+    fn chain(&self, queries: &[&str], batch: &str) {
+        let mut pipeline = Pipeline::new(2, 3);
+        (pipeline.options.parallelism, pipeline.options.tasks) = (Some(3), Some(5));
+        let names: Vec<_> = (1..=queries.len()).map(|number| format!("q{number}")).collect();
+        pipeline = names.iter().zip(queries).fold(pipeline, |pipeline, (name, sql)| pipeline.query(name, sql));
+        let last = names.last().expect("a query");
+        let schema = pipeline.catalog.streams[last].clone();
+        let done = pipeline.run(self.a.clone(), self.b.clone());
+        assert_eq!(rejected(&done), [], "{queries:?}");
+        let mut actual = rows(&done, last);
+        if let Some(key) = &schema.update_key {
+            let keyed = |row: Vec<Value>| (Vec::from_iter(key.iter().map(|at| row[*at].clone())), row);
+            actual = BTreeMap::from_iter(actual.into_iter().map(keyed)).into_values().collect();
+        }
+        let row =
+            |line: &str| line.split('|').zip(&schema.columns).map(|(text, it)| parse(text, it.data_type)).collect();
+        let mut expected: Vec<Vec<Value>> = self.postgres.psql(batch).lines().map(row).collect();
+        assert!(!expected.is_empty(), "{batch}");
+        assert_eq!(actual.len(), expected.len(), "{queries:?}");
+        actual.sort();
+        expected.sort();
+        let is_close = |(a, b): (&Value, &Value)| match (a, b) {
+            (Value::Float(a), Value::Float(b)) => (a - b).abs() <= 1e-9 * b.abs().max(1.0),
+            _ => a == b,
+        };
+        for (actual, expected) in actual.iter().zip(&expected) {
+            let is_equal = actual.len() == expected.len() && actual.iter().zip(expected).all(is_close);
+            assert!(is_equal, "{queries:?}\n  actual {actual:?}\nexpected {expected:?}");
+        }
+        assert_streamed(&done, last);
+    }
+
+    /// Checks a query that PostgreSQL can run as it is.
+    fn same(&self, sql: &str) {
+        self.chain(&[sql], sql);
+    }
+}
+
+/// Checks that results were emitted as the watermark advanced, and not all at the end of input.
+fn assert_streamed(done: &Completed, component: &str) {
+    let times = || done.rows(component, "default").iter().map(squall::testing::CapturedRow::at);
+    assert!(times().min() < times().max(), "{component} emitted everything at once");
+}
+
+const SIMPLE: &str = "count(*) AS c, count(n) AS cn, sum(n) AS sn, sum(x) AS sx, avg(n) AS an, avg(x) AS ax, \
+    min(n) AS lo, max(k) AS hi, stddev(x) AS sd, stddev_pop(n) AS sp, variance(n) AS v, var_pop(x) AS vp, \
+    bool_and(n > 0) AS every, bool_or(x > 90) AS some_, count(*) FILTER (WHERE x > 50) AS big, \
+    sum(100 / n) FILTER (WHERE n <> 0) AS guarded";
+const DISTINCT: &str = "count(DISTINCT n) AS dn, sum(DISTINCT n) AS ds, avg(DISTINCT x) AS da, max(DISTINCT n) AS dm, \
+    count(DISTINCT k) FILTER (WHERE n > 3) AS dk, count(*) AS c";
+
+#[test]
+fn windows_match_postgres() {
+    let oracle = Oracle::start(1);
+    let windows = [
+        ("TUMBLE(a, at, INTERVAL '10 seconds')", "hop('10s', '10s')"),
+        ("HOP(a, at, INTERVAL '1 second', INTERVAL '8 seconds')", "hop('1s', '8s')"),
+        ("HOP(a, at, INTERVAL '4 seconds', INTERVAL '10 seconds')", "hop('4s', '10s')"),
+    ];
+    for (streaming, batch) in windows {
+        for aggregates in [SIMPLE, DISTINCT] {
+            let sql = |from| {
+                format!(
+                    "SELECT k, window_start, window_end, {aggregates} FROM {from} GROUP BY k, window_start, window_end"
+                )
+            };
+            oracle.chain(&[&sql(streaming)], &sql(batch));
+        }
+        for template in [
+            "SELECT window_end, count(*) FROM @ WHERE x < 80 GROUP BY window_end HAVING sum(n) > 10",
+            "SELECT window_start, (n % 3) + 1 AS r, upper(k) AS u, max(x) - min(x) AS d FROM @ GROUP BY 1, N%3, u",
+            "SELECT tag, window_start, count(*) FROM @ CROSS JOIN UNNEST(tags) AS t(tag) GROUP BY tag, window_start",
+            "SELECT site, window_start, sum(n) FROM @ AS e LEFT JOIN sites s ON e.k = s.k GROUP BY s.site, window_start",
+            "SELECT id, window_start, window_end FROM @ WHERE at > window_start",
+        ] {
+            oracle.chain(&[&template.replace('@', streaming)], &template.replace('@', batch));
+        }
+    }
+    for aggregates in [SIMPLE, DISTINCT] {
+        for (key, keyed, gap) in
+            [("k,", true, "1 second"), ("k,", true, "2500 milliseconds"), ("", false, "500 milliseconds")]
+        {
+            let sql = |from| {
+                format!(
+                    "SELECT {key} window_start, window_end, {aggregates} FROM {from} GROUP BY {key} window_start, window_end"
+                )
+            };
+            oracle.chain(
+                &[&sql(format!("SESSION(a, at, INTERVAL '{gap}')"))],
+                &sql(format!("sessions('{gap}', {keyed})")),
+            );
+        }
+    }
+}
+
+#[test]
+fn chained_windows_and_top_n_match_postgres() {
+    let oracle = Oracle::start(2);
+    let counts =
+        "SELECT k, window_start, count(*) AS c FROM TUMBLE(a, at, INTERVAL '2 seconds') GROUP BY k, window_start";
+    let batch_counts = "(SELECT k, window_start, count(*) AS c FROM hop('2s', '2s') GROUP BY 1, 2) AS counts";
+    oracle.chain(
+        &[
+            counts,
+            "SELECT * FROM q1 WHERE c > 1",
+            "SELECT window_start, max(c), sum(c) FROM TUMBLE(q2, window_time, INTERVAL '10 seconds') GROUP BY window_start",
+        ],
+        &format!("SELECT date_bin('10s', window_start, 'epoch'), max(c), sum(c) FROM {batch_counts} WHERE c > 1 GROUP BY 1"),
+    );
+    let top = format!(
+        "SELECT * FROM (SELECT *, row_number() OVER (PARTITION BY window_start ORDER BY c DESC, k) AS r \
+         FROM {batch_counts}) AS ranked WHERE r <= 2"
+    );
+    let rank = "row_number() OVER (PARTITION BY window_start ORDER BY c DESC)";
+    oracle.chain(&[counts, &format!("SELECT *, {rank} AS r FROM q1 QUALIFY r < 3")], &top);
+    let same_query = format!("{} QUALIFY {rank} <= 2", counts.replace(" FROM", &format!(", {rank} AS r FROM")));
+    oracle.chain(&[&same_query], &top);
+    oracle.chain(
+        &[
+            &same_query,
+            "SELECT window_end, sum(c) FROM TUMBLE(q1, window_time, INTERVAL '4 seconds') GROUP BY window_end",
+        ],
+        &format!("SELECT date_bin('4s', window_start, 'epoch') + '4s', sum(c) FROM ({top}) AS top GROUP BY 1"),
+    );
+    for order in ["x", "x DESC", "n NULLS FIRST, x DESC NULLS LAST"] {
+        oracle.chain(
+            &[&format!(
+                "SELECT id, window_end FROM HOP(a, at, INTERVAL '5 seconds', INTERVAL '10 seconds') \
+                 QUALIFY row_number() OVER (PARTITION BY k, window_end ORDER BY {order}) = 2"
+            )],
+            &format!(
+                "SELECT id, window_end FROM (SELECT *, row_number() OVER (PARTITION BY k, window_end ORDER BY {order}, id) \
+                 AS r FROM hop('5s', '10s')) AS ranked WHERE r = 2"
+            ),
+        );
+    }
+    oracle.chain(
+        &[
+            "SELECT k, window_end, count(*) FROM SESSION(a, at, INTERVAL '1 second') GROUP BY k, window_end",
+            "SELECT window_start, count(*) FROM TUMBLE(q1, window_time, INTERVAL '5 seconds') GROUP BY window_start",
+        ],
+        "SELECT date_bin('5s', window_end - interval '1 microsecond', 'epoch'), count(*) \
+         FROM (SELECT DISTINCT k, window_end FROM sessions('1s', true)) AS s GROUP BY 1",
+    );
+}
+
+#[test]
+fn joins_match_postgres() {
+    let oracle = Oracle::start(3);
+    for kind in ["JOIN", "LEFT JOIN"] {
+        for on in [
+            "a.k = b.k AND b.at BETWEEN a.at AND a.at + INTERVAL '2 seconds'",
+            "b.k = a.k AND a.n = b.n AND a.at > b.at - INTERVAL '9 seconds' AND a.at < b.at + INTERVAL '4 seconds'",
+            "a.k = b.k AND a.x < b.x AND a.at - INTERVAL '3 seconds' <= b.at AND b.at + INTERVAL '1 second' < a.at",
+            "a.n = b.x AND b.at - INTERVAL '1 second' BETWEEN a.at AND INTERVAL '20 seconds' + a.at",
+            "a.at = b.at AND a.n > 0",
+        ] {
+            let join = format!("FROM a {kind} b ON {on}");
+            oracle.same(&format!("SELECT a.id, b.id AS other, a.n + b.n AS total {join} WHERE a.id % 7 <> 0"));
+            // No result may be late for a window after the join, on either side's time.
+            for time in if kind == "JOIN" { &["a.at", "b.at"][..] } else { &["a.at"] } {
+                oracle.chain(
+                    &[
+                        &format!("SELECT {time} {join}"),
+                        "SELECT window_start, count(*) FROM TUMBLE(q1, at, INTERVAL '250 milliseconds') GROUP BY 1",
+                    ],
+                    &format!("SELECT {time}, count(*) {join} GROUP BY 1"),
+                );
+            }
+        }
+        oracle.same(&format!("SELECT id, site FROM a {kind} sites ON a.k = sites.k AND n > floor"));
+        oracle.same(&format!("SELECT id, site FROM a {kind} sites s ON n = s.floor WHERE site IS NULL OR x > 5"));
+        oracle.same(&format!(
+            "SELECT l.id, r.id AS other, b.id AS third, site FROM a l \
+             {kind} a r ON l.k = r.k AND r.at > l.at AND r.at <= l.at + INTERVAL '1 second' \
+             {kind} b ON b.n = l.n AND b.at BETWEEN l.at - INTERVAL '2 seconds' AND l.at \
+             {kind} sites ON sites.k = b.k"
+        ));
+    }
+}
+
+#[test]
+fn unwindowed_queries_match_postgres() {
+    let oracle = Oracle::start(4);
+    oracle.same(&format!("SELECT k, {SIMPLE} FROM a GROUP BY k"));
+    oracle.same(&format!("SELECT {DISTINCT} FROM a WHERE x > 10"));
+    oracle.same("SELECT n > 0 AS positive, k, count(*) FROM a GROUP BY k, n > 0 HAVING count(*) > 20");
+    oracle.same("SELECT id, tag FROM a, UNNEST(tags) AS t(tag) WHERE tag <> 't1' AND n > 0");
+    oracle
+        .same("SELECT id, n, k FROM a WHERE n > 3 UNION ALL SELECT id, x, NULL FROM b UNION ALL SELECT 0, 1, k FROM a");
+    oracle.chain(
+        &[
+            "SELECT at, n FROM a UNION ALL SELECT at, n FROM b",
+            "SELECT window_start, sum(n) FROM TUMBLE(q1, at, INTERVAL '1 second') GROUP BY window_start",
+        ],
+        "SELECT date_bin('1s', at, 'epoch'), sum(n) FROM (TABLE a UNION ALL TABLE b) AS both_ GROUP BY 1",
+    );
+}

@@ -1,0 +1,182 @@
+//! The planner's errors, and the facts that it reports about a query.
+
+use std::collections::BTreeSet;
+
+use squall_sql::stage::Stage;
+
+use crate::common::{catalog, event, plan};
+
+/// Returns each error's message and underlined text.
+fn errors(sql: &str) -> Vec<(String, String)> {
+    let mut catalog = catalog();
+    catalog.streams.insert("totals".into(), plan("SELECT k, count(*) FROM a GROUP BY k").output().clone());
+    catalog.streams.insert("untimed".into(), plan("SELECT at + INTERVAL '1 second' AS at FROM a").output().clone());
+    let Err(errors) = squall_sql::plan(sql, &catalog) else { panic!("{sql} was accepted") };
+    let text = |error: &squall_sql::SqlError| error.byte_range(sql).map_or("", |range| &sql[range]).to_owned();
+    errors.iter().map(|error| (error.message.clone(), text(error))).collect()
+}
+
+/// Each query, the start of its underlined text, and a part of its message. `@` is a tumbling window.
+const REFUSED: &[(&str, &str, &str)] = &[
+    ("SELECT DISTINCT k FROM a", "DISTINCT", "not supported"),
+    ("SELECT DISTINCT ON (k) k FROM a", "DISTINCT", "not supported"),
+    ("SELECT k FROM a ORDER BY k", "ORDER BY k", "not supported"),
+    ("SELECT k FROM a LIMIT 5", "LIMIT 5", "not supported"),
+    ("SELECT k FROM a OFFSET 5", "OFFSET 5", "not supported"),
+    ("SELECT k FROM a FETCH FIRST ROW ONLY", "FETCH", "not supported"),
+    ("SELECT k FROM a FOR UPDATE", "FOR", "not supported"),
+    ("SELECT k INTO t FROM a", "INTO", "not supported"),
+    ("SELECT k FROM a WINDOW w AS (ORDER BY k)", "WINDOW", "not supported"),
+    ("SELECT k FROM a WHERE true CLUSTER BY k", "CLUSTER", "not supported"),
+    ("SELECT k FROM a TABLESAMPLE SYSTEM (10)", "TABLESAMPLE", "not supported"),
+    ("WITH t AS (SELECT 1) SELECT * FROM t", "WITH", "not supported"),
+    ("SELECT * FROM (SELECT k FROM a) t", "SELECT k", "subquery"),
+    ("SELECT k FROM a UNION SELECT k FROM b", "UNION", "UNION is not supported"),
+    ("SELECT k FROM a EXCEPT ALL SELECT k FROM b", "EXCEPT", "not supported"),
+    ("(SELECT k FROM a LIMIT 1) UNION ALL SELECT k FROM b", "LIMIT", "not supported"),
+    ("SELECT k FROM a UNION ALL SELECT n FROM b", "n", "text and int"),
+    ("SELECT k FROM a UNION ALL SELECT k, n FROM b", "SELECT", "2 column(s)"),
+    ("VALUES (1)", "VALUES", "not supported"),
+    ("SELECT k FROM a; SELECT k FROM b", "SELECT k FROM b", "one statement"),
+    ("DELETE FROM a", "DELETE", "only SELECT"),
+    ("SELECT 1", "SELECT", "FROM"),
+    ("SELECT FROM a", "SELECT", "at least one column"),
+    ("SELECT k FROM c", "c", "unknown stream"),
+    ("SELECT k FROM sites", "sites", "is a table"),
+    ("SELECT k FROM totals", "totals", "updates"),
+    ("SELECT k, k FROM a", "k", "two columns"),
+    (r#"SELECT k AS "a b" FROM a"#, r#""a b""#, "not a valid column name"),
+    (r#"SELECT "K" FROM a"#, r#""K""#, "unknown column"),
+    ("SELECT z.* FROM a", "z", "no stream or table"),
+    ("SELECT k FROM a WHERE n", "n", "bool"),
+    ("SELECT k FROM a WHERE count(*) > 1", "count", "not allowed"),
+    ("SELECT sum(max(n)) FROM a", "max", "not allowed"),
+    ("SELECT sum(k) FROM a", "sum", "does not accept text"),
+    ("SELECT sum(n ORDER BY k) FROM a", "sum", "ORDER BY"),
+    ("SELECT sum(n) WITHIN GROUP (ORDER BY n) FROM a", "sum", "WITHIN GROUP"),
+    ("SELECT sum(n) OVER () FROM a", "sum", "OVER"),
+    ("SELECT approx_quantile(x, 2) FROM a", "2", "from 0 to 1"),
+    ("SELECT k, n FROM a GROUP BY k", "n", "must be in GROUP BY"),
+    ("SELECT count(*) FROM a GROUP BY k", "k", "must be selected"),
+    ("SELECT k FROM a GROUP BY 2", "2", "position"),
+    ("SELECT k FROM a GROUP BY ROLLUP (k)", "k", "ROLLUP"),
+    ("SELECT k, count(*) FROM @ GROUP BY k", "TUMBLE", "must group by"),
+    ("SELECT count(*) FROM @ WHERE window_end > at GROUP BY window_end", "window_end", "after the rows are grouped"),
+    ("SELECT * FROM TUMBLE(a, n, INTERVAL '1 second')", "n", "event time"),
+    ("SELECT * FROM TUMBLE(untimed, at, INTERVAL '1 second')", "at", "event time"),
+    ("SELECT * FROM TUMBLE(a, at)", "TUMBLE", "TUMBLE(stream, time, size)"),
+    ("SELECT * FROM TUMBLE(a, at, INTERVAL '0 seconds')", "'0 seconds'", "greater than zero"),
+    ("SELECT * FROM HOP(a, at, INTERVAL '1 hour', INTERVAL '1 minute')", "'1 hour'", "slide is longer"),
+    ("SELECT * FROM HOP(a, at, INTERVAL '1 second', INTERVAL '2 days')", "'1 second'", "172800 panes"),
+    ("SELECT * FROM SESSION(a, at, INTERVAL '1 second')", "SESSION", "needs GROUP BY"),
+    ("SELECT k FROM a QUALIFY row_number() OVER (PARTITION BY k) <= 1", "row_number", "include the window"),
+    ("SELECT k FROM @ QUALIFY rank() OVER (PARTITION BY window_end) <= 1", "rank", "row_number()"),
+    ("SELECT k FROM @ QUALIFY row_number() OVER (PARTITION BY window_end) > 1", "row_number", "row_number()"),
+    ("SELECT k FROM @ QUALIFY row_number() OVER (PARTITION BY window_end) <= n", "n", "constant"),
+    ("SELECT k FROM @ QUALIFY row_number() OVER (PARTITION BY window_end ROWS 1 PRECEDING) = 1", "row_number", "frame"),
+    ("SELECT row_number() OVER (PARTITION BY window_end) FROM @", "row_number", "QUALIFY"),
+    ("SELECT a.k FROM a JOIN b ON a.k = b.k", "JOIN b ON a.k = b.k", "bound"),
+    ("SELECT a.k FROM a JOIN b ON a.at < b.at", "JOIN", "bound"),
+    ("SELECT a.k FROM a JOIN b ON a.at < b.at AND a.at > b.at", "JOIN", "empty"),
+    ("SELECT k FROM a JOIN b ON a.at = b.at", "k", "ambiguous"),
+    ("SELECT a.k FROM a JOIN a ON true", "a", "twice"),
+    ("SELECT a.k FROM a FULL JOIN b ON true", "JOIN b", "kind of join"),
+    ("SELECT a.k FROM a JOIN sites USING (k)", "JOIN sites", "ON condition"),
+    ("SELECT a.k FROM a, b", "b", "cross join"),
+    ("SELECT a.k FROM @ JOIN b ON a.at = b.at", "JOIN b", "window"),
+    ("SELECT t FROM a CROSS JOIN UNNEST(k) t", "k", "list"),
+    ("SELECT t FROM a CROSS JOIN UNNEST(tags) WITH ORDINALITY t", "WITH", "ORDINALITY"),
+];
+
+#[test]
+fn unsupported_sql_is_refused_with_its_span() {
+    let mut wrong = Vec::new();
+    for (sql, underlined, message) in REFUSED {
+        let errors = errors(&sql.replace('@', "TUMBLE(a, at, INTERVAL '1 second')"));
+        if !matches!(errors.as_slice(), [(found, text)] if found.contains(message) && text.starts_with(underlined)) {
+            wrong.push((sql, errors));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn errors_in_several_clauses_are_reported_together() {
+    let sql = "SELECT kk, sum(nn), x FROM TUMBLE(a, id, INTERVAL '1 second') WHERE xx > 0 \
+               GROUP BY kkk, window_start HAVING max(idd) > 1 LIMIT 3";
+    let underlined: Vec<_> = errors(sql).into_iter().map(|(_, text)| text).collect();
+    assert_eq!(underlined, ["kk", "nn", "id", "xx", "kkk", "idd", "LIMIT 3"]);
+}
+
+#[test]
+fn damaged_queries_are_planned_or_refused_without_a_panic() {
+    let queries = [
+        "SELECT k , window_start , sum ( DISTINCT n ) FILTER ( WHERE x > 1 ) AS s , row_number ( ) OVER ( PARTITION BY \
+         window_end ORDER BY s ) AS r FROM HOP ( a , at , '1s' , '2s' ) , UNNEST ( tags ) t GROUP BY 1 , window_end \
+         HAVING s > 1 QUALIFY r <= 3",
+        "SELECT * FROM a JOIN sites s ON a . k = s . k UNION ALL SELECT b . * , k , k , x FROM b",
+        "SELECT a . k , count ( * ) FROM a LEFT JOIN b ON a . n = b . x AND b . at BETWEEN a . at AND a . at + \
+         INTERVAL '1s' GROUP BY a . k",
+    ];
+    let (catalog, words) = (catalog(), Vec::from_iter(queries.iter().flat_map(|sql| sql.split(' '))));
+    for sql in queries {
+        let tokens: Vec<_> = sql.split(' ').collect();
+        for position in 0..tokens.len() {
+            for word in words.iter().skip(position % 7).step_by(7).chain(&[""]) {
+                let sql = [&tokens[..position], &[word], &tokens[position + 1..]].concat().join(" ");
+                assert!(squall_sql::plan(&sql, &catalog).err().is_none_or(|errors| !errors.is_empty()), "{sql}");
+            }
+        }
+    }
+}
+
+#[test]
+fn inputs_are_found_without_a_catalog() {
+    let sql = "SELECT * FROM HOP(x.late, at, '1s', '2s') JOIN t ON true UNION ALL SELECT * FROM t, UNNEST(l) u";
+    let inputs = squall_sql::inputs(sql).expect("it parses");
+    let found: Vec<_> = inputs.into_iter().map(|(name, range)| (name, &sql[range.expect("a range")])).collect();
+    assert_eq!(found, [("x.late".to_owned(), "x.late"), ("t".to_owned(), "t")]);
+}
+
+#[test]
+fn results_are_named_as_in_postgres() {
+    let query = plan(r#"SELECT K, n::text, upper(k), x + 1, id AS Big, id AS "Big", a.at FROM a"#);
+    let names: Vec<_> = query.output().columns.iter().map(|column| column.name.as_str()).collect();
+    assert_eq!(names, ["k", "n", "upper", "column4", "big", "Big", "at"]);
+    assert_eq!(query.output().event_time, Some(6));
+    assert_eq!(plan("SELECT count(*), k FROM a GROUP BY k").output().update_key, Some(vec![1]));
+}
+
+#[test]
+fn a_source_learns_the_columns_and_filter_of_a_query() {
+    let query = plan("SELECT t, count(*) FROM TUMBLE(a, at, '1s'), UNNEST(tags) t WHERE n > 1 GROUP BY t, window_end");
+    assert_eq!(query.used_columns("a"), BTreeSet::from([2, 4, 5]));
+    let filter = query.filter("a").expect("a filter");
+    assert_eq!([1, 2].map(|n| filter.test(&event("x", n, 0))), [Ok(false), Ok(true)]);
+
+    let join = plan("SELECT a.id FROM a LEFT JOIN b ON a.k = b.k AND a.at = b.at WHERE b.n IS NULL");
+    assert_eq!((join.used_columns("a"), join.used_columns("b")), ([0, 1, 5].into(), [1, 2, 5].into()));
+    assert!(join.filter("a").is_none() && join.filter("b").is_none());
+    assert!(plan("SELECT k FROM a WHERE n > 1 UNION ALL SELECT k FROM a").filter("a").is_none());
+    assert!(plan("SELECT t FROM a, UNNEST(tags) t WHERE t = k").filter("a").is_none());
+}
+
+#[test]
+fn the_state_version_changes_exactly_with_the_meaning_of_the_state() {
+    let version = |sql: &str| plan(sql).stages().last().and_then(Stage::state_version).expect("state");
+    let original = "SELECT k, sum((n + 1) * 2) FROM HOP(a, at, '1s', '4s') GROUP BY k, window_start";
+    let compatible = "SELECT upper(e.K), SUM((e.n+1) * (2)) / 2 AS half, window_end FROM HOP(a, at, '1s', '4000ms') e \
+                      WHERE x > 0 GROUP BY window_end, k HAVING half > 0";
+    assert_eq!(version(original), version(compatible));
+    let edits = [
+        ("sum", "max"),
+        ("(n + 1)", "n + 1"),
+        ("n +", "x +"),
+        ("'1s'", "'2s'"),
+        ("'4s'", "'5s'"),
+        ("BY k", "BY id, k"),
+    ];
+    for (from, to) in edits {
+        assert_ne!(version(original), version(&original.replace(from, to)), "{from} to {to}");
+    }
+}

@@ -1,0 +1,72 @@
+//! Aggregate state: sketches, serialization, expiry and the `open_windows` gauge.
+
+use std::time::Duration;
+
+use squall::testing::{Mock, assert_same_rows};
+use squall::{KeyGroup, StateStore, Value};
+use squall_sql::stage::{Accumulator, Operator};
+
+use crate::common::{Pipeline, event, plan, rows};
+
+#[test]
+fn sketches_are_accurate_after_merging_tasks_and_panes() {
+    let sql = "SELECT window_start, approx_count_distinct(n), approx_quantile(n, 0.9), approx_quantile(x, 0.5) AS none \
+               FROM HOP(a, at, '5s', '10s') GROUP BY window_start";
+    let input = Mock::rows((0..20_000).map(|index| event("x", index * 7_919 % 10_000, index / 2_000)));
+    let mut results = rows(&Pipeline::new(2, 2).query("q", sql).run(input, Mock::new()), "q");
+    results.sort();
+    assert_eq!(results.len(), 3);
+    for row in results {
+        assert!((9_500..10_500).contains(&row[1].as_i64().expect("a count")), "{row:?}");
+        assert!((8_900.0..9_100.0).contains(&row[2].as_f64().expect("a quantile")), "{row:?}");
+        assert_eq!(row[3], Value::Null);
+    }
+}
+
+#[test]
+fn every_accumulator_survives_a_migration() {
+    let query = plan(
+        "SELECT count(n), sum(n), avg(x), min(n), max(n), stddev(n), count(DISTINCT n) AS d, \
+         approx_count_distinct(n), approx_quantile(n, 0.5) FROM a",
+    );
+    let Some(Operator::Group(aggregation)) = query.stages().last().map(|stage| &stage.operator) else { panic!() };
+    for count in [0, 1, 5, 100, 5_000] {
+        let mut accumulators: Vec<_> = aggregation.start().collect();
+        for n in 0..count {
+            accumulators.iter_mut().for_each(|accumulator| accumulator.update(&Value::Int(n * 37 % 1_001 - 500)));
+        }
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        aggregation.finish(&accumulators, &mut before).expect("in range");
+
+        let (group, mut old, mut new) = (KeyGroup::new(0), StateStore::new(1, 0), StateStore::new(1, 1));
+        let table = old.register::<i64, Vec<Accumulator>>("state").expect("a table");
+        old.group(&table, group).insert(0, accumulators);
+        let table = new.register::<i64, Vec<Accumulator>>("state").expect("a table");
+        new.restore(group, &old.snapshot(group).expect("a snapshot")).expect("it is restored");
+        aggregation.finish(new.group(&table, group).get(&0).expect("the entry"), &mut after).expect("in range");
+        assert_eq!(before, after, "{count} rows");
+    }
+}
+
+#[test]
+fn a_key_is_forgotten_one_ttl_after_its_last_row() {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.ttl = Some(Duration::from_secs(60));
+    let input = [0, 40, 40, 70, 1]
+        .into_iter()
+        .fold(Mock::new(), |mock, pause| mock.wait(Duration::from_secs(pause)).row(event("x", 1, 0)));
+    let done = pipeline.query("q", "SELECT k, count(*) FROM a GROUP BY k").run(input, Mock::new());
+    let counts: Vec<_> = rows(&done, "q").iter().filter_map(|row| row[1].as_i64()).collect();
+    assert_eq!(counts, [1, 2, 3, 1, 2]);
+}
+
+#[test]
+fn rows_are_combined_before_the_shuffle() {
+    let sql = "SELECT k, count(*) FROM TUMBLE(a, at, '10s') GROUP BY k, window_start";
+    let input = Mock::rows((0..10_000).map(|index| event(["x", "y"][index % 2], 1, 0)));
+    let done = Pipeline::new(1, 4).query("q", sql).run(input, Mock::new());
+    assert_same_rows(done.rows("q", "default"), [("x", 5_000), ("y", 5_000)]);
+    let partials = done.rows("q.combine", "default").len();
+    assert!(partials < 1_000, "{partials}");
+    assert_eq!(done.metrics().component("q").expect("q").user.gauges[squall_operators::OPEN_WINDOWS], 0);
+}

@@ -1,0 +1,123 @@
+//! The query planner: checks a `SELECT` against a [`Catalog`] and splits it into stages.
+//!
+//! The planner only describes the work. The `squall-operators` crate runs each stage as a bolt.
+
+mod clauses;
+mod from;
+mod group;
+mod join;
+mod planner;
+mod rank;
+mod relation;
+mod schema;
+mod select;
+pub mod stage;
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+
+pub use schema::{Catalog, StreamSchema};
+
+use crate::{Expr, SqlError};
+use planner::Planner;
+use stage::{
+    Aggregation, IntervalJoin, Item, Lookup, Operator, SortOrder, Stage, StageInput, Step, TopN, Transform, Window,
+};
+
+/// Returns the streams and tables that a query reads, each with the byte range of its first mention.
+///
+/// The query is not checked further, so this works before the inputs' columns are known.
+///
+/// # Errors
+/// Fails if the text does not parse as one query.
+pub fn inputs(sql: &str) -> Result<Vec<(String, Option<Range<usize>>)>, SqlError> {
+    let query = clauses::parse_query(sql)?;
+    let mut inputs: Vec<(String, _)> = Vec::new();
+    for name in from::mentioned(&query) {
+        if inputs.iter().all(|(known, _)| *known != name.text) {
+            inputs.push((name.text, planner::error("", name.span).byte_range(sql)));
+        }
+    }
+    Ok(inputs)
+}
+
+/// Checks a query and plans it.
+///
+/// # Errors
+/// Returns every error found, in the order of the text.
+pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
+    let query = clauses::parse_query(sql).map_err(|error| vec![error])?;
+    let mut planner = Planner::new(sql, catalog);
+    let output = planner.query(&query);
+    planner.into_query(output)
+}
+
+/// A planned query.
+#[derive(Clone)]
+pub struct Query {
+    stages: Vec<Stage>,
+    output: StreamSchema,
+    /// The input streams, each with the columns that the query reads.
+    streams: BTreeMap<String, BTreeSet<usize>>,
+    tables: BTreeSet<String>,
+}
+
+impl Query {
+    /// Returns the schema of the results. Add it to a catalog to query them in turn.
+    pub fn output(&self) -> &StreamSchema {
+        &self.output
+    }
+
+    /// Returns the stages, each after its inputs. The last one emits the results.
+    pub fn stages(&self) -> &[Stage] {
+        &self.stages
+    }
+
+    /// Returns the names of the streams that the query reads.
+    pub fn inputs(&self) -> impl Iterator<Item = &str> {
+        self.streams.keys().map(String::as_str)
+    }
+
+    /// Returns the names of the tables that the query reads.
+    pub fn tables(&self) -> impl Iterator<Item = &str> {
+        self.tables.iter().map(String::as_str)
+    }
+
+    /// Returns `true` if the query has keyed state: it aggregates, ranks or joins two streams.
+    pub fn is_stateful(&self) -> bool {
+        self.stages.iter().any(|stage| stage.keys > 0)
+    }
+
+    /// Returns `true` if the results are in the order of each input split.
+    pub fn keeps_order(&self) -> bool {
+        !self.is_stateful()
+    }
+
+    /// Returns the columns of the stream `input` that the query reads. The others may be null.
+    pub fn used_columns(&self, input: &str) -> BTreeSet<usize> {
+        self.streams.get(input).cloned().unwrap_or_default()
+    }
+
+    /// Returns a condition on the rows of the stream `input`. The query ignores rows for which it is `Ok(false)`, so a
+    /// source may drop them early.
+    pub fn filter(&self, input: &str) -> Option<Expr> {
+        let input = StageInput::Stream(input.to_owned());
+        let readers: Vec<_> = self.stages.iter().filter(|stage| stage.inputs.contains(&input)).collect();
+        match readers.as_slice() {
+            [stage] => match stage.transform.steps.first() {
+                Some(Step::Filter(condition)) => Some(condition.clone()),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Debug for Query {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let stages: Vec<_> = self.stages.iter().map(|stage| stage.role).collect();
+        f.debug_struct("Query").field("stages", &stages).field("output", &self.output).finish_non_exhaustive()
+    }
+}

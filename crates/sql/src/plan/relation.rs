@@ -1,0 +1,263 @@
+//! The columns of a `FROM` clause, and name resolution.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{self, Ident, Spanned};
+use sqlparser::tokenizer::Span;
+use squall_types::{Column, DataType, nearest};
+
+use super::clauses::{function_name, unsupported};
+use super::planner::error;
+use crate::{Scope, SqlError, aggregate};
+
+/// The columns that a window adds.
+pub(super) const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
+
+/// The relation of a column to the stream's watermark.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Time {
+    /// Whether the watermark refers to the column.
+    pub event: bool,
+    /// The microseconds from the column to `window_time`, if the column identifies the row's window.
+    pub window: Option<i64>,
+}
+
+impl Time {
+    pub fn is_event_time(self) -> bool {
+        self.event || self.window == Some(0)
+    }
+
+    /// Returns the roles of [`WINDOW_COLUMNS`]. Sessions have no fixed size.
+    pub fn of_window(size: Option<i64>) -> [Self; 3] {
+        [size.map(|size| size - 1), Some(-1), Some(0)].map(|window| Self { event: false, window })
+    }
+}
+
+/// The ways in which a query can refer to a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Visibility {
+    Listed,
+    /// By name, but not with `*`.
+    Implicit,
+    /// Not at all, because a window has added a column with the same name.
+    Shadowed,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Field {
+    pub qualifier: String,
+    pub column: Column,
+    pub time: Time,
+    pub visibility: Visibility,
+    /// The input stream and column that the value comes from.
+    pub origin: Option<(String, usize)>,
+}
+
+impl Field {
+    pub fn new(qualifier: &str, column: Column) -> Self {
+        let (time, visibility) = (Time::default(), Visibility::Listed);
+        Self { qualifier: qualifier.to_owned(), column, time, visibility, origin: None }
+    }
+}
+
+/// The columns of a row, in order.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Relation {
+    pub fields: Vec<Field>,
+    /// The qualifier of an aggregated window, whose columns exist only after `GROUP BY`.
+    pub window: Option<String>,
+    /// The input columns that have been referred to.
+    pub used: BTreeSet<(String, usize)>,
+}
+
+/// Returns `true` if an identifier can refer to `name`. An unquoted identifier ignores case.
+pub(super) fn refers_to(ident: &Ident, name: &str) -> bool {
+    ident.value == name || (ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case(name))
+}
+
+/// Returns the name that an identifier defines. An unquoted identifier is folded to lower case.
+pub(super) fn defined_name(ident: &Ident) -> String {
+    if ident.quote_style.is_none() { ident.value.to_ascii_lowercase() } else { ident.value.clone() }
+}
+
+/// Returns the parts of a column reference.
+pub(super) fn as_name(expr: &ast::Expr) -> Option<&[Ident]> {
+    match expr {
+        ast::Expr::Identifier(ident) => Some(std::slice::from_ref(ident)),
+        ast::Expr::CompoundIdentifier(parts) => Some(parts),
+        _ => None,
+    }
+}
+
+pub(super) fn span_of(name: &[Ident]) -> Span {
+    Span::union_iter(name.iter().map(|part| part.span))
+}
+
+/// Returns the function if the expression calls an aggregate.
+pub(super) fn as_aggregate(expr: &ast::Expr) -> Option<(&ast::Function, String)> {
+    let ast::Expr::Function(function) = expr else { return None };
+    let is_call = function.over.is_none() && function.args != ast::FunctionArguments::None;
+    function_name(function)
+        .filter(|name| is_call && aggregate::NAMES.contains(&name.as_str()))
+        .map(|name| (function, name))
+}
+
+/// Refuses a call with `OVER`. The supported uses are handled before an expression is bound.
+pub(super) fn refuse_over(expr: &ast::Expr) -> Result<(), SqlError> {
+    match expr {
+        ast::Expr::Function(function) if function.over.is_some() => Err(unsupported("this use of OVER", expr.span())
+            .help("only row_number() is supported, in QUALIFY and as a whole column of the same SELECT")),
+        _ => Ok(()),
+    }
+}
+
+fn is_qualified_by(parts: &[Ident], qualifier: &str) -> bool {
+    match parts {
+        [] => true,
+        [part] => refers_to(part, qualifier) || qualifier.rsplit('.').next().is_some_and(|last| refers_to(part, last)),
+        [component, stream] => {
+            qualifier.split_once('.').is_some_and(|(a, b)| refers_to(component, a) && refers_to(stream, b))
+        }
+        _ => false,
+    }
+}
+
+impl Relation {
+    pub fn names(&self) -> Vec<String> {
+        (0..self.fields.len()).map(|index| self.unique_name(index)).collect()
+    }
+
+    /// Returns a column's name, with a number if an earlier column has the same name.
+    fn unique_name(&self, index: usize) -> String {
+        let name = &self.fields[index].column.name;
+        match self.fields[..index].iter().filter(|field| field.column.name == *name).count() {
+            0 => name.clone(),
+            earlier => format!("{name}_{}", earlier + 1),
+        }
+    }
+
+    /// Describes a column independently of aliases and of the other columns' positions.
+    pub fn describe(&self, index: usize) -> String {
+        format!("{}:{}", self.unique_name(index), self.fields[index].column.data_type)
+    }
+
+    /// Returns the position in [`WINDOW_COLUMNS`] if the name is a column of an aggregated window.
+    pub fn window_column(&self, name: &[Ident]) -> Option<usize> {
+        let (last, qualifier) = name.split_last()?;
+        self.window.as_ref().filter(|window| is_qualified_by(qualifier, window))?;
+        WINDOW_COLUMNS.iter().position(|column| refers_to(last, column))
+    }
+
+    /// Returns the columns that a name can refer to. An exact match takes precedence over other cases.
+    pub fn matches(&self, name: &[Ident]) -> Vec<usize> {
+        let Some((last, qualifier)) = name.split_last() else { return Vec::new() };
+        let is_match = |field: &Field| {
+            field.visibility != Visibility::Shadowed
+                && refers_to(last, &field.column.name)
+                && is_qualified_by(qualifier, &field.qualifier)
+        };
+        let mut found: Vec<_> = (0..self.fields.len()).filter(|index| is_match(&self.fields[*index])).collect();
+        let is_exact = |index: &usize| self.fields[*index].column.name == last.value;
+        if found.iter().any(is_exact) {
+            found.retain(is_exact);
+        }
+        found
+    }
+
+    /// Returns the columns of `*` or `qualifier.*`.
+    pub fn wildcard(&mut self, qualifier: &[Ident]) -> Vec<usize> {
+        let is_listed =
+            |field: &Field| field.visibility == Visibility::Listed && is_qualified_by(qualifier, &field.qualifier);
+        let found: Vec<_> = (0..self.fields.len()).filter(|index| is_listed(&self.fields[*index])).collect();
+        found.iter().for_each(|index| self.mark_used(*index));
+        found
+    }
+
+    fn mark_used(&mut self, index: usize) {
+        self.used.extend(self.fields[index].origin.clone());
+    }
+
+    fn unknown(&self, name: &[Ident]) -> SqlError {
+        let text = name.iter().map(|part| part.value.as_str()).collect::<Vec<_>>().join(".");
+        let unknown = error(format!("unknown column {text:?}"), span_of(name));
+        let Some((last, qualifier)) = name.split_last() else { return unknown };
+        let visible = || self.fields.iter().filter(|field| field.visibility != Visibility::Shadowed);
+        let mut names: Vec<_> = visible()
+            .filter(|field| is_qualified_by(qualifier, &field.qualifier))
+            .map(|field| field.column.name.as_str())
+            .collect();
+        if names.is_empty() {
+            let known: BTreeSet<_> = visible().map(|field| field.qualifier.as_str()).collect();
+            return unknown.help(format!("FROM defines {}", Vec::from_iter(known).join(", ")));
+        }
+        if WINDOW_COLUMNS.iter().any(|column| refers_to(last, column)) {
+            return unknown.help(
+                "TUMBLE, HOP and SESSION add the window columns; to use them in a later query, select them in the first",
+            );
+        }
+        names.extend(self.window.iter().flat_map(|_| WINDOW_COLUMNS));
+        match nearest(&last.value, names.iter().copied()) {
+            Some(meant) => unknown.help(format!("did you mean {meant:?}?")),
+            None => unknown.help(format!("the columns are {}", names.join(", "))),
+        }
+    }
+
+    /// Returns a text that is equal for expressions that differ only in case, qualifiers and parentheses.
+    pub fn canonical(&self, expr: &ast::Expr) -> String {
+        let mut expr = expr.clone();
+        let _ = ast::visit_expressions_mut(&mut expr, |node| {
+            let null = ast::Expr::value(ast::Value::Null);
+            match node {
+                ast::Expr::Nested(inner) => *node = std::mem::replace(inner, null),
+                ast::Expr::Function(function) => {
+                    function.name = Ident::new(function.name.to_string().to_lowercase()).into();
+                }
+                ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => {
+                    let name = as_name(node).unwrap_or_default();
+                    let text = match (self.window_column(name), self.matches(name).as_slice()) {
+                        (Some(column), _) => WINDOW_COLUMNS[column].to_owned(),
+                        (None, [index]) => self.describe(*index),
+                        (None, _) => node.to_string(),
+                    };
+                    *node = ast::Expr::Identifier(Ident::new(text));
+                }
+                _ => *node = ast::Expr::Nested(Box::new(std::mem::replace(node, null))),
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        expr.to_string()
+    }
+}
+
+impl Scope for Relation {
+    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
+        if let Some(column) = self.window_column(name) {
+            let message = format!("{} is available only after the rows are grouped", WINDOW_COLUMNS[column]);
+            return Err(error(message, span_of(name)).help("use it in SELECT or HAVING, or by itself in GROUP BY"));
+        }
+        match self.matches(name).as_slice() {
+            [] => Err(self.unknown(name)),
+            [index] => {
+                self.mark_used(*index);
+                Ok((*index, self.fields[*index].column.data_type))
+            }
+            several => {
+                let full =
+                    |index: &usize| format!("{}.{}", self.fields[*index].qualifier, self.fields[*index].column.name);
+                let help = format!("write {}", several.iter().map(full).collect::<Vec<_>>().join(" or "));
+                let column = &self.fields[several[0]].column.name;
+                Err(error(format!("column {column:?} is ambiguous"), span_of(name)).help(help))
+            }
+        }
+    }
+
+    fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
+        refuse_over(expr)?;
+        match as_aggregate(expr) {
+            Some((_, name)) => Err(error(format!("the aggregate {name} is not allowed here"), expr.span())
+                .help("aggregates belong in SELECT, HAVING or QUALIFY, and cannot be nested")),
+            None => Ok(None),
+        }
+    }
+}
