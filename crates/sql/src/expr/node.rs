@@ -83,7 +83,7 @@ pub(crate) fn column(row: &[Value], index: usize) -> Eval<&Value> {
     row.get(index).ok_or_else(|| EvalError::new(format!("the row has only {} columns", row.len())))
 }
 
-/// Reports a value that does not have its declared type. Only Rust components can produce one.
+/// Reports a value that does not have its declared type. It comes from a JSON cast or a Rust component.
 #[cold]
 pub(crate) fn mismatch(expected: Type, found: &Value) -> EvalError {
     EvalError::new(format!("expected a value of type {expected}, found {}", found.type_name()))

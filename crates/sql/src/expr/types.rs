@@ -45,7 +45,7 @@ impl Type {
         })
     }
 
-    /// Returns the type of a parameter or of a function's result.
+    /// Returns the type of a value. A string is untyped.
     pub fn of(value: &Value) -> Self {
         match value {
             Value::Null | Value::Str(_) => Self::Unknown,

@@ -50,16 +50,15 @@ pub(crate) fn concat(mut args: Vec<Operand>, separated: bool, span: Span) -> Res
     Ok(combine(operands, Type::Text, span, |nodes| {
         Node::call(move |row| {
             let separator = nodes[0].get(row)?;
-            let Some(separator) = separator.as_str() else { return Ok(Value::Null) };
             let (mut result, mut before) = (CompactString::default(), "");
             for node in &nodes[1..] {
                 let part = node.get(row)?;
                 if !part.is_null() {
-                    push(&mut result, std::mem::replace(&mut before, separator))?;
+                    push(&mut result, std::mem::replace(&mut before, separator.as_str().unwrap_or("")))?;
                     push(&mut result, Text::read(&(), &part)?)?;
                 }
             }
-            result.into_value()
+            (!separator.is_null()).then_some(result).into_value()
         })
     }))
 }
