@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// The SDK and the workspace crates it depends on.
-const SDK_CRATES: [&str; 6] = ["derive", "engine", "proto", "runtime", "squall", "types"];
+/// The SDK, the libraries that extend it, and the workspace crates they depend on.
+const SDK_CRATES: [&str; 10] =
+    ["connectors", "derive", "engine", "formats", "operators", "proto", "runtime", "sql", "squall", "types"];
 
 fn main() -> Result<()> {
     let package = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?);

@@ -1,1 +1,30 @@
 //! Checks topology files and builds topologies from them.
+//!
+//! [`Pipeline::parse`] checks a file without any I/O, and reports all of its errors at once. A checked pipeline can
+//! then be [built](Pipeline::local) for a local run, [deployed](Pipeline::deploy) to a cluster,
+//! [tested](Pipeline::test) against its fixtures, or [outlined](Pipeline::outline).
+
+mod build;
+mod check;
+pub mod codes;
+mod connectors;
+mod deploy;
+mod document;
+mod fixtures;
+mod keys;
+mod model;
+mod options;
+mod outline;
+mod problem;
+mod scaffold;
+mod schema;
+mod secrets;
+
+pub use check::MAX_FILE_BYTES;
+pub use deploy::{Attachment, Deployment, Worker, rebuild};
+pub use fixtures::{Mismatch, TestResult};
+pub use model::Pipeline;
+pub use outline::{ComponentOutline, Guarantee, Outline, Role};
+pub use problem::{InvalidFile, Problem};
+pub use scaffold::scaffold;
+pub use schema::{option_schemas, schema};

@@ -12,6 +12,7 @@ mod logs;
 mod masters;
 mod new;
 mod offline;
+mod pipeline;
 mod placement;
 mod status;
 mod submit;
@@ -56,8 +57,16 @@ pub enum Command {
     Worker(daemon::DaemonArgs<WorkerConfig>),
     /// Run a master and a worker in one process until SIGTERM or Ctrl-C
     Node(daemon::NodeArgs),
-    /// Create a topology project
+    /// Create a Rust project, or a topology file for a sample of data
     New(new::NewArgs),
+    /// Run a topology file in this process
+    Run(pipeline::RunArgs),
+    /// Check a topology file, and show its graph, column types and guarantees
+    Check(pipeline::FileArgs),
+    /// Run a topology file's tests in simulated time
+    Test(pipeline::FileArgs),
+    /// Print the JSON Schema of topology files
+    Schema,
     /// Show cluster health and current problems
     Status(status::StatusArgs),
     /// Show live rates, latencies and queues
@@ -146,6 +155,10 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::Worker(args) => daemon::worker(&args, settings(flags)?.output),
         Command::Node(args) => daemon::node(&args, settings(flags)?.output),
         Command::New(args) => new::run(&args, settings(flags)?.output),
+        Command::Run(args) => pipeline::run(&args, settings(flags)?.output),
+        Command::Check(args) => pipeline::check(&args, settings(flags)?.output),
+        Command::Test(args) => pipeline::test(&args, settings(flags)?.output),
+        Command::Schema => pipeline::schema(),
         Command::Certs(command) => certs::run(&command, settings(flags)?.output),
         Command::Config(command) => config::run(&command, settings(flags)?.output),
         Command::Doctor(args) => {
@@ -207,6 +220,10 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         | Command::Worker(_)
         | Command::Node(_)
         | Command::New(_)
+        | Command::Run(_)
+        | Command::Check(_)
+        | Command::Test(_)
+        | Command::Schema
         | Command::Doctor(_)
         | Command::Debug(_)
         | Command::Certs(_)

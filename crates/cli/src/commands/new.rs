@@ -1,4 +1,4 @@
-//! `squall new`: creates a Cargo project with a topology and its tests.
+//! `squall new`: creates a Cargo project with a topology and its tests, or a topology file for a sample of data.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use crate::client::Output;
-use crate::error::CliError;
+use crate::error::{CliError, PipelineError};
 use crate::output::{View, show};
 
 /// The tutorial's program, which is also an example of the SDK and tested there.
@@ -21,9 +21,12 @@ const VENDOR: &str = "vendor/squall";
 /// Arguments of `squall new`.
 #[derive(clap::Args)]
 pub struct NewArgs {
-    /// Folder to create; also the name of the topology
+    /// Name of the topology, and of the folder or file to create
     #[arg(value_parser = project)]
     project: Project,
+    /// Write the topology file PROJECT.toml, with the fields of this JSON, CSV or text file
+    #[arg(long, value_name = "SAMPLE", conflicts_with_all = ["path", "git"])]
+    from: Option<PathBuf>,
     /// Use the SDK in this clone of Squall [default: the clone that contains this binary, or a copy in vendor/squall]
     #[arg(long, value_name = "FOLDER", conflicts_with = "git")]
     path: Option<PathBuf>,
@@ -72,14 +75,46 @@ impl View for Created {
     }
 }
 
-/// Creates the project. Fails if the folder exists.
+struct CreatedFile<'a> {
+    file: &'a Path,
+    name: &'a str,
+}
+
+impl View for CreatedFile<'_> {
+    fn text(&self, _: bool) -> String {
+        let file = self.file.display();
+        format!("created {file}\nnext:\n  squall check {file}\n  squall run {file}\n")
+    }
+
+    fn json(&self) -> Value {
+        json!({ "file": self.file, "name": self.name })
+    }
+}
+
+/// Writes a topology file that reads `sample`. Fails if the file exists.
+fn create_file(project: &Project, sample: &Path, output: Output) -> Result<ExitCode, CliError> {
+    let file = project.folder.with_extension("toml");
+    if file.symlink_metadata().is_ok() {
+        return Err(CliError::Exists(file));
+    }
+    let text = squall_pipeline::scaffold(&project.name, sample);
+    let text = text.map_err(|cause| PipelineError::Sample { sample: sample.to_owned(), cause })?;
+    write(file.clone(), text.as_bytes())?;
+    show(&CreatedFile { file: &file, name: &project.name }, output)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Creates the project or the file. Fails if it exists.
 pub fn run(args: &NewArgs, output: Output) -> Result<ExitCode, CliError> {
+    if let Some(sample) = &args.from {
+        return create_file(&args.project, sample, output);
+    }
     let sdk = Sdk::choose(args)?;
     let Project { folder, name } = &args.project;
     if folder.exists() {
         return Err(CliError::Exists(folder.clone()));
     }
-    for (file, text) in files(name, &sdk.dependency()) {
+    for (file, text) in files(name, &sdk) {
         write(folder.join(file), text.as_bytes())?;
     }
     if matches!(sdk, Sdk::Vendored) {
@@ -113,12 +148,17 @@ impl Sdk {
 
     /// Returns the value of the `squall` dependency in `Cargo.toml`.
     fn dependency(&self) -> String {
+        format!("{{ {} }}", self.location("squall"))
+    }
+
+    /// Returns the `git` or `path` key of the crate in Squall's `crates/{folder}`.
+    fn location(&self, folder: &str) -> String {
         let (key, value) = match self {
             Self::Git(url) => ("git", url.clone()),
-            Self::Path(path) => ("path", path.display().to_string()),
-            Self::Vendored => ("path", format!("{VENDOR}/crates/squall")),
+            Self::Path(path) => ("path", path.with_file_name(folder).display().to_string()),
+            Self::Vendored => ("path", format!("{VENDOR}/crates/{folder}")),
         };
-        format!("{{ {key} = {} }}", toml::Value::from(value))
+        format!("{key} = {}", toml::Value::from(value))
     }
 }
 
@@ -157,7 +197,10 @@ fn enclosing_clone() -> Option<PathBuf> {
 }
 
 /// The project's files.
-fn files(name: &str, sdk: &str) -> [(&'static str, String); 4] {
+fn files(name: &str, sdk: &Sdk) -> [(&'static str, String); 4] {
+    let [formats, connectors, sql, operators] =
+        ["formats", "connectors", "sql", "operators"].map(|it| sdk.location(it));
+    let sdk = sdk.dependency();
     let manifest = format!(
         r#"[package]
 name = "{name}"
@@ -167,6 +210,11 @@ edition = "2024"
 [dependencies]
 squall = {sdk}
 mimalloc = {{ version = "0.1", default-features = false, features = ["v2"] }}
+# Uncomment these for Squall's formats, connectors and SQL. The feature "kafka" adds Kafka, which takes minutes to build.
+# squall-formats = {{ {formats} }}
+# squall-connectors = {{ {connectors}, default-features = false, features = ["postgres"] }}
+# squall-sql = {{ {sql} }}
+# squall-operators = {{ {operators} }}
 
 # These settings let the compiler inline the SDK's per-row code across crates.
 [profile.release]
@@ -201,7 +249,7 @@ mod tests {
 
     #[test]
     fn the_program_is_the_guide_s_under_the_project_s_name() {
-        let files = files("mine", "{ path = \"x\" }");
+        let files = files("mine", &Sdk::Vendored);
         let program = &files[1].1;
         assert!(
             program.starts_with("//! Sentences") && program.contains("\n\nuse std::process::ExitCode;\n\n"),

@@ -1,6 +1,7 @@
 //! Defines the CLI's errors, with their error codes, suggested fixes and exit codes.
 
 mod demo;
+mod pipeline;
 mod settings;
 
 use std::error::Error;
@@ -12,12 +13,14 @@ use squall_daemon::certs::{CertError, MaterialError, TlsFault};
 use squall_daemon::config::ConfigErrors;
 use squall_master::NodeError;
 use squall_master::offline::OfflineError;
+use squall_pipeline::InvalidFile;
 use squall_proto::Failure;
 use squall_types::cluster::AttachmentError;
 use squall_types::{Code, codes};
 use squall_worker::WorkerError;
 
 pub use demo::DemoError;
+pub use pipeline::PipelineError;
 pub use settings::SettingsError;
 
 /// A process exit code, as listed in `docs/cli.md`.
@@ -51,6 +54,12 @@ pub enum CliError {
     /// The demo ended early.
     #[error(transparent)]
     Demo(#[from] DemoError),
+    /// A topology file has errors.
+    #[error(transparent)]
+    InvalidFile(#[from] InvalidFile),
+    /// A command for topology files failed.
+    #[error(transparent)]
+    Pipeline(#[from] PipelineError),
     /// A daemon's configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
@@ -240,7 +249,9 @@ impl CliError {
     /// Returns the exit code.
     pub fn exit(&self) -> Exit {
         match self {
+            Self::Pipeline(error) => error.exit(),
             Self::Config(_)
+            | Self::InvalidFile(_)
             | Self::Settings(_)
             | Self::Material(_)
             | Self::Node(NodeError::Certificate(_))
@@ -290,6 +301,8 @@ impl CliError {
     fn code(&self) -> Code {
         match self {
             Self::Demo(error) => error.code(),
+            Self::InvalidFile(_) => squall_pipeline::codes::INVALID_FILE,
+            Self::Pipeline(error) => error.code(),
             Self::Node(error) => error.code(),
             Self::Offline(error) => error.code(),
             Self::Worker(error) => error.code(),
@@ -320,6 +333,8 @@ impl CliError {
     fn next(&self) -> String {
         match self {
             Self::Demo(error) => error.next_step(),
+            Self::InvalidFile(_) => "fix the file".to_owned(),
+            Self::Pipeline(error) => error.next_step(),
             Self::Node(error) => error.next_step(),
             Self::Offline(error) => error.next_step(),
             Self::Worker(error) => error.next_step().to_owned(),

@@ -7,3 +7,4 @@ mod commands;
 mod demo;
 mod deploy;
 mod new;
+mod pipeline;

@@ -54,6 +54,19 @@ fn an_installed_binary_creates_a_project_that_needs_no_clone() {
 }
 
 #[test]
+fn a_project_can_use_connectors_and_sql_without_kafka() {
+    let dir = tempfile::tempdir().unwrap();
+    let project = create_project(dir.path());
+    let manifest = std::fs::read_to_string(project.join("Cargo.toml")).unwrap();
+    std::fs::write(project.join("Cargo.toml"), manifest.replace("# squall-", "squall-")).unwrap();
+    let tree = cargo(&project, &["tree"]);
+    for name in ["formats", "connectors", "sql", "operators"] {
+        assert!(tree.contains(&format!("shop-floor/vendor/squall/crates/{name}")), "{tree}");
+    }
+    assert!(tree.contains("tokio-postgres") && !tree.contains("rdkafka"), "{tree}");
+}
+
+#[test]
 fn a_binary_inside_a_clone_uses_the_sdk_of_that_clone() {
     let clone = tempfile::tempdir().unwrap();
     std::fs::write(clone.path().join("Cargo.toml"), "").unwrap();

@@ -1,0 +1,68 @@
+//! Turns a topology file into a submission.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use squall_pipeline::{Attachment, Outline, Worker};
+use squall_proto::v1;
+use squall_proto::v1::cluster_client::ClusterClient;
+use tempfile::NamedTempFile;
+
+use super::load;
+use crate::client::Session;
+use crate::client::package::Package;
+use crate::client::submission::Submission;
+use crate::error::CliError;
+
+/// A topology file that is ready to be submitted or planned.
+pub struct Prepared {
+    pub submission: Submission,
+    pub outline: Outline,
+    /// The files that hold secret attachments. Only their owner can read them, and they are deleted on drop.
+    pub secrets: Vec<NamedTempFile>,
+}
+
+/// Returns `true` if `path` names a topology file rather than a binary.
+pub fn is_topology_file(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
+}
+
+/// Checks a file against the cluster's workers. The package is `runtime`, or else this binary.
+pub async fn prepare(
+    file: &Path,
+    params: &[(String, String)],
+    runtime: Option<&Path>,
+    session: &mut Session,
+) -> Result<Prepared, CliError> {
+    let system = |what| move |source| CliError::System { what, source };
+    let pipeline = load(file, params)?;
+    let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
+    let workers: Vec<_> = session.client.look(call).await?.workers.iter().map(worker).collect();
+    let folder = std::env::current_dir().map_err(system("find the current folder"))?;
+    let salt = getrandom::u64().map_err(std::io::Error::from).map_err(system("get random numbers"))?;
+    let deployment = pipeline.deploy(&workers, &folder, salt)?;
+    let package = match runtime {
+        Some(runtime) => Package::of(runtime)?,
+        None => Package::of(&std::env::current_exe().map_err(system("find this binary"))?)?,
+    };
+    let mut submission = Submission::new(deployment.description.to_string(), Some(package));
+    let mut secrets = Vec::new();
+    for (name, attachment) in &deployment.attachments {
+        match attachment {
+            Attachment::File(path) => submission.attach(name, path)?,
+            Attachment::Secret(contents) => {
+                let written = NamedTempFile::new().and_then(|mut file| file.write_all(contents).map(|()| file));
+                let file = written.map_err(system("write a temporary file"))?;
+                submission.attach(name, file.path())?;
+                secrets.push(file);
+            }
+        }
+    }
+    Ok(Prepared { submission, outline: pipeline.outline(), secrets })
+}
+
+fn worker(it: &v1::Worker) -> Worker {
+    let host = it.address.rsplit_once(':').map_or(it.address.as_str(), |(host, _)| host);
+    let cores = it.capacity.unwrap_or_default().cpu_percent.div_ceil(100);
+    Worker { host: host.to_owned(), cores, tags: it.tags.clone() }
+}

@@ -1,0 +1,69 @@
+//! Commands for topology files: `run`, `check`, `test` and `schema`, and the file side of `submit`.
+
+mod deploy;
+mod progress;
+mod run;
+mod summary;
+mod test;
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
+
+pub use deploy::{is_topology_file, prepare};
+pub use run::{RunArgs, run};
+pub use test::test;
+
+use crate::client::Output;
+use crate::error::CliError;
+use crate::output::{View, show, write};
+
+/// A topology file and its parameters.
+#[derive(clap::Args)]
+pub struct FileArgs {
+    /// Topology file
+    file: PathBuf,
+    /// Override a parameter of the file
+    #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
+    params: Vec<(String, String)>,
+}
+
+/// Parses `KEY=VALUE`.
+pub fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
+    parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
+}
+
+/// Reads and checks a topology file.
+fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> {
+    let mut contents = Vec::new();
+    // One byte beyond the limit is enough for the check to refuse the file.
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut contents));
+    read.map_err(|source| CliError::File { what: "read", path: path.to_owned(), source })?;
+    Ok(Pipeline::parse(&path.to_string_lossy(), &contents, params)?)
+}
+
+impl View for Outline {
+    fn text(&self, _: bool) -> String {
+        self.to_string()
+    }
+
+    fn json(&self) -> serde_json::Value {
+        serde_json::json!(self)
+    }
+}
+
+/// Checks a file and prints its graph.
+pub fn check(args: &FileArgs, output: Output) -> Result<ExitCode, CliError> {
+    show(&load(&args.file, &args.params)?.outline(), output)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the JSON Schema of topology files.
+pub fn schema() -> Result<ExitCode, CliError> {
+    write(&format!("{:#}\n", squall_pipeline::schema()))?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,88 @@
+//! The progress bar of `squall run`, and the warnings that are printed above it.
+
+use std::io::{self, IsTerminal as _, Write};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use squall::metrics::Snapshot;
+use squall_pipeline::{Outline, Role};
+use tracing_subscriber::filter::LevelFilter;
+
+use crate::client::Output;
+use crate::output::Grouped;
+
+/// A progress bar on stderr. It is hidden unless stderr is a terminal.
+#[derive(Clone)]
+pub struct Progress {
+    bar: ProgressBar,
+    bounded: bool,
+}
+
+impl Progress {
+    /// Creates the bar and routes the runtime's warnings through it.
+    pub fn start(outline: &Outline, output: Output) -> Self {
+        // Rows printed to the same terminal would be mixed with the bar.
+        let prints = outline.components.iter().any(|it| it.role == Role::Sink && it.type_name == "stdout");
+        let reads = outline.components.iter().any(|it| it.type_name == "stdin");
+        let shares_terminal = (prints && !is_file(&io::stdout())) || (reads && io::stdin().is_terminal());
+        let is_visible = io::stderr().is_terminal() && output != Output::Json && !shares_terminal;
+        let bar = if is_visible { ProgressBar::no_length() } else { ProgressBar::hidden() };
+        bar.set_style(style("{elapsed} {msg}"));
+        let progress = Self { bar, bounded: outline.bounded };
+        let writer = progress.clone();
+        let logs = tracing_subscriber::fmt().with_writer(move || writer.clone()).with_max_level(LevelFilter::WARN);
+        let logs = logs.with_ansi(false).with_target(false).log_internal_errors(false);
+        // No other subscriber is installed in this process.
+        let _ = match output {
+            Output::Json => tracing::subscriber::set_global_default(logs.json().finish()),
+            Output::Table | Output::Wide => tracing::subscriber::set_global_default(logs.without_time().finish()),
+        };
+        progress
+    }
+
+    pub fn is_visible(&self) -> bool {
+        !self.bar.is_hidden()
+    }
+
+    pub fn update(&self, now: &squall::Progress<'_>) {
+        let gauge = |name| now.snapshot.components.iter().filter_map(|it| it.user.gauges.get(name)).sum::<i64>();
+        let (done, total) = (gauge("progress_done").unsigned_abs(), gauge("progress_total").unsigned_abs());
+        if self.bounded && total > 0 {
+            if self.bar.length().is_none() {
+                self.bar.set_style(style("[{bar:30}] {percent:>3}%, {eta} left: {msg}"));
+            }
+            self.bar.set_length(total);
+            self.bar.set_position(done);
+        }
+        let count = |name| Grouped(counter(now.snapshot, name));
+        let stopping = if now.draining { "; stopping" } else { "" };
+        let (read, written, rejected) = (count("records"), count("written"), count("rejected"));
+        self.bar.set_message(format!("{read} read, {written} written, {rejected} rejected{stopping}"));
+    }
+
+    pub fn finish(&self) {
+        self.bar.finish_and_clear();
+    }
+}
+
+fn counter(snapshot: &Snapshot, name: &str) -> u64 {
+    snapshot.components.iter().filter_map(|it| it.user.counters.get(name)).sum()
+}
+
+fn style(template: &str) -> ProgressStyle {
+    ProgressStyle::with_template(template).expect("the template is valid").progress_chars("=> ")
+}
+
+/// Returns `false` for a terminal, and for a pipe, whose reader may print to the terminal.
+fn is_file(stream: &impl std::os::fd::AsFd) -> bool {
+    rustix::fs::fstat(stream).is_ok_and(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file())
+}
+
+impl Write for Progress {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bar.suspend(|| io::stderr().write_all(bytes)).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}

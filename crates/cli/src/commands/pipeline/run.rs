@@ -1,0 +1,74 @@
+//! `squall run`: runs a topology file in this process.
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use squall::{Options, Runner};
+use squall_types::duration;
+
+use super::progress::Progress;
+use super::summary::Summary;
+use super::{FileArgs, load};
+use crate::client::Output;
+use crate::error::{CliError, PipelineError};
+use crate::output::{View as _, write_stderr};
+
+/// The interval at which the progress bar is updated.
+const REFRESH: Duration = Duration::from_millis(200);
+
+/// Arguments of `squall run`.
+#[derive(clap::Args)]
+pub struct RunArgs {
+    #[command(flatten)]
+    file: FileArgs,
+    /// Save the sources' positions in this folder, and resume from them
+    #[arg(long, value_name = "DIR")]
+    state: Option<PathBuf>,
+    /// Number of cores to use [default: all]
+    #[arg(long, value_name = "N")]
+    cores: Option<NonZeroUsize>,
+    /// Stop after this long, as Ctrl-C does
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
+    run_for: Option<Duration>,
+    /// Time that rows in flight get to finish after a stop
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
+    drain_timeout: Duration,
+}
+
+/// Runs the file until its input ends or it is stopped, and prints a summary to stderr.
+pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
+    let pipeline = load(&args.file.file, &args.file.params)?;
+    let outline = pipeline.outline();
+    let mut options = Options::default();
+    options.cores = args.cores.map_or(options.cores, NonZeroUsize::get);
+    let program = pipeline.local(options.cores, args.state.is_some())?.build().map_err(PipelineError::Topology)?;
+    let progress = Progress::start(&outline, output);
+    let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
+    if let Some(folder) = &args.state {
+        runner = runner.state_dir(folder);
+    }
+    if let Some(time) = args.run_for {
+        runner = runner.run_for(time);
+    }
+    if progress.is_visible() {
+        runner = runner.every(REFRESH, |now| progress.update(now));
+    }
+    let outcome = runner.run();
+    progress.finish();
+    let outcome = outcome.map_err(PipelineError::Run)?;
+    // The reader of the output has seen enough, as after `| head`.
+    if squall_connectors::stdio::pipe_closed() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let summary = Summary::new(&outline, &outcome);
+    match output {
+        Output::Json => write_stderr(&format!("{}\n", summary.json())),
+        Output::Table | Output::Wide => write_stderr(&summary.text(false)),
+    }
+    match summary.lost_rejects() {
+        Some(error) if outcome.is_success() => Err(error.into()),
+        _ => Ok(ExitCode::from(u8::from(!outcome.is_success()))),
+    }
+}

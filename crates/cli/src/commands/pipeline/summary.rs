@@ -1,0 +1,115 @@
+//! The summary that `squall run` prints at its end.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use squall::{Cause, Outcome};
+use squall_pipeline::{ComponentOutline, Outline, Role};
+
+use crate::error::PipelineError;
+use crate::output::{Grouped, View};
+
+/// The counts of a finished run.
+pub struct Summary<'a> {
+    outline: &'a Outline,
+    outcome: &'a Outcome,
+    counts: Vec<(&'a ComponentOutline, Counts)>,
+}
+
+/// The counts of one component of the file.
+#[derive(Serialize)]
+struct Counts {
+    read: u64,
+    written: u64,
+    rejected: u64,
+    skipped: u64,
+    late: u64,
+    open_windows: u64,
+}
+
+impl<'a> Summary<'a> {
+    pub fn new(outline: &'a Outline, outcome: &'a Outcome) -> Self {
+        let counts = |it: &ComponentOutline| {
+            let parts = || outcome.last.components.iter().filter(|part| it.includes(part.id.as_str()));
+            let count = |name: &str| parts().filter_map(|part| part.user.counters.get(name)).sum();
+            let open: i64 = parts().filter_map(|part| part.user.gauges.get("open_windows")).sum();
+            Counts {
+                read: count("records"),
+                written: count("written"),
+                rejected: count("rejected"),
+                skipped: count("skipped"),
+                late: count("late"),
+                open_windows: u64::try_from(open).unwrap_or(0),
+            }
+        };
+        let components = outline.components.iter().filter(|it| it.role != Role::Table);
+        Self { outline, outcome, counts: components.map(|it| (it, counts(it))).collect() }
+    }
+
+    /// Returns an error if rows were rejected and reached no sink.
+    pub fn lost_rejects(&self) -> Option<PipelineError> {
+        let lost: Vec<_> = self.counts.iter().filter(|(it, counts)| it.loses_rejected && counts.rejected > 0).collect();
+        let count = lost.iter().map(|(_, counts)| counts.rejected).sum();
+        let components: Vec<_> = lost.iter().map(|(it, _)| it.name.clone()).collect();
+        (count > 0).then_some(PipelineError::Rejected { count, components })
+    }
+
+    fn ending(&self) -> &'static str {
+        match self.outcome.cause {
+            _ if !self.outcome.is_success() => "failed",
+            Cause::Finished => "finished",
+            Cause::TimeUp | Cause::Stopped => "stopped",
+        }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (ComponentOutline { name, loses_late, .. }, counts) in &self.counts {
+            if counts.late > 0 && *loses_late {
+                warnings.push(format!(
+                    "`{name}` dropped {} late row(s); raise its max_delay, or add a sink with input = \"{name}.late\"",
+                    Grouped(counts.late)
+                ));
+            }
+            if counts.open_windows > 0 {
+                let open = Grouped(counts.open_windows);
+                warnings.push(format!("`{name}` still had {open} open window(s); their results were not written"));
+            }
+        }
+        warnings
+    }
+}
+
+impl View for Summary<'_> {
+    fn text(&self, _: bool) -> String {
+        let mut text = self.outcome.report();
+        let seconds = self.outcome.ran_for.as_secs_f64();
+        text += &format!("{}: {} after {seconds:.1} s\n", self.outline.name, self.ending());
+        let width = self.counts.iter().map(|(it, _)| it.name.len()).max().unwrap_or(0);
+        for (it, counts) in &self.counts {
+            let all = [
+                (counts.read, "read", it.role == Role::Spout),
+                (counts.written, "written", it.role == Role::Sink),
+                (counts.rejected, "rejected", false),
+                (counts.skipped, "skipped", false),
+                (counts.late, "late", false),
+            ];
+            let shown = all.into_iter().filter(|(count, _, always)| *always || *count > 0);
+            let shown: Vec<_> = shown.map(|(count, what, _)| format!("{} {what}", Grouped(count))).collect();
+            if !shown.is_empty() {
+                text += &format!("  {:width$}  {}\n", it.name, shown.join(", "));
+            }
+        }
+        text.extend(self.warnings().iter().map(|warning| format!("warning: {warning}\n")));
+        text
+    }
+
+    fn json(&self) -> Value {
+        let components: serde_json::Map<_, _> =
+            self.counts.iter().map(|(it, counts)| (it.name.clone(), json!(counts))).collect();
+        json!({ "summary": {
+            "name": self.outline.name, "result": self.ending(), "seconds": self.outcome.ran_for.as_secs_f64(),
+            "components": components, "warnings": self.warnings(),
+            "problems": self.outcome.report().lines().collect::<Vec<_>>(),
+        }})
+    }
+}

@@ -1,0 +1,73 @@
+//! Errors of the commands for topology files.
+
+use std::path::PathBuf;
+
+use squall_pipeline::codes;
+use squall_types::Code;
+
+use super::Exit;
+use crate::output::Grouped;
+
+/// An error of `run`, `test`, `new --from`, or of `submit` with a topology file.
+#[derive(Debug, thiserror::Error)]
+pub enum PipelineError {
+    /// The runtime refuses the topology.
+    #[error(transparent)]
+    Topology(squall::Invalid),
+    /// The topology failed to start.
+    #[error(transparent)]
+    Run(squall::RunError),
+    /// Rows were rejected, and no sink received them.
+    #[error("{} row(s) were rejected by `{}` and written to no sink", Grouped(*count), components.join("`, `"))]
+    Rejected {
+        /// The number of rows.
+        count: u64,
+        /// The components that rejected them. There is at least one.
+        components: Vec<String>,
+    },
+    /// The file has no fixtures.
+    #[error("{} has no tests", .0.display())]
+    NoTests(PathBuf),
+    /// No topology file can be made for a sample.
+    #[error("cannot infer the fields of {}: {cause}", sample.display())]
+    Sample {
+        /// The sample's path.
+        sample: PathBuf,
+        /// The cause.
+        cause: String,
+    },
+    /// An option does not apply to the kind of topology that was given.
+    #[error("{0}")]
+    WrongOption(&'static str),
+}
+
+impl PipelineError {
+    pub(super) fn exit(&self) -> Exit {
+        if matches!(self, Self::WrongOption(_)) { Exit::Usage } else { Exit::Failed }
+    }
+
+    pub(super) fn code(&self) -> Code {
+        match self {
+            Self::Topology(invalid) => invalid.code(),
+            Self::Run(error) => error.code(),
+            Self::Rejected { .. } => codes::ROWS_REJECTED,
+            Self::NoTests(_) => codes::INVALID_FILE,
+            Self::Sample { .. } => codes::UNUSABLE_SAMPLE,
+            Self::WrongOption(_) => squall_types::codes::NOT_DESCRIBED,
+        }
+    }
+
+    pub(super) fn next_step(&self) -> String {
+        match self {
+            Self::Topology(invalid) => invalid.problems().take(1).map(squall::Problem::next_step).collect(),
+            Self::Run(error) => error.next_step().to_owned(),
+            Self::Rejected { components, .. } => format!(
+                "fix the causes shown above, add a sink with input = \"{}.rejected\", or set on_error = \"skip\"",
+                components[0]
+            ),
+            Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
+            Self::Sample { .. } => "pass a file of JSON records, CSV with a header, or lines of text".to_owned(),
+            Self::WrongOption(_) => "remove the option; the name of a topology file ends in .toml".to_owned(),
+        }
+    }
+}

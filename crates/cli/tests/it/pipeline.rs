@@ -1,0 +1,242 @@
+//! `squall run`, `check`, `test`, `new --from` and `submit` with topology files.
+
+use std::fmt::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use squall_tests::until;
+use squall_tests::whole::Whole;
+use tempfile::TempDir;
+
+const SQUALL: &str = env!("CARGO_BIN_EXE_squall");
+
+/// Copies the numbers in `in.jsonl` to `out.jsonl`, with their inverses.
+const COPY: &str = r#"name = "copy"
+[params]
+output = "out.jsonl"
+scale = 60
+[spout.numbers]
+type = "file"
+path = "in.jsonl"
+fields = { n = "int" }
+[bolt.inverse]
+sql = "SELECT n, $scale / n AS x FROM numbers"
+[sink.out]
+type = "file"
+input = "inverse"
+path = "${output}"
+"#;
+
+struct Folder(TempDir);
+
+impl Folder {
+    fn with(files: &[(&str, &str)]) -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        files.iter().for_each(|(name, text)| folder.write(name, text));
+        folder
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    fn append(&self, name: &str, text: &str) {
+        let mut file = std::fs::OpenOptions::new().append(true).open(self.0.path().join(name)).unwrap();
+        file.write_all(text.as_bytes()).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.0.path().join(name)).unwrap_or_default()
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(SQUALL);
+        command.env_clear().env("HOME", "/nowhere").current_dir(self.0.path()).args(line.split(' '));
+        command.stdin(Stdio::null());
+        command
+    }
+
+    /// Runs a command, asserts its exit code, and returns its stdout and stderr.
+    #[track_caller]
+    fn run(&self, line: &str, code: i32) -> (String, String) {
+        let Output { status, stdout, stderr } = self.command(line).output().unwrap();
+        let (stdout, stderr) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
+        assert_eq!(status.code(), Some(code), "squall {line}\n{stdout}\n{stderr}");
+        (stdout, stderr)
+    }
+}
+
+/// Kills the process if a test fails while it runs.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+fn numbers(range: impl IntoIterator<Item = i64>) -> String {
+    range.into_iter().fold(String::new(), |mut text, n| {
+        writeln!(text, "{{\"n\": {n}}}").unwrap();
+        text
+    })
+}
+
+fn column(lines: &str, name: &str) -> Vec<i64> {
+    lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?[name].as_i64()).collect()
+}
+
+#[test]
+fn the_tutorial_works_as_written() {
+    let page = std::fs::read_to_string(repository("docs/pipelines.md")).unwrap();
+    let blocks: Vec<_> = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect();
+    let [orders, file, outline, results, test, ..] = blocks[..] else { panic!("the tutorial has too few blocks") };
+    let folder = Folder::with(&[("orders.jsonl", orders)]);
+    folder.run("new sales --from orders.jsonl", 0);
+    assert_eq!(folder.run("run sales.toml", 0).0.lines().count(), 4);
+    folder.run("new sales --from orders.jsonl", 1);
+    folder.write("sales.toml", file);
+    assert_eq!(folder.run("check sales.toml", 0).0, outline);
+    assert_eq!(folder.run("run sales.toml --cores 1", 0).0, results);
+    assert_eq!(folder.run("run sales.toml --param min_amount=0", 0).0.lines().count(), 4);
+    assert!(folder.run("test sales.toml", 1).1.contains("has no tests"));
+    folder.write("sales.toml", &format!("{file}\n{test}"));
+    folder.run("test sales.toml", 0);
+    let diff = folder.run("test sales.toml --param min_amount=0", 1).0;
+    assert!(
+        diff.contains("total = 5.0 }\n    + { shop = \"north\"") && diff.ends_with("0 passed, 1 failed\n"),
+        "{diff}"
+    );
+}
+
+#[test]
+fn every_example_passes_its_tests() {
+    let examples: Vec<_> = std::fs::read_dir(repository("examples")).unwrap().map(|it| it.unwrap().path()).collect();
+    assert!(examples.len() >= 3);
+    for example in examples.iter().filter(|path| path.extension().is_some_and(|it| it == "toml")) {
+        Folder::with(&[("x.toml", &std::fs::read_to_string(example).unwrap())]).run("test x.toml", 0);
+    }
+}
+
+#[test]
+fn the_live_examples_print_results_and_report_open_windows_on_ctrl_c() {
+    let started = [("trending", "\"tag\""), ("traffic", "Z,")].map(|(name, result)| {
+        let folder = Folder::with(&[]);
+        let mut command = folder.command("run");
+        command.arg(repository(&format!("examples/{name}.toml"))).stdout(Stdio::piped()).stderr(Stdio::piped());
+        (Running(command.spawn().unwrap()), result, folder)
+    });
+    for (mut running, result, _folder) in started {
+        let mut lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().contains(result)));
+        kill_process(Pid::from_child(&running.0), Signal::INT).unwrap();
+        let stderr = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
+        assert!(running.0.wait().unwrap().success(), "{stderr}");
+        assert!(stderr.contains(": stopped after") && stderr.contains("open window(s)"), "{stderr}");
+    }
+}
+
+#[test]
+fn a_file_keeps_its_order_on_several_cores() {
+    let folder = Folder::with(&[("copy.toml", COPY), ("in.jsonl", &numbers(1..=200_000))]);
+    let (_, stderr) = folder.run("-o json run copy.toml --cores 3", 0);
+    assert!(column(&folder.read("out.jsonl"), "n").into_iter().eq(1..=200_000));
+    let summary: Value = serde_json::from_str(&stderr).unwrap();
+    assert_eq!(summary["summary"]["components"]["out"]["written"], 200_000);
+}
+
+#[test]
+fn rejected_rows_fail_the_run_unless_they_are_written_or_skipped() {
+    let folder =
+        Folder::with(&[("copy.toml", COPY), ("in.jsonl", "{\"n\": 1}\n{\"n\": \"x\"}\n{\"n\": 0}\n{\"n\": 2}")]);
+    let (_, stderr) = folder.run("run copy.toml", 1);
+    for expected in ["in.jsonl:2", "division by zero", "4 read, 1 rejected", "error[SQ9005]: 2 row(s)"] {
+        assert!(stderr.contains(expected), "{expected}: {stderr}");
+    }
+    assert_eq!(column(&folder.read("out.jsonl"), "x"), [60, 30]);
+    let sink = "[sink.bad]\ntype = 'stdout'\ninput = ['numbers.rejected', 'inverse.rejected']";
+    folder.write("kept.toml", &format!("{COPY}{sink}"));
+    assert_eq!(folder.run("run kept.toml --param output=kept.jsonl", 0).0.lines().count(), 2);
+    let with = |policy: &str| {
+        COPY.replace("\nsql", &format!("\n{policy}\nsql")).replace("\nfields", &format!("\n{policy}\nfields"))
+    };
+    folder.write("skip.toml", &with("on_error = 'skip'"));
+    assert!(folder.run("run skip.toml --param output=skip.jsonl", 0).1.contains("1 skipped"));
+    folder.write("fail.toml", &with("on_error = 'fail'"));
+    assert!(folder.run("run fail.toml --param output=fail.jsonl", 1).1.contains("copy: failed"));
+}
+
+#[test]
+fn a_stateless_run_resumes_and_a_stateful_one_is_refused() {
+    let folder = Folder::with(&[("copy.toml", COPY), ("in.jsonl", &numbers(1..=3))]);
+    folder.run("run copy.toml --state state", 0);
+    folder.write("in.jsonl", &numbers(1..=5));
+    folder.run("run copy.toml --state state", 0);
+    assert_eq!(column(&folder.read("out.jsonl"), "n"), [1, 2, 3, 4, 5]);
+    folder.write("sum.toml", &COPY.replace("n, $scale / n", "sum(n)"));
+    assert!(folder.run("run sum.toml --state other", 2).1.starts_with("error[SQ9003]: --state cannot resume"));
+}
+
+#[test]
+fn check_and_schema_print_json() {
+    let folder = Folder::with(&[("copy.toml", COPY), ("bad.toml", &COPY.replace("SELECT n", "SELECT m"))]);
+    let outline: Value = serde_json::from_str(&folder.run("-o json check copy.toml", 0).0).unwrap();
+    assert_eq!(outline["components"][1]["columns"][1], serde_json::json!({ "name": "x", "data_type": "int" }));
+    assert_eq!(outline["components"][2]["guarantee"]["level"], "at least once");
+    let error: Value = serde_json::from_str(&folder.run("-o json check bad.toml", 2).1).unwrap();
+    assert_eq!(error["error"]["location"], serde_json::json!({ "file": "bad.toml", "line": 10, "column": 15 }));
+    let schema: Value = serde_json::from_str(&folder.run("schema", 0).0).unwrap();
+    assert!(schema["properties"]["sink"].is_object());
+}
+
+#[test]
+fn new_reads_awkward_names_and_refuses_an_empty_sample() {
+    let csv = "Order ID;select;Price ${x}\n1;a;2.5\n2;b;3.5\n";
+    let folder = Folder::with(&[("a[1]${x}.csv", csv), ("empty.json", "")]);
+    folder.run("new orders --from a[1]${x}.csv", 0);
+    assert_eq!(column(&folder.run("run orders.toml", 0).0, "order_id"), [1, 2]);
+    assert!(folder.run("new none --from empty.json", 1).1.starts_with("error[SQ9006]"));
+}
+
+#[tokio::test]
+async fn a_file_is_submitted_updated_rebalanced_and_rolled_back() {
+    let cluster = Whole::start_with(Path::new(SQUALL), 1, 2);
+    let file = COPY.replace("\nfields", "\nfollow = true\nfields");
+    let file = file.replace("FROM numbers", "FROM numbers LEFT JOIN names ON n = id").replace(" AS x", " AS x, code");
+    let table = "[table.names]\ntype = 'file'\npath = 'names.csv'\nfields = { id = 'int', code = 'int' }\n";
+    let file = format!("parallelism = 1\n{file}{table}").replace("$scale / n", "$scale / n + length($token) - 7");
+    let file = file.replace("scale = 60", "scale = 60\ntoken = 'hunter2'");
+    let folder = Folder::with(&[("copy.toml", &file), ("in.jsonl", &numbers([1])), ("names.csv", "id,code\n1,7\n")]);
+    let master = cluster.members().iter().find(|member| member.role == "master").unwrap();
+    let run = |line: &str| folder.run(&format!("--connect {} --timeout 120s {line}", master.address), 0);
+    let reaches = async |n: i64, x: i64| {
+        folder.append("in.jsonl", &numbers([n]));
+        let look = async || {
+            let output = folder.read("out.jsonl");
+            column(&output, "n").into_iter().zip(column(&output, "x")).find(|row| *row == (n, x)).ok_or(output)
+        };
+        until("the row is written", Duration::from_secs(120), look).await;
+    };
+    assert!(run("plan submit copy.toml --max-slots 1").1.contains("out: at least once"));
+    run("submit copy.toml --max-slots 1 --wait");
+    std::fs::remove_file(folder.0.path().join("names.csv")).unwrap();
+    reaches(2, 30).await;
+    assert_eq!(column(&folder.read("out.jsonl"), "code"), [7]);
+    assert!(!run("-o json describe copy").0.contains("hunter2"));
+    folder.write("names.csv", "id,code\n1,7\n");
+    run("submit copy.toml --max-slots 1 --param scale=600 --update --keep-old 0s --wait");
+    reaches(3, 200).await;
+    run("rollback copy@1 --wait");
+    reaches(4, 15).await;
+    run("rebalance copy --parallelism numbers=2 --parallelism inverse=2 --wait");
+    reaches(5, 12).await;
+}

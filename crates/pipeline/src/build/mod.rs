@@ -1,0 +1,223 @@
+//! Builds a topology from a checked pipeline.
+
+mod pushdown;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use squall::{BoltDeclarer, EventTime, SourceSettings, TopologyBuilder};
+use squall_connectors::registry::OptionError;
+use squall_operators::{Pinned, QueryOptions, add_dedupe, add_query};
+
+use crate::codes;
+use crate::connectors::{AnySink, AnySource};
+use crate::fixtures::Fixture;
+use crate::keys::{MAX_TASKS, SpoutKeys};
+use crate::model::{Component, Kind, Pipeline};
+use crate::problem::{InvalidFile, Problems};
+
+/// On a cluster, a stateful bolt gets this many tasks per executor, so that a rebalance can spread it further.
+const SPARE_TASKS: u32 = 4;
+
+/// The place where a topology will run.
+#[derive(Clone, Copy)]
+pub(crate) enum Target<'a> {
+    Local,
+    Cluster,
+    /// A test, in which the fixture replaces all sources, tables and sinks.
+    Test(&'a Fixture),
+}
+
+impl Pipeline {
+    /// Builds the topology for a run in this process on `cores` cores.
+    ///
+    /// `resumes` says whether the run saves and resumes its sources' positions.
+    ///
+    /// # Errors
+    /// Fails if `resumes` is set and a bolt has state, because that state would not be saved.
+    pub fn local(&self, cores: usize, resumes: bool) -> Result<TopologyBuilder, InvalidFile> {
+        let mut problems = Problems::default();
+        for bolt in self.components.iter().filter(|it| resumes && it.is_stateful()) {
+            let message = format!(
+                "--state cannot resume `{}`: it saves source positions but not the state of bolts, so a resumed run \
+                 would give wrong results, such as partial windows",
+                bolt.id
+            );
+            let problem = problems.at(&bolt.span, message).code(codes::UNSUPPORTED_FEATURE);
+            problem.help("run without --state, which reads the input from its start");
+        }
+        if !problems.is_empty() {
+            return Err(problems.into_error(&self.quotable));
+        }
+        self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), Target::Local)
+    }
+
+    /// Applies the runtime's own validation, which also covers the names of fields.
+    pub(crate) fn validate_topology(&self) -> Result<(), InvalidFile> {
+        let invalid = self.build(1, Target::Local)?.build().err();
+        invalid.map_or(Ok(()), |invalid| Err(self.invalid_topology(&invalid)))
+    }
+
+    pub(crate) fn invalid_topology(&self, invalid: &squall::Invalid) -> InvalidFile {
+        let mut problems = Problems::default();
+        for problem in invalid.problems() {
+            problems.general(problem.to_string()).code(problem.code()).help(problem.next_step());
+        }
+        problems.into_error(&self.quotable)
+    }
+
+    /// Builds the topology. The result depends only on the file and the arguments.
+    pub(crate) fn build(&self, cores: u32, target: Target<'_>) -> Result<TopologyBuilder, InvalidFile> {
+        let mut builder = Builder {
+            pipeline: self,
+            target,
+            parallelism: self.top.parallelism.unwrap_or(cores).clamp(1, MAX_TASKS),
+            topology: TopologyBuilder::new(self.name()),
+            streams: BTreeMap::new(),
+        };
+        for component in &self.components {
+            builder.add(component).map_err(|error| {
+                let mut problems = Problems::default();
+                problems.at(&self.root.span_of([component.section(), &component.id, &error.key]), error.message);
+                problems.into_error(&self.quotable)
+            })?;
+        }
+        Ok(builder.topology)
+    }
+}
+
+struct Builder<'a> {
+    pipeline: &'a Pipeline,
+    target: Target<'a>,
+    /// The parallelism of components that do not set their own.
+    parallelism: u32,
+    topology: TopologyBuilder,
+    /// For each stream of the file, the runtime's components and streams that make it up.
+    streams: BTreeMap<String, Vec<(String, String)>>,
+}
+
+impl Builder<'_> {
+    fn add(&mut self, component: &Component) -> Result<(), OptionError> {
+        let id = &component.id;
+        let own = |stream: &str| vec![(id.clone(), stream.to_owned())];
+        let rejected = match &component.kind {
+            Kind::Source { connector, keys } => {
+                self.source(component, connector.as_ref(), keys)?;
+                self.streams.insert(format!("{id}.late"), own("late"));
+                own(squall::REJECTED)
+            }
+            Kind::Query { query, tables, ttl } => {
+                let mut options = self.query_options(component);
+                options.ttl = *ttl;
+                options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
+                add_query(&mut self.topology, id, query, options).rejected
+            }
+            Kind::Dedupe(dedupe) => {
+                let (input, options) = (&component.inputs[0], self.query_options(component));
+                let added = add_dedupe(&mut self.topology, id, input, &self.pipeline.streams[input], dedupe, &options);
+                added.map_err(|error| OptionError::new(error.option, error.message))?.rejected
+            }
+            Kind::Sink { connector, .. } => {
+                self.sink(component, connector.as_ref())?;
+                own(squall::REJECTED)
+            }
+        };
+        self.streams.insert(id.clone(), own("default"));
+        self.streams.insert(format!("{id}.rejected"), rejected);
+        Ok(())
+    }
+
+    /// Returns the number of executors and of tasks.
+    fn counts(&self, component: &Component) -> (u32, u32) {
+        if component.is_single_task() {
+            return (1, 1);
+        }
+        let common = &component.common;
+        let parallelism = common.parallelism.unwrap_or_else(|| self.parallelism.min(common.tasks.unwrap_or(MAX_TASKS)));
+        // Spare source tasks would crowd the first splits onto one executor, and spare sink tasks hold connections.
+        let spare = if matches!(self.target, Target::Cluster) && component.is_stateful() { SPARE_TASKS } else { 1 };
+        (parallelism, common.tasks.unwrap_or((parallelism * spare).min(MAX_TASKS)))
+    }
+
+    fn source(
+        &mut self,
+        component: &Component,
+        connector: &dyn AnySource,
+        keys: &SpoutKeys,
+    ) -> Result<(), OptionError> {
+        let mut settings = SourceSettings::default().on_error(component.common.on_error.into());
+        if let Some(keys) = &keys.event_time {
+            let mut time = EventTime::new(&keys.field, keys.max_delay.0);
+            if let Some(after) = keys.idle_after {
+                time = time.idle_after(after.0);
+            }
+            if let Some(limit) = keys.max_future {
+                time = time.max_future(limit.0);
+            }
+            if let Some(advance) = keys.advance_when_idle {
+                time = time.advance_when_idle(advance);
+            }
+            settings = settings.event_time(time);
+        }
+        // A replayed row would be counted twice. A cluster accepts that in order to keep running.
+        if !matches!(self.target, Target::Cluster) && self.pipeline.components.iter().any(Component::is_stateful) {
+            settings = settings.replay(false);
+        }
+        if let Target::Test(fixture) = self.target {
+            fixture.add_source(&mut self.topology, &component.id, settings, self.pipeline.schema_of(component));
+            return Ok(());
+        }
+        if let Some(rate) = keys.rate {
+            settings = settings.rate(rate);
+        }
+        let (parallelism, tasks) = self.counts(component);
+        let pushdown = pushdown::plan(self.pipeline, component);
+        connector.add(&mut self.topology, &component.id, settings, &pushdown)?.parallelism(parallelism).tasks(tasks);
+        Ok(())
+    }
+
+    fn query_options(&self, component: &Component) -> QueryOptions {
+        let mut options = QueryOptions::default();
+        // Without a count, a stateless query takes that of its input and is chained to it, which keeps the order.
+        if component.is_stateful() || component.common.parallelism.or(component.common.tasks).is_some() {
+            let (parallelism, tasks) = self.counts(component);
+            (options.parallelism, options.tasks) = (Some(parallelism), Some(tasks));
+        }
+        options.on_error = component.common.on_error.into();
+        options.inputs = component.inputs.iter().map(|name| (name.clone(), self.streams[name].clone())).collect();
+        options
+    }
+
+    fn table(&self, name: &str) -> Option<squall_operators::Table> {
+        if let Target::Test(fixture) = self.target {
+            let rows = fixture.table(name);
+            return Some(squall_operators::Table::new(move || Ok(rows.clone())));
+        }
+        let declared = self.pipeline.tables.iter().find(|table| table.id == name)?;
+        let connector = Arc::clone(&declared.connector);
+        let table = squall_operators::Table::new(move || connector.load());
+        Some(match declared.keys.refresh {
+            Some(every) => table.refresh(every.0),
+            None => table,
+        })
+    }
+
+    fn sink(&mut self, component: &Component, connector: &dyn AnySink) -> Result<(), OptionError> {
+        let (parallelism, tasks) = self.counts(component);
+        let (id, columns) = (&component.id, &self.pipeline.schema_of(component).columns);
+        let mut sink: BoltDeclarer<'_> = match self.target {
+            Target::Test(_) => crate::fixtures::add_sink(&mut self.topology, id),
+            _ => connector.add(&mut self.topology, id, component.common.on_error.into(), columns)?,
+        };
+        sink = sink.parallelism(parallelism).tasks(tasks);
+        for (from, stream) in component.inputs.iter().flat_map(|input| &self.streams[input]) {
+            let stream = (from.as_str(), stream.as_str());
+            sink = match connector.key() {
+                _ if connector.is_single_task() => sink.global(stream),
+                [] => sink.custom(stream, Pinned::default),
+                key => sink.fields(stream, key),
+            };
+        }
+        Ok(())
+    }
+}

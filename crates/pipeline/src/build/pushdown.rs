@@ -1,0 +1,80 @@
+//! Decides which fields and records a source need not decode.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use squall::{DataType, Value};
+use squall_formats::Pushdown;
+use squall_sql::Expr;
+
+use crate::keys::ErrorPolicy;
+use crate::model::{Component, Kind, Pipeline};
+
+/// Returns the work that `source` may skip without changing any output.
+pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
+    let schema = pipeline.schema_of(source);
+    let is_read = |id: &str, stream: &str| !pipeline.readers(&format!("{id}.{stream}")).is_empty();
+    let mut pushdown = Pushdown::default();
+    pushdown.event_time = schema.event_time;
+    // Late rows are passed on whole, and a skipped field could hide a bad record.
+    if is_read(&source.id, "late") || is_read(&source.id, "rejected") || source.common.on_error == ErrorPolicy::Fail {
+        return pushdown;
+    }
+    let readers = pipeline.readers(&source.id);
+    let queries = readers.iter().map(|reader| match &reader.kind {
+        Kind::Query { query, .. } => Some(query),
+        _ => None,
+    });
+    let Some(queries) = queries.collect::<Option<Vec<_>>>() else { return pushdown };
+    // A value of these types can be invalid, which rejects its record, so they are decoded even if nothing uses them.
+    let can_fail = |index: &usize| !matches!(schema.columns[*index].data_type, DataType::Text | DataType::Json);
+    let validated: BTreeSet<usize> = (0..schema.columns.len()).filter(can_fail).collect();
+    // A bolt's rejected stream shows the whole input row.
+    if !readers.iter().any(|reader| is_read(&reader.id, "rejected")) {
+        let used = queries.iter().flat_map(|query| query.used_columns(&source.id));
+        pushdown.used = Some(used.chain(validated.iter().copied()).collect());
+    }
+    let filters = queries.iter().map(|query| query.filter(&source.id)).collect::<Option<Vec<_>>>();
+    if let Some(filters) = filters.filter(|filters| !filters.is_empty()) {
+        let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().chain(validated).collect();
+        // A row on which a filter fails must reach its bolt, which rejects it.
+        let keep = move |row: &[Value]| filters.iter().any(|filter| !matches!(filter.test(row), Ok(false)));
+        pushdown.filter = Some((columns.into_iter().collect(), Arc::new(keep)));
+    }
+    pushdown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the used columns and the filter's columns for a source with the fields a, b, c (text) and n (int).
+    fn planned(rest: &str) -> (Option<Vec<usize>>, Option<Vec<usize>>) {
+        let file = format!(
+            "name = 't'\n[spout.s]\ntype = 'stdin'\nformat = 'json'\n\
+             fields = {{ a = 'text', b = 'text', c = 'text', n = 'int' }}\n\
+             [bolt.q]\nsql = \"SELECT a FROM s WHERE b = 'x'\"\n[sink.out]\ntype = 'stdout'\ninput = 'q'\n{rest}"
+        );
+        let pipeline = Pipeline::parse("t.toml", file.as_bytes(), &[]).unwrap_or_else(|error| panic!("{error}"));
+        let pushdown = plan(&pipeline, pipeline.component("s").unwrap());
+        (pushdown.used.map(|used| used.into_iter().collect()), pushdown.filter.map(|(columns, _)| columns))
+    }
+
+    #[test]
+    fn unused_text_is_skipped_and_typed_fields_are_still_validated() {
+        assert_eq!(planned(""), (Some(vec![0, 1, 3]), Some(vec![1, 3])));
+    }
+
+    #[test]
+    fn every_reader_is_taken_into_account() {
+        assert_eq!(planned("[bolt.r]\nsql = 'SELECT c FROM s'"), (Some(vec![0, 1, 2, 3]), None));
+        assert_eq!(planned("[bolt.r]\nsql = \"SELECT a FROM s WHERE a = 'y'\"").1, Some(vec![0, 1, 3]));
+        assert_eq!(planned("[sink.all]\ntype = 'stdout'\ninput = 's'"), (None, None));
+    }
+
+    #[test]
+    fn rejected_streams_that_are_read_limit_the_pushdown() {
+        assert_eq!(planned("[sink.bad]\ntype = 'stdout'\ninput = 's.rejected'"), (None, None));
+        assert_eq!(planned("[sink.bad]\ntype = 'stdout'\ninput = 'q.rejected'"), (None, Some(vec![1, 3])));
+    }
+}

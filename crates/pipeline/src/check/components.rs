@@ -1,0 +1,236 @@
+//! Checks the options of each spout, bolt, sink and table, and records the columns of its streams.
+
+use squall::{Column, DataType};
+use squall_connectors::registry::OptionError;
+use squall_formats::Fields;
+use squall_operators::DedupeOptions;
+use squall_sql::StreamSchema;
+
+use super::Checker;
+use super::graph::{Declared, Section, report_sql};
+use crate::codes;
+use crate::connectors::ConnectorType;
+use crate::document::{Item, Node};
+use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
+use crate::model::{Component, Kind, Table};
+use crate::options::{keys_of, schema_of};
+use crate::problem::Problems;
+
+/// Returns `type` and the keys of the given schemas.
+fn other_keys(schemas: &[serde_json::Value]) -> Vec<String> {
+    schemas.iter().flat_map(keys_of).chain(["type".to_owned()]).collect()
+}
+
+/// Finds the connector that a section's `type` names.
+fn find_type<'r, T: ?Sized>(
+    it: &Declared<'_>,
+    known: &'r [ConnectorType<T>],
+    problems: &mut Problems,
+) -> Option<&'r ConnectorType<T>> {
+    let (section, names) = (it.section.name(), known.iter().map(|it| it.name));
+    let Some(node) = it.entry.node.get("type") else {
+        problems.at(&it.entry.span, format!("{section} `{}` has no `type`", it.id())).suggest("", names);
+        return None;
+    };
+    let name = node.item.to_text().unwrap_or_default();
+    let found = known.iter().find(|it| it.name == name);
+    if found.is_none() {
+        problems.at(&node.span, format!("unknown {section} type `{name}`")).suggest(&name, names);
+    }
+    found
+}
+
+impl Checker<'_> {
+    fn report(&mut self, node: &Node, errors: Vec<OptionError>) {
+        for error in errors {
+            self.reader.problems.at(&node.span_of(error.key.split('.')), error.message);
+        }
+    }
+
+    /// Returns the columns in `fields`, so that readers of a section with other errors can still be checked.
+    fn declared_columns(node: &Node) -> Option<Vec<Column>> {
+        let fields: Fields = serde::Deserialize::deserialize(node.get("fields")?).ok()?;
+        // Options such as `key_column` add columns whose types only the connector knows.
+        node.entries().iter().all(|entry| !entry.key.ends_with("_column")).then(|| fields.columns())
+    }
+
+    pub(super) fn table(&mut self, it: &Declared<'_>) -> Option<Table> {
+        let node = &it.entry.node;
+        let keys = self.reader.read_own::<TableKeys>(node);
+        let found = find_type(it, &self.registry.tables, &mut self.reader.problems);
+        let type_name = found.map(|found| found.name);
+        let others = other_keys(&[schema_of::<TableKeys>()]);
+        let connector = found.and_then(|found| (found.read)(&mut self.reader, node, &others));
+        let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
+        let columns = checked.or_else(|| Self::declared_columns(node))?;
+        self.catalog.tables.insert(it.id().to_owned(), columns.clone());
+        if keys.as_ref()?.refresh.is_some_and(|every| every.0.as_secs() == 0) {
+            self.reader.problems.at(&node.span_of(["refresh"]), "`refresh` must be at least 1s");
+        }
+        Some(Table { id: it.id().to_owned(), type_name: type_name?, connector: connector?, keys: keys?, columns })
+    }
+
+    pub(super) fn component(&mut self, it: &Declared<'_>) -> Option<Component> {
+        let node = &it.entry.node;
+        let common = self.reader.read_own::<CommonKeys>(node);
+        self.catalog.streams.insert(format!("{}.rejected", it.id()), StreamSchema::new(squall::rejected_columns()));
+        let (type_name, kind) = match it.section {
+            Section::Spout => self.spout(it),
+            Section::Sink => self.sink(it),
+            Section::Bolt | Section::Table => self.bolt(it),
+        }?;
+        let mut inputs: Vec<String> = Vec::new();
+        for (name, _) in it.inputs() {
+            if self.catalog.streams.contains_key(name) && !inputs.contains(name) {
+                inputs.push(name.clone());
+            }
+        }
+        let (id, span) = (it.id().to_owned(), it.entry.span.clone());
+        let component = Component { id, span, type_name, common: common?, inputs, kind };
+        self.check_counts(&component, node);
+        Some(component)
+    }
+
+    fn check_counts(&mut self, component: &Component, node: &Node) {
+        let CommonKeys { parallelism, tasks, tag, .. } = &component.common;
+        let problems = &mut self.reader.problems;
+        for (key, count) in [("parallelism", parallelism), ("tasks", tasks)] {
+            if component.is_single_task() && count.is_some_and(|count| count > 1) {
+                let message = format!("this {} {} runs as one task", component.type_name, component.section());
+                problems.at(&node.span_of([key]), message).help(format!("remove `{key}`"));
+            }
+        }
+        if tasks.is_some() && tasks < parallelism {
+            problems.at(&node.span_of(["tasks"]), "`tasks` must be at least `parallelism`");
+        }
+        if tag.as_ref().is_some_and(String::is_empty) {
+            problems.at(&node.span_of(["tag"]), "`tag` must not be empty");
+        }
+    }
+
+    fn spout(&mut self, it: &Declared<'_>) -> Option<(&'static str, Kind)> {
+        let node = &it.entry.node;
+        let keys = self.reader.read_own::<SpoutKeys>(node);
+        let found = find_type(it, &self.registry.sources, &mut self.reader.problems);
+        let type_name = found.map(|found| found.name);
+        let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<SpoutKeys>()]);
+        let connector = found.and_then(|found| (found.read)(&mut self.reader, node, &others));
+        let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
+        let mut schema = StreamSchema::new(checked.or_else(|| Self::declared_columns(node))?);
+        if let Some(event_time) = node.get("event_time") {
+            let field = event_time.get("field")?;
+            // Late rows are behind the watermark, so their stream has no event time.
+            self.catalog.streams.insert(format!("{}.late", it.id()), schema.clone());
+            schema.event_time = Some(self.time_column(field, &schema.columns)?);
+        }
+        self.catalog.streams.insert(it.id().to_owned(), schema);
+        Some((type_name?, Kind::Source { connector: connector?, keys: keys? }))
+    }
+
+    fn time_column(&mut self, field: &Node, columns: &[Column]) -> Option<usize> {
+        let name = field.as_text()?;
+        let problems = &mut self.reader.problems;
+        let Some(index) = columns.iter().position(|column| column.name == name) else {
+            let known = columns.iter().map(|column| column.name.as_str());
+            problems.at(&field.span, format!("unknown field `{name}`")).suggest(name, known);
+            return None;
+        };
+        if columns[index].data_type != DataType::Timestamp {
+            let message = format!("the event time `{name}` has type {}", columns[index].data_type);
+            problems.at(&field.span, message).help(format!("declare it as {name} = \"timestamp\""));
+            return None;
+        }
+        Some(index)
+    }
+
+    fn bolt(&mut self, it: &Declared<'_>) -> Option<(&'static str, Kind)> {
+        let node = &it.entry.node;
+        let name = node.get("type").map_or(Some("sql".to_owned()), |node| node.item.to_text()).unwrap_or_default();
+        let span = node.span_of(["type"]);
+        match name.as_str() {
+            "sql" => return Some(("sql", self.query(it)?)),
+            "dedupe" => return Some(("dedupe", self.dedupe(it)?)),
+            "alert" => {
+                let problem = self.reader.problems.at(&span, "`alert` bolts are not supported yet");
+                problem.code(codes::UNSUPPORTED_FEATURE).help("use a SQL bolt with a window and HAVING")
+            }
+            _ => {
+                self.reader.problems.at(&span, format!("unknown bolt type `{name}`")).suggest(&name, ["sql", "dedupe"])
+            }
+        };
+        None
+    }
+
+    /// Returns `true` if the columns of all inputs are known, and none of the inputs is a stream of updates.
+    fn can_read_inputs(&mut self, it: &Declared<'_>) -> bool {
+        let mut readable = it.inputs.is_some();
+        for (name, span) in it.inputs() {
+            let stream = self.catalog.streams.get(name);
+            readable &= stream.is_some() || self.catalog.tables.contains_key(name);
+            if stream.is_some_and(|stream| stream.update_key.is_some()) {
+                let message = format!("a bolt cannot read `{name}`, which emits updates by key");
+                let problem = self.reader.problems.at(span, message);
+                problem.help(format!("group `{name}` by a window, or read it with a sink"));
+                readable = false;
+            }
+        }
+        readable
+    }
+
+    fn query(&mut self, it: &Declared<'_>) -> Option<Kind> {
+        let node = &it.entry.node;
+        let keys = self.reader.read::<SqlKeys>(node, &other_keys(&[schema_of::<CommonKeys>()]));
+        let sql = node.get("sql").filter(|_| self.can_read_inputs(it))?;
+        let planned = squall_sql::plan(sql.as_text()?, &self.catalog).map_err(|errors| {
+            errors.iter().for_each(|error| report_sql(error, sql, self.text, &mut self.reader.problems));
+        });
+        let query = planned.ok()?;
+        self.catalog.streams.insert(it.id().to_owned(), query.output().clone());
+        let ttl = keys?.ttl.map(|ttl| ttl.0);
+        if ttl.is_some() && query.output().update_key.is_none() {
+            let problem = self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` has no effect on this query");
+            problem.help("remove it; it applies to GROUP BY without a window");
+        } else if ttl.is_some_and(|ttl| ttl.is_zero()) {
+            self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` must be greater than zero");
+        }
+        let tables = it.inputs().iter().map(|(name, _)| name).filter(|name| self.catalog.tables.contains_key(*name));
+        Some(Kind::Query { query: Box::new(query), tables: tables.cloned().collect(), ttl })
+    }
+
+    fn dedupe(&mut self, it: &Declared<'_>) -> Option<Kind> {
+        let node = &it.entry.node;
+        let input = self.reader.read_own::<InputKey>(node);
+        let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<InputKey>()]);
+        let options = self.reader.read::<DedupeOptions>(node, &others);
+        let (name, _) = input.and(it.inputs().first()).filter(|_| self.can_read_inputs(it))?;
+        let schema = self.catalog.streams.get(name)?.clone();
+        if let Some(Err(error)) = options.as_ref().map(|options| options.check(&schema)) {
+            self.reader.problems.at(&node.span_of([error.option]), error.message);
+        }
+        self.catalog.streams.insert(it.id().to_owned(), schema);
+        Some(Kind::Dedupe(options?))
+    }
+
+    fn sink(&mut self, it: &Declared<'_>) -> Option<(&'static str, Kind)> {
+        let node = &it.entry.node;
+        let keys = self.reader.read_own::<SinkKeys>(node);
+        let found = find_type(it, &self.registry.sinks, &mut self.reader.problems);
+        let type_name = found.map(|found| found.name);
+        let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<SinkKeys>()]);
+        let connector = found.and_then(|found| (found.read)(&mut self.reader, node, &others));
+        if let Some(input) = node.get("input").filter(|input| input.item == Item::Array(Vec::new())) {
+            self.reader.problems.at(&input.span, "`input` must name at least one stream");
+        }
+        let (first, _) = it.inputs().first()?;
+        let columns = self.catalog.streams.get(first)?.columns.clone();
+        for (name, span) in it.inputs() {
+            if self.catalog.streams.get(name).is_some_and(|stream| stream.columns != columns) {
+                let problem = self.reader.problems.at(span, format!("`{name}` has other columns than `{first}`"));
+                problem.help("give each stream its own sink, or combine them with UNION ALL");
+            }
+        }
+        let connector = connector?;
+        self.report(node, connector.check(&columns));
+        Some((type_name?, Kind::Sink { connector, shared: keys?.shared }))
+    }
+}

@@ -1,0 +1,139 @@
+//! Resolves the inputs of components, finds cycles and orders the components.
+
+use squall_sql::SqlError;
+
+use crate::codes;
+use crate::document::{Entry, Node, span_in_string};
+use crate::model::owner;
+use crate::problem::{Problems, Span};
+
+/// The kind of a named section.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Section {
+    Table,
+    Spout,
+    Bolt,
+    Sink,
+}
+
+impl Section {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Table => "table",
+            Self::Spout => "spout",
+            Self::Bolt => "bolt",
+            Self::Sink => "sink",
+        }
+    }
+}
+
+/// A section whose options have not been read yet.
+pub(super) struct Declared<'n> {
+    pub section: Section,
+    pub entry: &'n Entry,
+    /// The streams and tables that it names, with their places. `None` if its SQL does not parse.
+    pub inputs: Option<Vec<(String, Span)>>,
+}
+
+/// Records a SQL error at its place inside the TOML string `sql`.
+pub(super) fn report_sql(error: &SqlError, sql: &Node, file: &str, problems: &mut Problems) {
+    let range = error.byte_range(sql.as_text().unwrap_or_default());
+    let span = range.map_or_else(|| sql.span.clone(), |range| span_in_string(file, &sql.span, &range));
+    problems.at(&span, &error.message).code(codes::INVALID_SQL).help.clone_from(&error.help);
+}
+
+impl<'n> Declared<'n> {
+    pub fn new(section: Section, entry: &'n Entry, file: &str, problems: &mut Problems) -> Self {
+        let sql = entry.node.get("sql").and_then(|node| Some((node, node.as_text()?)));
+        let inputs = match (section, sql) {
+            (Section::Table | Section::Spout, _) => Some(Vec::new()),
+            (Section::Bolt, Some((node, sql))) => {
+                let place = |range: Option<Span>| {
+                    range.map_or_else(|| node.span.clone(), |range| span_in_string(file, &node.span, &range))
+                };
+                let names = squall_sql::inputs(sql).map_err(|error| report_sql(&error, node, file, problems));
+                names.ok().map(|names| names.into_iter().map(|(name, range)| (name, place(range))).collect())
+            }
+            (Section::Bolt | Section::Sink, _) => {
+                let nodes = entry.node.get("input").map_or(&[][..], Node::one_or_many);
+                Some(nodes.iter().filter_map(|node| Some((node.as_text()?.to_owned(), node.span.clone()))).collect())
+            }
+        };
+        Self { section, entry, inputs }
+    }
+
+    pub fn id(&self) -> &str {
+        &self.entry.key
+    }
+
+    pub fn inputs(&self) -> &[(String, Span)] {
+        self.inputs.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the names under which `reader` can read this section's rows.
+    fn outputs(&self, reader: &Self) -> Vec<String> {
+        let suffixes: &[&str] = match self.section {
+            Section::Table if reader.entry.node.get("sql").is_some() => &[""],
+            Section::Table => &[],
+            Section::Spout if self.entry.node.get("event_time").is_some() => &["", ".rejected", ".late"],
+            Section::Spout | Section::Bolt => &["", ".rejected"],
+            Section::Sink => &[".rejected"],
+        };
+        suffixes.iter().map(|suffix| format!("{}{suffix}", self.id())).collect()
+    }
+}
+
+/// Returns the sections, each after those that it reads. Reports unknown inputs and cycles.
+pub(super) fn sort<'d, 'n>(declared: &'d [Declared<'n>], problems: &mut Problems) -> Vec<&'d Declared<'n>> {
+    for reader in declared {
+        let known: Vec<String> = declared.iter().flat_map(|it| it.outputs(reader)).collect();
+        for (name, span) in reader.inputs().iter().filter(|(name, _)| !known.contains(name)) {
+            report_unknown(name, span, declared, &known, problems);
+        }
+    }
+    let mut sorter = Sorter { declared, sorted: Vec::new(), path: Vec::new(), problems };
+    declared.iter().for_each(|it| sorter.visit(it));
+    sorter.sorted
+}
+
+fn report_unknown(name: &str, span: &Span, declared: &[Declared<'_>], known: &[String], problems: &mut Problems) {
+    let problem = problems.at(span, format!("unknown input `{name}`"));
+    let quoted = known.iter().find(|it| it.eq_ignore_ascii_case(name) || it.starts_with(&format!("{name}-")));
+    match (declared.iter().find(|it| it.id() == owner(name)).map(|it| it.section), quoted) {
+        (Some(Section::Table), _) => problem.help("a table can only be joined in SQL"),
+        (Some(_), _) if name.ends_with(".late") => problem.help("only a spout with `event_time` has late rows"),
+        (Some(Section::Sink), _) if name == owner(name) => problem.help("a sink has no output; read the sink's input"),
+        (_, Some(quoted)) => problem.help(format!("did you mean `{quoted}`? In SQL, write it in double quotes")),
+        _ => {
+            problem.suggest(name, known.iter().map(String::as_str).filter(|it| name.contains('.') || !it.contains('.')))
+        }
+    };
+}
+
+/// A depth-first search. Its depth is bounded by the limit on components.
+struct Sorter<'d, 'n, 'p> {
+    declared: &'d [Declared<'n>],
+    sorted: Vec<&'d Declared<'n>>,
+    path: Vec<&'d str>,
+    problems: &'p mut Problems,
+}
+
+impl<'d, 'n> Sorter<'d, 'n, '_> {
+    fn visit(&mut self, it: &'d Declared<'n>) {
+        if self.sorted.iter().any(|done| done.id() == it.id()) {
+            return;
+        }
+        self.path.push(it.id());
+        for (name, span) in it.inputs() {
+            if let Some(start) = self.path.iter().position(|id| *id == owner(name)) {
+                let cycle = self.path[start..].join(" reads ");
+                let problem = self.problems.at(span, format!("the inputs form a cycle: {cycle} reads {name}"));
+                problem.help("remove one of these inputs; a topology file cannot have cycles");
+            } else if let Some(input) = self.declared.iter().find(|input| input.id() == owner(name)) {
+                self.visit(input);
+            }
+        }
+        self.path.pop();
+        self.sorted.push(it);
+    }
+}

@@ -1,0 +1,202 @@
+//! Checks a topology file and turns it into a [`Pipeline`].
+//!
+//! A check continues after an error. A component whose input is invalid is checked as far as possible without the
+//! input's columns, so that one mistake is reported once.
+
+mod components;
+mod graph;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Component as PathPart, PathBuf};
+
+use squall_sql::Catalog;
+
+use self::graph::{Declared, Section};
+use crate::codes;
+use crate::connectors::Registry;
+use crate::document::params::Params;
+use crate::document::{self, Entry, Item, Node};
+use crate::fixtures;
+use crate::keys::TopKeys;
+use crate::model::{Component, Kind, Pipeline, Table};
+use crate::options::Reader;
+use crate::problem::{InvalidFile, Problems, Quotable};
+
+/// The size limit of a topology file.
+pub const MAX_FILE_BYTES: usize = 256 << 10;
+/// The most spouts, bolts, sinks and tables in one file.
+const MAX_COMPONENTS: usize = 256;
+/// The longest name of a topology or component.
+const MAX_NAME: usize = 64;
+
+/// The top-level keys that are tables.
+const SECTIONS: [&str; 6] = ["params", "spout", "bolt", "sink", "table", "test"];
+/// Top-level keys that are reserved for missing features, each with an alternative.
+const UNSUPPORTED: [(&str, &str); 2] = [
+    ("view", "remove the section, and write the rows to a sink"),
+    ("checkpoints", "remove the section; `squall check` shows each sink's guarantee without checkpoints"),
+];
+
+/// The state of one check.
+struct Checker<'a> {
+    text: &'a str,
+    registry: Registry,
+    reader: Reader,
+    /// The streams and tables whose columns are known so far.
+    catalog: Catalog,
+}
+
+impl Pipeline {
+    /// Checks the contents of a topology file. `file` names it in messages, and `params` override its parameters.
+    ///
+    /// # Errors
+    /// Returns every problem found.
+    pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
+        let mut problems = Problems::default();
+        let text = decode(file, contents)?;
+        let mut quotable = Quotable::new(file, text);
+        let Some(mut root) = document::parse(text, &mut problems).filter(|root| has_valid_size(root, &mut problems))
+        else {
+            return Err(problems.into_error(&quotable));
+        };
+        let params = Params::new(&root, params, &mut problems);
+        params.substitute(&mut root, &mut problems);
+        let mut catalog = Catalog::default();
+        catalog.env.params = params.sql_values();
+        let reader = Reader { problems, ..Reader::default() };
+        let mut checker = Checker { text, registry: Registry::new(), reader, catalog };
+        let top = checker.top_level(&root);
+        let (components, tables, declared) = checker.components(&root);
+        let Checker { mut reader, catalog, .. } = checker;
+        let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
+        let fixtures = fixtures::read(&scope, &mut reader.problems);
+        let Reader { problems, secrets, coerced } = reader;
+        secrets.iter().for_each(|span| quotable.mask(span));
+        match top.filter(|_| problems.is_empty()) {
+            Some(top) => {
+                let streams = catalog.streams;
+                let pipeline =
+                    Self { top, components, tables, streams, fixtures, root, params, secrets, coerced, quotable };
+                pipeline.validate_topology()?;
+                Ok(pipeline)
+            }
+            None => Err(problems.into_error(&quotable)),
+        }
+    }
+}
+
+fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {
+    let mut problems = Problems::default();
+    match std::str::from_utf8(contents) {
+        _ if contents.len() > MAX_FILE_BYTES => {
+            let problem = problems.general(format!("the file is larger than {} KiB", MAX_FILE_BYTES >> 10));
+            problem.help("check that this is a topology file; keep data in a [table.NAME] file");
+        }
+        Ok(text) => return Ok(text.trim_start_matches('\u{feff}')),
+        Err(error) => {
+            let line = contents[..error.valid_up_to()].split(|&byte| byte == b'\n').count();
+            problems.general(format!("line {line} is not UTF-8 text")).help("save the file as UTF-8");
+        }
+    }
+    Err(problems.into_error(&Quotable::new(file, "")))
+}
+
+fn has_valid_size(root: &Node, problems: &mut Problems) -> bool {
+    let count: usize = ["spout", "bolt", "sink", "table"].map(|section| root.section(section).len()).iter().sum();
+    if count > MAX_COMPONENTS {
+        let problem = problems.general(format!("the file has {count} components; the limit is {MAX_COMPONENTS}"));
+        problem.help("split it into several topologies");
+    }
+    count <= MAX_COMPONENTS
+}
+
+/// Returns `true` if `name` can name a topology or component. A dot would be ambiguous with `name.rejected`.
+fn is_valid_name(name: &str) -> bool {
+    (1..=MAX_NAME).contains(&name.len())
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-'))
+}
+
+fn name_rule() -> String {
+    format!("use up to {MAX_NAME} ASCII letters, digits, _ and -, starting with a letter or a digit")
+}
+
+impl Checker<'_> {
+    fn top_level(&mut self, root: &Node) -> Option<TopKeys> {
+        let problems = &mut self.reader.problems;
+        for Entry { key, span, node } in root.entries() {
+            if let Some((_, help)) = UNSUPPORTED.iter().find(|(name, _)| name == key) {
+                problems
+                    .at(span, format!("`[{key}]` is not supported yet"))
+                    .code(codes::UNSUPPORTED_FEATURE)
+                    .help(*help);
+            } else if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
+                let problem = problems.at(span, format!("`{key}` must be a table, not {}", node.item.kind()));
+                problem.help(if key == "params" { "write [params]".to_owned() } else { format!("write [{key}.NAME]") });
+            }
+        }
+        if let Some(name) = root.get("name").filter(|name| name.as_text().is_some_and(|name| !is_valid_name(name))) {
+            problems.at(&name.span, "invalid topology name").help(name_rule());
+        }
+        for (section, help) in [("spout", "add a [spout.NAME] section"), ("sink", "add a [sink.NAME] section")] {
+            if root.section(section).is_empty() {
+                problems.general(format!("the topology has no {section}")).help(help);
+            }
+        }
+        let root = root.filtered(|key| UNSUPPORTED.iter().all(|(name, _)| *name != key));
+        self.reader.read(&root, &SECTIONS.map(String::from))
+    }
+
+    /// Returns the valid components and tables, and the names of all, valid or not.
+    fn components(&mut self, root: &Node) -> (Vec<Component>, Vec<Table>, BTreeSet<String>) {
+        let declared = self.declare(root);
+        let (mut components, mut tables) = (Vec::new(), Vec::new());
+        for it in graph::sort(&declared, &mut self.reader.problems) {
+            match it.section {
+                Section::Table => tables.extend(self.table(it)),
+                _ => components.extend(self.component(it)),
+            }
+        }
+        self.refuse_shared_files(&components, &tables, root);
+        (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
+    }
+
+    fn declare<'n>(&mut self, root: &'n Node) -> Vec<Declared<'n>> {
+        let problems = &mut self.reader.problems;
+        let mut declared: Vec<Declared<'n>> = Vec::new();
+        for section in [Section::Table, Section::Spout, Section::Bolt, Section::Sink] {
+            for entry in root.section(section.name()) {
+                let (id, name) = (&entry.key, section.name());
+                if !matches!(entry.node.item, Item::Table(_)) {
+                    let problem = problems.at(&entry.span, format!("`{id}` is not inside a named {name}"));
+                    problem.help(format!("start the section with [{name}.NAME]"));
+                } else if let Some(other) = declared.iter().find(|other| other.entry.key.eq_ignore_ascii_case(id)) {
+                    let message = format!("the name `{id}` is already used by a {}", other.section.name());
+                    problems.at(&entry.span, message).help("give each spout, bolt, sink and table its own name");
+                } else {
+                    if !is_valid_name(id) {
+                        problems.at(&entry.span, format!("invalid name `{id}`")).help(name_rule());
+                    }
+                    declared.push(Declared::new(section, entry, self.text, problems));
+                }
+            }
+        }
+        declared
+    }
+
+    /// Refuses a sink whose path is also read, or is written by another sink.
+    fn refuse_shared_files(&mut self, components: &[Component], tables: &[Table], root: &Node) {
+        let plain = |path: &std::path::Path| path.components().filter(|it| *it != PathPart::CurDir).collect();
+        let mut users: BTreeMap<PathBuf, &str> = BTreeMap::new();
+        users.extend(tables.iter().filter_map(|it| Some((plain(it.connector.local_path()?), it.id.as_str()))));
+        let (sinks, others): (Vec<_>, Vec<_>) = components.iter().partition(|it| matches!(it.kind, Kind::Sink { .. }));
+        users.extend(others.iter().filter_map(|it| Some((plain(it.local_path()?.0), it.id.as_str()))));
+        for sink in sinks {
+            if let Some(other) = sink.local_path().and_then(|(path, _)| users.insert(plain(path), &sink.id)) {
+                let message = format!("sink `{}` writes to a path that `{other}` also uses", sink.id);
+                let problem = self.reader.problems.at(&root.span_of(["sink", &sink.id, "path"]), message);
+                problem.help("choose another path");
+            }
+        }
+    }
+}

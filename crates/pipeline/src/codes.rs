@@ -1,0 +1,16 @@
+//! The error codes of topology files. Each has a page in `docs/errors/`.
+
+use squall::Code;
+
+/// A topology file has invalid syntax, keys or values.
+pub const INVALID_FILE: Code = Code::new(9001);
+/// A query is invalid.
+pub const INVALID_SQL: Code = Code::new(9002);
+/// A file or a flag asks for a feature that does not exist yet.
+pub const UNSUPPORTED_FEATURE: Code = Code::new(9003);
+/// A file cannot run on this cluster.
+pub const NOT_FOR_CLUSTER: Code = Code::new(9004);
+/// A run rejected rows that no sink received.
+pub const ROWS_REJECTED: Code = Code::new(9005);
+/// The fields of a sample cannot be inferred.
+pub const UNUSABLE_SAMPLE: Code = Code::new(9006);

@@ -1,0 +1,181 @@
+//! The registered connectors, with their option types erased.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
+use squall_connectors::registry::{self, OptionError, SinkConnector, SourceConnector, TableConnector, Visitor};
+use squall_formats::Pushdown;
+
+use crate::document::Node;
+use crate::options::{Reader, schema_of};
+
+/// The object-safe form of [`SourceConnector`].
+pub(crate) trait AnySource: Send + Sync {
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
+    fn is_bounded(&self) -> bool;
+    fn is_replayable(&self) -> bool;
+    fn is_single_task(&self) -> bool;
+    fn local_path(&self) -> Option<&Path>;
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError>;
+}
+
+/// The object-safe form of [`SinkConnector`].
+pub(crate) trait AnySink: Send + Sync {
+    fn check(&self, input: &[Column]) -> Vec<OptionError>;
+    fn key(&self) -> &[String];
+    fn is_idempotent(&self) -> bool;
+    fn is_single_task(&self) -> bool;
+    fn local_path(&self) -> Option<&Path>;
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError>;
+}
+
+/// The object-safe form of [`TableConnector`].
+pub(crate) trait AnyTable: Send + Sync {
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
+    fn local_path(&self) -> Option<&Path>;
+    fn load(&self) -> Result<Vec<Vec<Value>>, String>;
+}
+
+struct Erased<T>(T);
+
+impl<T: SourceConnector> AnySource for Erased<T> {
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        self.0.check()
+    }
+
+    fn is_bounded(&self) -> bool {
+        self.0.is_bounded()
+    }
+
+    fn is_replayable(&self) -> bool {
+        self.0.is_replayable()
+    }
+
+    fn is_single_task(&self) -> bool {
+        self.0.is_single_task()
+    }
+
+    fn local_path(&self) -> Option<&Path> {
+        self.0.local_path()
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        self.0.add(topology, id, settings, pushdown)
+    }
+}
+
+impl<T: SinkConnector> AnySink for Erased<T> {
+    fn check(&self, input: &[Column]) -> Vec<OptionError> {
+        self.0.check(input)
+    }
+
+    fn key(&self) -> &[String] {
+        self.0.key()
+    }
+
+    fn is_idempotent(&self) -> bool {
+        self.0.is_idempotent()
+    }
+
+    fn is_single_task(&self) -> bool {
+        self.0.is_single_task()
+    }
+
+    fn local_path(&self) -> Option<&Path> {
+        self.0.local_path()
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        self.0.add(topology, id, on_error, input)
+    }
+}
+
+impl<T: TableConnector> AnyTable for Erased<T> {
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        self.0.check()
+    }
+
+    fn local_path(&self) -> Option<&Path> {
+        self.0.local_path()
+    }
+
+    fn load(&self) -> Result<Vec<Vec<Value>>, String> {
+        self.0.load()
+    }
+}
+
+/// One value of `type`, with the means to read its options.
+pub(crate) struct ConnectorType<T: ?Sized> {
+    pub name: &'static str,
+    pub schema: fn() -> Json,
+    /// Reads a section, except for the given keys.
+    pub read: fn(&mut Reader, &Node, &[String]) -> Option<Arc<T>>,
+}
+
+/// All connectors of this build.
+#[derive(Default)]
+pub(crate) struct Registry {
+    pub sources: Vec<ConnectorType<dyn AnySource>>,
+    pub sinks: Vec<ConnectorType<dyn AnySink>>,
+    pub tables: Vec<ConnectorType<dyn AnyTable>>,
+}
+
+impl Registry {
+    pub fn new() -> Self {
+        let mut registry = Self::default();
+        registry::visit(&mut registry);
+        registry
+    }
+}
+
+impl Visitor for Registry {
+    fn source<T: SourceConnector>(&mut self) {
+        self.sources.push(ConnectorType {
+            name: T::TYPE,
+            schema: schema_of::<T>,
+            read: |reader, node, others| Some(Arc::new(Erased(reader.read::<T>(node, others)?))),
+        });
+    }
+
+    fn sink<T: SinkConnector>(&mut self) {
+        self.sinks.push(ConnectorType {
+            name: T::TYPE,
+            schema: schema_of::<T>,
+            read: |reader, node, others| Some(Arc::new(Erased(reader.read::<T>(node, others)?))),
+        });
+    }
+
+    fn table<T: TableConnector>(&mut self) {
+        self.tables.push(ConnectorType {
+            name: T::TYPE,
+            schema: schema_of::<T>,
+            read: |reader, node, others| Some(Arc::new(Erased(reader.read::<T>(node, others)?))),
+        });
+    }
+}

@@ -1,0 +1,139 @@
+//! The keys that the pipeline crate handles itself. Their doc comments are the reference in `docs/pipelines.md`.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::OnError;
+
+/// The highest parallelism and task count of a component.
+pub(crate) const MAX_TASKS: u32 = 1_024;
+
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct Period(
+    #[serde(with = "squall::duration")]
+    #[schemars(with = "String")]
+    pub Duration,
+);
+
+/// The top-level settings.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct TopKeys {
+    /// The topology's name on a cluster.
+    pub name: String,
+    /// The default `parallelism` of all components. Defaults to the number of cores.
+    #[schemars(range(min = 1, max = MAX_TASKS))]
+    pub parallelism: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, serde::Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ErrorPolicy {
+    #[default]
+    Reject,
+    Skip,
+    Fail,
+}
+
+impl From<ErrorPolicy> for OnError {
+    fn from(policy: ErrorPolicy) -> Self {
+        match policy {
+            ErrorPolicy::Reject => Self::Reject,
+            ErrorPolicy::Skip => Self::Skip,
+            ErrorPolicy::Fail => Self::Fail,
+        }
+    }
+}
+
+/// The keys of every spout, bolt and sink.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub(crate) struct CommonKeys {
+    /// The handling of a bad row: send it to `NAME.rejected`, only count it, or stop.
+    #[serde(default)]
+    pub on_error: ErrorPolicy,
+    /// The number of executors.
+    #[schemars(range(min = 1, max = MAX_TASKS))]
+    pub parallelism: Option<u32>,
+    /// The number of tasks, which is at least `parallelism`.
+    #[schemars(range(min = 1, max = MAX_TASKS))]
+    pub tasks: Option<u32>,
+    /// Runs the component only on workers that have this tag.
+    pub tag: Option<String>,
+}
+
+/// The keys of every spout.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub(crate) struct SpoutKeys {
+    /// The field that holds each row's time, and its tolerances. Windows and interval joins need it.
+    pub event_time: Option<EventTimeKeys>,
+    /// The most rows to read per second, over all tasks.
+    #[schemars(range(min = 0.001, max = 1e12))]
+    pub rate: Option<f64>,
+    /// Declares that `path` names the same files on every worker.
+    #[serde(default)]
+    pub shared: bool,
+}
+
+/// The event time of a spout.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct EventTimeKeys {
+    /// A field of type `timestamp`.
+    pub field: String,
+    /// A row is late if it is further than this behind the newest row of its file or partition, such as `"5s"`.
+    pub max_delay: Period,
+    /// A file or partition without new rows for this long no longer holds back event time. Defaults to `"30s"`.
+    pub idle_after: Option<Period>,
+    /// A row that is further than this ahead of the clock is rejected. Defaults to `"1h"`.
+    pub max_future: Option<Period>,
+    /// Whether event time follows the clock while all input is idle, so that the last window closes. Defaults to
+    /// `true`.
+    pub advance_when_idle: Option<bool>,
+}
+
+/// The keys of a SQL bolt.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct SqlKeys {
+    /// One `SELECT` statement. The streams and tables that it names are the bolt's inputs.
+    #[expect(dead_code, reason = "the query is read from the document, with its place")]
+    pub sql: String,
+    /// For `GROUP BY` without a window: forgets a key that has had no row for this long, such as `"24h"`.
+    pub ttl: Option<Period>,
+}
+
+/// The input of a `dedupe` bolt.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct InputKey {
+    /// The stream to read.
+    #[expect(dead_code, reason = "inputs are read from the document, with their places")]
+    pub input: String,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "inputs are read from the document, with their places")]
+pub(crate) enum Inputs {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// The keys of every sink.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct SinkKeys {
+    /// The stream to write, or a list of streams with the same columns.
+    #[expect(dead_code, reason = "inputs are read from the document, with their places")]
+    pub input: Inputs,
+    /// Declares that `path` names the same file or folder on every worker.
+    #[serde(default)]
+    pub shared: bool,
+}
+
+/// The keys of every table.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub(crate) struct TableKeys {
+    /// The interval at which the table is loaded again, such as `"5m"`. By default it is loaded once.
+    pub refresh: Option<Period>,
+    /// Declares that `path` names the same file on every worker.
+    #[serde(default)]
+    pub shared: bool,
+}

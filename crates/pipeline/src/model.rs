@@ -1,0 +1,131 @@
+//! A checked topology file.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall::Column;
+use squall_operators::DedupeOptions;
+use squall_sql::{Query, StreamSchema};
+
+use crate::connectors::{AnySink, AnySource, AnyTable};
+use crate::document::Node;
+use crate::document::params::Params;
+use crate::fixtures::Fixture;
+use crate::keys::{CommonKeys, SpoutKeys, TableKeys, TopKeys};
+use crate::problem::{Quotable, Span};
+
+/// A topology file that has passed all checks that need no I/O.
+pub struct Pipeline {
+    pub(crate) top: TopKeys,
+    /// The components, each after those that it reads.
+    pub(crate) components: Vec<Component>,
+    pub(crate) tables: Vec<Table>,
+    /// The schemas of all streams: `x`, `x.rejected` and `x.late`.
+    pub(crate) streams: BTreeMap<String, StreamSchema>,
+    pub(crate) fixtures: Vec<Fixture>,
+    /// The document, with parameters substituted.
+    pub(crate) root: Node,
+    pub(crate) params: Params,
+    /// The places of literal values of secret options.
+    pub(crate) secrets: Vec<Span>,
+    /// The places of parameters that an option reads as text although they have another type.
+    pub(crate) coerced: Vec<Span>,
+    pub(crate) quotable: Quotable,
+}
+
+/// A spout, bolt or sink.
+pub(crate) struct Component {
+    pub id: String,
+    /// The place of the id.
+    pub span: Span,
+    /// The value of `type`.
+    pub type_name: &'static str,
+    pub common: CommonKeys,
+    /// The streams that it reads.
+    pub inputs: Vec<String>,
+    pub kind: Kind,
+}
+
+pub(crate) enum Kind {
+    Source { connector: Arc<dyn AnySource>, keys: SpoutKeys },
+    Query { query: Box<Query>, tables: Vec<String>, ttl: Option<Duration> },
+    Dedupe(DedupeOptions),
+    Sink { connector: Arc<dyn AnySink>, shared: bool },
+}
+
+/// A lookup table.
+pub(crate) struct Table {
+    pub id: String,
+    pub type_name: &'static str,
+    pub connector: Arc<dyn AnyTable>,
+    pub keys: TableKeys,
+    pub columns: Vec<Column>,
+}
+
+/// Returns the component in the file that a stream or a runtime component belongs to: `x` for `x.late`.
+pub(crate) fn owner(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(owner, _)| owner)
+}
+
+impl Component {
+    /// Returns the name of the file's section that holds the component.
+    pub fn section(&self) -> &'static str {
+        match self.kind {
+            Kind::Source { .. } => "spout",
+            Kind::Query { .. } | Kind::Dedupe(_) => "bolt",
+            Kind::Sink { .. } => "sink",
+        }
+    }
+
+    /// Returns `true` if the output depends on earlier rows.
+    pub fn is_stateful(&self) -> bool {
+        match &self.kind {
+            Kind::Query { query, .. } => query.is_stateful(),
+            Kind::Dedupe(_) => true,
+            Kind::Source { .. } | Kind::Sink { .. } => false,
+        }
+    }
+
+    pub fn is_single_task(&self) -> bool {
+        match &self.kind {
+            Kind::Source { connector, .. } => connector.is_single_task(),
+            Kind::Sink { connector, .. } => connector.is_single_task(),
+            Kind::Query { .. } | Kind::Dedupe(_) => false,
+        }
+    }
+
+    /// Returns the local path that the component uses, and whether the file declares it as shared.
+    pub fn local_path(&self) -> Option<(&Path, bool)> {
+        match &self.kind {
+            Kind::Source { connector, keys } => Some((connector.local_path()?, keys.shared)),
+            Kind::Sink { connector, shared } => Some((connector.local_path()?, *shared)),
+            Kind::Query { .. } | Kind::Dedupe(_) => None,
+        }
+    }
+}
+
+impl Pipeline {
+    /// Returns the topology's name.
+    pub fn name(&self) -> &str {
+        &self.top.name
+    }
+
+    pub(crate) fn component(&self, id: &str) -> Option<&Component> {
+        self.components.iter().find(|component| component.id == id)
+    }
+
+    /// Returns the components that read a stream.
+    pub(crate) fn readers(&self, stream: &str) -> Vec<&Component> {
+        self.components.iter().filter(|component| component.inputs.iter().any(|input| input == stream)).collect()
+    }
+
+    /// Returns the columns that a sink writes, or that a spout or bolt emits.
+    pub(crate) fn schema_of(&self, component: &Component) -> &StreamSchema {
+        match component.kind {
+            Kind::Sink { .. } => &self.streams[&component.inputs[0]],
+            _ => &self.streams[&component.id],
+        }
+    }
+}

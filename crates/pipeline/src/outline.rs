@@ -1,0 +1,210 @@
+//! Describes a pipeline: its graph, its column types and each sink's guarantee.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+use squall::Column;
+
+use crate::keys::ErrorPolicy;
+use crate::model::{Component, Kind, Pipeline, Table, owner};
+use crate::problem::printable;
+
+/// The graph of a pipeline. `Display` gives the text of `squall check`, and `Serialize` its JSON.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Outline {
+    /// The topology's name.
+    pub name: String,
+    /// Whether every source ends by itself.
+    pub bounded: bool,
+    /// The tables, then the components, each after those that it reads.
+    pub components: Vec<ComponentOutline>,
+}
+
+/// The section of the file that declares a component.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Role {
+    /// A lookup table.
+    Table,
+    /// A source.
+    Spout,
+    /// A query or another operator.
+    Bolt,
+    /// A sink.
+    Sink,
+}
+
+/// One spout, bolt, sink or table.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ComponentOutline {
+    /// The name in the file.
+    pub name: String,
+    /// The section that declares it.
+    pub role: Role,
+    /// The value of `type`.
+    #[serde(rename = "type")]
+    pub type_name: &'static str,
+    /// The streams and tables that it reads.
+    pub inputs: Vec<String>,
+    /// The columns that it emits or, for a sink, writes.
+    pub columns: Vec<Column>,
+    /// The column that holds the event time.
+    pub event_time: Option<String>,
+    /// The key columns, if each row replaces the last one with the same key.
+    pub update_key: Option<Vec<String>>,
+    /// Whether the output depends on earlier rows.
+    pub stateful: bool,
+    /// Whether rejected rows are neither skipped on purpose nor delivered to a sink.
+    pub loses_rejected: bool,
+    /// Whether late rows are delivered to no sink.
+    pub loses_late: bool,
+    /// The guarantee of a sink.
+    pub guarantee: Option<Guarantee>,
+}
+
+/// The effect of a crash on a sink's output.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Guarantee {
+    /// `at least once` or `best effort`.
+    pub level: &'static str,
+    /// The reasons for the level.
+    pub reasons: Vec<String>,
+}
+
+impl fmt::Display for Guarantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.level, self.reasons.join("; "))
+    }
+}
+
+impl ComponentOutline {
+    /// Returns `true` if the runtime's component `id` is this component or one of its helpers.
+    pub fn includes(&self, id: &str) -> bool {
+        owner(id) == self.name
+    }
+}
+
+impl Pipeline {
+    /// Returns the graph, the column types and the guarantees.
+    pub fn outline(&self) -> Outline {
+        let is_live = |it: &Component| matches!(&it.kind, Kind::Source { connector, .. } if !connector.is_bounded());
+        let components = self.components.iter().map(|component| self.outline_of(component));
+        Outline {
+            name: self.name().to_owned(),
+            bounded: !self.components.iter().any(is_live),
+            components: self.tables.iter().map(table_outline).chain(components).collect(),
+        }
+    }
+
+    fn outline_of(&self, component: &Component) -> ComponentOutline {
+        let schema = self.schema_of(component);
+        let name = |index: &usize| schema.columns[*index].name.clone();
+        let (role, tables) = match &component.kind {
+            Kind::Source { .. } => (Role::Spout, &[][..]),
+            Kind::Query { tables, .. } => (Role::Bolt, tables.as_slice()),
+            Kind::Dedupe(_) => (Role::Bolt, &[][..]),
+            Kind::Sink { .. } => (Role::Sink, &[][..]),
+        };
+        let is_kept = |stream: &str| self.reaches_sink(&format!("{}.{stream}", component.id));
+        ComponentOutline {
+            name: component.id.clone(),
+            role,
+            type_name: component.type_name,
+            inputs: component.inputs.iter().chain(tables).cloned().collect(),
+            columns: schema.columns.clone(),
+            event_time: schema.event_time.as_ref().map(name),
+            update_key: schema.update_key.as_ref().map(|key| key.iter().map(name).collect()),
+            stateful: component.is_stateful(),
+            loses_rejected: component.common.on_error != ErrorPolicy::Skip && !is_kept("rejected"),
+            loses_late: !is_kept("late"),
+            guarantee: self.guarantee(component),
+        }
+    }
+
+    fn reaches_sink(&self, stream: &str) -> bool {
+        let mut reached = BTreeSet::from([stream]);
+        self.components.iter().any(|component| {
+            let reads = component.inputs.iter().any(|input| reached.contains(input.as_str()));
+            reached.extend(reads.then_some(component.id.as_str()));
+            reads && matches!(component.kind, Kind::Sink { .. })
+        })
+    }
+
+    fn guarantee(&self, sink: &Component) -> Option<Guarantee> {
+        let Kind::Sink { connector, .. } = &sink.kind else { return None };
+        let mut upstream = BTreeSet::from([sink.id.as_str()]);
+        for component in self.components.iter().rev() {
+            if upstream.contains(component.id.as_str()) {
+                upstream.extend(component.inputs.iter().map(|input| owner(input)));
+            }
+        }
+        let weakness = |it: &Component| match &it.kind {
+            Kind::Source { connector, .. } if !connector.is_replayable() => {
+                Some(format!("`{}` cannot read its input again, so a crash loses the rows in flight", it.id))
+            }
+            _ if it.is_stateful() => Some(format!(
+                "`{}` keeps its state in memory, so after a crash its results can be missing, incomplete or duplicated",
+                it.id
+            )),
+            _ => None,
+        };
+        let upstream = self.components.iter().filter(|it| upstream.contains(it.id.as_str()));
+        let reasons: Vec<_> = upstream.filter_map(weakness).collect();
+        if !reasons.is_empty() {
+            return Some(Guarantee { level: "best effort", reasons });
+        }
+        let repeats = if connector.is_idempotent() {
+            "a row that is written again after a crash replaces itself"
+        } else {
+            "rows can be written twice after a crash"
+        };
+        Some(Guarantee { level: "at least once", reasons: vec![repeats.to_owned()] })
+    }
+}
+
+fn table_outline(table: &Table) -> ComponentOutline {
+    ComponentOutline {
+        name: table.id.clone(),
+        role: Role::Table,
+        type_name: table.type_name,
+        inputs: Vec::new(),
+        columns: table.columns.clone(),
+        event_time: None,
+        update_key: None,
+        stateful: false,
+        loses_rejected: false,
+        loses_late: false,
+        guarantee: None,
+    }
+}
+
+impl fmt::Display for Outline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ends = if self.bounded { "ends with its input" } else { "runs until it is stopped" };
+        writeln!(f, "{}: valid; {ends}", self.name)?;
+        for it in &self.components {
+            let role = format!("{:?}", it.role).to_lowercase();
+            let inputs = if it.inputs.is_empty() { String::new() } else { format!(" <- {}", it.inputs.join(", ")) };
+            writeln!(f, "\n{role} {} ({}){inputs}", it.name, it.type_name)?;
+            if let Some(guarantee) = &it.guarantee {
+                writeln!(f, "  {guarantee}")?;
+                continue;
+            }
+            let width = it.columns.iter().map(|column| column.name.chars().count()).max().unwrap_or(0);
+            for Column { name, data_type, .. } in &it.columns {
+                let note = match (&it.event_time, &it.update_key) {
+                    (Some(time), _) if time == name => " (event time)",
+                    (_, Some(key)) if key.contains(name) => " (update key)",
+                    _ => "",
+                };
+                writeln!(f, "  {:width$}  {data_type}{note}", printable(name))?;
+            }
+        }
+        Ok(())
+    }
+}

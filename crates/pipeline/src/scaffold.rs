@@ -1,0 +1,59 @@
+//! Writes a first topology file for a sample of data.
+
+use std::path::Path;
+
+use serde::Serialize;
+use squall::DataType;
+use squall_formats::{Field, Fields, infer};
+
+use crate::document::write::{key, string};
+use crate::model::Pipeline;
+use crate::problem::printable;
+
+/// Returns a topology file that reads `sample` and prints its rows. Guesses about the data become comments.
+///
+/// # Errors
+/// Returns the cause if the sample cannot be read or its fields cannot be inferred.
+pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
+    let path = sample.to_str().ok_or("the path is not UTF-8")?;
+    let mut inferred = infer(sample).map_err(|error| error.to_string())?;
+    let fields = std::mem::replace(&mut inferred.options.fields, Fields::new());
+    let mut file = format!(
+        "name = {}\n\n[params]\ninput = {}\n\n[spout.events]\ntype = \"file\"\npath = \"${{input}}\"\n",
+        string(name),
+        string(path),
+    );
+    for (option, value) in table(&inferred.options)?.iter().filter(|(option, _)| *option != "max_record_size") {
+        file += &format!("{option} = {}\n", value.to_string().replace("${", "$${"));
+    }
+    let time = fields.columns().into_iter().find(|column| column.data_type == DataType::Timestamp);
+    if let Some(time) = &time {
+        file += "# Windows need an event time. Rows that are more than max_delay out of order are late.\n";
+        file += &format!("# event_time = {{ field = {}, max_delay = \"1m\" }}\n", string(&time.name));
+    }
+    file += "\n[spout.events.fields]\n";
+    file.extend(inferred.notes.iter().map(|note| format!("# Check: {}\n", printable(note))));
+    for (name, field) in fields.iter() {
+        file += &format!("{} = {}\n", key(name), declaration(field)?.replace("${", "$${"));
+    }
+    file += "\n[bolt.selected]\nsql = \"SELECT * FROM events\"\n";
+    file += "\n[sink.out]\ntype = \"stdout\"\ninput = \"selected\"\nformat = \"json\"\n";
+    let checked = Pipeline::parse(name, file.as_bytes(), &[]);
+    checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
+}
+
+fn table(value: &impl Serialize) -> Result<toml::Table, String> {
+    toml::Table::try_from(value).map_err(|error| error.to_string())
+}
+
+/// Returns a field's type alone, or a table that starts with its type.
+fn declaration(field: &Field) -> Result<String, String> {
+    let mut options = table(field)?;
+    let kind = options.remove("type").ok_or("a field has no type")?;
+    let plain = |value: &toml::Value| match value.as_array().map(Vec::as_slice) {
+        Some([only]) => only.to_string(),
+        _ => value.to_string(),
+    };
+    let options: String = options.iter().map(|(option, value)| format!(", {option} = {}", plain(value))).collect();
+    Ok(if options.is_empty() { kind.to_string() } else { format!("{{ type = {kind}{options} }}") })
+}

@@ -1,0 +1,115 @@
+//! The JSON Schema of topology files, for editors.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use squall_operators::DedupeOptions;
+
+use crate::connectors::{ConnectorType, Registry};
+use crate::keys::{CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
+use crate::options::schema_of;
+
+/// Returns the JSON Schema (draft 7) of a topology file.
+pub fn schema() -> Value {
+    let registry = Registry::new();
+    let common = schema_of::<CommonKeys>;
+    let mut sql = section("sql", vec![schema_of::<SqlKeys>(), common()]);
+    sql["required"] = json!(["sql"]);
+    let dedupe = section("dedupe", vec![schema_of::<DedupeOptions>(), schema_of::<InputKey>(), common()]);
+    let named = |description: &str, kinds: Vec<Value>| json!({ "description": description, "type": "object", "additionalProperties": { "anyOf": kinds } });
+    let rows = json!({ "type": "array", "items": { "type": ["object", "string"] } });
+    let rows =
+        |description: &str| json!({ "description": description, "type": "object", "additionalProperties": rows });
+    let test = json!({
+        "type": "object",
+        "properties": {
+            "input": rows("The rows of each spout and table."),
+            "expect": rows("The expected rows of each sink or stream."),
+            "now": { "description": "The time at which the simulated clock starts." },
+        },
+        "required": ["expect"],
+        "additionalProperties": false,
+    });
+    let mut root = schema_of::<TopKeys>();
+    accept_placeholders(&mut root);
+    root["$schema"] = json!("http://json-schema.org/draft-07/schema#");
+    root["title"] = json!("Squall topology file");
+    root["description"] = json!("A topology of sources, SQL queries and sinks.");
+    root["additionalProperties"] = json!(false);
+    root["required"] = json!(["name", "spout", "sink"]);
+    let properties = &mut root["properties"];
+    properties["params"] = json!({
+        "description": "Parameters and their defaults.",
+        "type": "object",
+        "additionalProperties": { "type": ["string", "number", "boolean"] },
+    });
+    properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
+    properties["bolt"] = named("Queries and other operators.", vec![sql, dedupe]);
+    properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
+    properties["table"] = named("Lookup tables.", sections(&registry.tables, &[schema_of::<TableKeys>()]));
+    properties["test"] = named("Fixtures for `squall test`.", vec![test]);
+    root
+}
+
+/// Returns the JSON Schema of each set of options, by names such as `source kafka`. The docs' tables come from these.
+pub fn option_schemas() -> BTreeMap<String, Value> {
+    fn named<T: ?Sized>(kind: &str, types: &[ConnectorType<T>]) -> Vec<(String, Value)> {
+        types.iter().map(|it| (format!("{kind} {}", it.name), (it.schema)())).collect()
+    }
+    let Registry { sources, sinks, tables } = Registry::new();
+    let own = [
+        ("keys top", schema_of::<TopKeys>()),
+        ("keys common", schema_of::<CommonKeys>()),
+        ("keys spout", schema_of::<SpoutKeys>()),
+        ("keys event_time", schema_of::<EventTimeKeys>()),
+        ("keys sql", schema_of::<SqlKeys>()),
+        ("keys sink", schema_of::<SinkKeys>()),
+        ("keys table", schema_of::<TableKeys>()),
+        ("bolt dedupe", schema_of::<DedupeOptions>()),
+    ];
+    let own = own.map(|(name, schema)| (name.to_owned(), schema)).to_vec();
+    [own, named("source", &sources), named("sink", &sinks), named("table", &tables)].into_iter().flatten().collect()
+}
+
+fn sections<T: ?Sized>(types: &[ConnectorType<T>], shared: &[Value]) -> Vec<Value> {
+    types.iter().map(|it| section(it.name, [&[(it.schema)()], shared].concat())).collect()
+}
+
+/// Merges the schemas of the structs that read one section.
+fn section(type_name: &str, parts: Vec<Value>) -> Value {
+    let mut merged = json!({ "title": type_name, "type": "object", "additionalProperties": false });
+    if let Some(description) = parts.first().and_then(|part| part.get("description")) {
+        merged["description"] = description.clone();
+    }
+    let mut required = vec![json!("type")];
+    for mut part in parts {
+        accept_placeholders(&mut part);
+        required.extend(part["required"].as_array().into_iter().flatten().cloned());
+        for (key, property) in part["properties"].as_object().into_iter().flatten() {
+            merged["properties"][key] = property.clone();
+        }
+    }
+    merged["properties"]["type"] = json!({ "const": type_name });
+    merged["required"] = required.into();
+    merged
+}
+
+/// Lets each property that is not free text also be a string with a `${name}` placeholder.
+fn accept_placeholders(schema: &mut Value) {
+    for property in
+        schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flat_map(|it| it.values_mut())
+    {
+        accept_placeholders(property);
+        let has_type = |name: &str| property["type"] == name || property["type"][0] == name;
+        let is_choice = property.get("enum").or_else(|| property.get("oneOf")).is_some();
+        if is_choice || ["integer", "number", "boolean"].into_iter().any(has_type) {
+            let mut own = property.take();
+            for note in ["description", "default"] {
+                if let Some(value) = own.as_object_mut().and_then(|own| own.remove(note)) {
+                    property[note] = value;
+                }
+            }
+            property["anyOf"] = json!([own, { "type": "string", "pattern": "\\$\\{" }]);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Errors, parameters and guarantees.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use squall_pipeline::{InvalidFile, MAX_FILE_BYTES, Pipeline};
+
+use crate::{FRAME, invalid, parse, valid, with_query};
+
+/// Returns each problem as `line:column message; help`.
+fn listed(invalid: &InvalidFile) -> Vec<String> {
+    let line = |problem| {
+        let (line, column) = invalid.position(problem).unwrap_or_default();
+        format!("{line}:{column} {}; {}", problem.message, problem.help.as_deref().unwrap_or_default())
+    };
+    invalid.problems().iter().map(line).collect()
+}
+
+#[track_caller]
+fn assert_only(text: &str, expected: &str) {
+    let found = listed(&invalid(text, &[]));
+    assert!(found.len() == 1 && found[0].contains(expected), "expected only {expected:?}, found {found:#?}");
+}
+
+#[test]
+fn all_errors_are_reported_with_their_places_and_nearest_names() {
+    let text = r#"name = "t"
+paralelism = 2
+[spout.s]
+type = "file"
+pth = "in.jsonl"
+rate = "fast"
+fields = { temp = "float" }
+[spout.u]
+type = "generater"
+[bolt.q]
+sql = """
+SELECT tmep
+FROM s"""
+[sink.out]
+type = "stdout"
+input = "qq"
+format = "jsno"
+"#;
+    let error = invalid(text, &[]);
+    let found = listed(&error);
+    let expected = [
+        ("2:1 unknown key `paralelism`", "`parallelism`"),
+        ("5:1 unknown key `pth`", "`path`"),
+        ("6:8 `rate` must be a number, not a string", ""),
+        ("9:8 unknown spout type `generater`", "`generator`"),
+        ("12:8 ", "temp"),
+        ("16:9 unknown input `qq`", "`q`"),
+        ("17:10 invalid value `jsno` for `format`", "`json`"),
+    ];
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    for (found, (start, hint)) in found.iter().zip(expected) {
+        assert!(found.starts_with(start) && found.contains(hint), "{found}");
+    }
+    let shown = error.to_string();
+    assert!(shown.contains("--> t.toml:12:8\n") && shown.contains("12 | SELECT tmep\n    :        ^^^^\n"), "{shown}");
+}
+
+#[test]
+fn invalid_graphs_are_refused() {
+    assert_only(&with_query("SELECT n FROM r", "[bolt.r]\nsql = 'SELECT n FROM q'"), "cycle: q reads r reads q");
+    assert_only(&with_query("SELECT reason FROM out.rejected", ""), "cycle");
+    let updates = "[bolt.r]\nsql = 'SELECT k, count(*) AS n FROM s GROUP BY k'";
+    assert_only(&with_query("SELECT n FROM r", updates), "cannot read `r`, which emits updates");
+    assert_only(&with_query("SELECT n FROM s", "[bolt.out]\nsql = 'SELECT n FROM s'"), "already used");
+    assert_only(&with_query("SELECT n FROM s", "[sink.x]\ntype = 'stdout'\ninput = 'q.late'"), "only a spout");
+    assert_only(&with_query("SELECT n FROM s", "[sink.x]\ntype = 'stdout'\ninput = ['q', 's']"), "other columns");
+    assert_only(
+        &with_query("SELECT n FROM s", "[sink.x]\ntype = 'file'\ninput = 'q'\npath = './in.jsonl'"),
+        "also uses",
+    );
+    assert_only(&with_query("SELECT n FROM s", "[bolt.'a.b']\nsql = 'SELECT n FROM s'"), "invalid name");
+}
+
+#[test]
+fn invalid_options_are_refused() {
+    let file = with_query("SELECT n FROM s", "");
+    assert_only(&file.replace("field = \"at\"", "field = \"n\""), "6:24 the event time `n` has type int");
+    assert_only(&file.replace("\"1s\"", "\"1 sec\""), "6:42 invalid duration");
+    assert_only(&file.replace("\"int\"", "\"itn\""), "`int`");
+    assert_only(&file.replace("path =", "max_record_size = 'big'\npath ="), "4:19 ");
+    assert_only(&file.replace("input =", "parallelism = 2\ninput ="), "runs as one task");
+    assert_only(&with_query("SELECT n FROM s", "ttl = '1h'"), "`ttl` has no effect");
+    assert_only(&with_query("SELECT n FROM s", "parallelism = 0"), "at least 1");
+    assert_only(&format!("{FRAME}[bolt.q]\ntype = 'dedupe'\ninput = 's'\nkey = ['kk']\nwithin = '1m'"), "13:7 ");
+}
+
+#[test]
+fn missing_features_are_refused_by_name() {
+    for rest in ["[view.v]\ntype = 'line'", "[checkpoints]", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
+        assert_only(&with_query("SELECT n FROM s", rest), "not supported yet");
+    }
+}
+
+#[test]
+fn limits_are_enforced() {
+    assert_only(&"#".repeat(MAX_FILE_BYTES + 1), "larger than 256 KiB");
+    assert_only(&(0..257).map(|n| format!("[bolt.b{n}]\n")).collect::<String>(), "the limit is 256");
+    for deep in [format!("a = {}", "[".repeat(100_000)), format!("{}a = 1", "a.".repeat(100_000))] {
+        assert!(invalid(&deep, &[]).to_string().len() < 10_000);
+    }
+    let wide = with_query("SELECT n FROM s", &format!("tag = '{}'\n[params]\na = ''", "${a}".repeat(1_000)));
+    assert!(invalid(&wide, &[("a", &"x".repeat(10_000))]).to_string().contains("expand to more than"));
+    assert!(Pipeline::parse("t", b"name = '\xff'", &[]).err().unwrap().to_string().contains("not UTF-8"));
+    valid(&format!("\u{feff}{}", with_query("SELECT n FROM s", "").replace('\n', "\r\n")), &[]);
+}
+
+#[test]
+fn parameters_keep_their_types_and_cannot_add_keys() {
+    let text = with_query("SELECT n FROM s", "parallelism = '${p}'\ntag = '${p}'\n[params]\np = 2\nfile = ''");
+    let text = text.replace("in.jsonl", "${file}");
+    let topology = valid(&text, &[("p", "3"), ("file", "x\"\nrate = ${p}")]).local(1, false).unwrap();
+    assert_eq!(topology.topology().components.iter().find(|it| it.id.as_str() == "q").unwrap().parallelism, 3);
+    let found = listed(&invalid(&text, &[("p", "many"), ("fiel", "x"), ("file", "x")]));
+    assert!(found[0].contains("did you mean `file`") && found[1].contains("`p` must be an integer"), "{found:#?}");
+    assert_only(&with_query("SELECT '${p}' AS x FROM s", "[params]\np = 1"), "write $p without braces");
+}
+
+#[test]
+fn messages_show_no_secrets_or_control_characters() {
+    let sink = "[params]\nx = 'postgres://me:hunter2@db'\ny = [] # \u{9b}\n\
+                [sink.db]\ntype = 'postgres'\nurl = 'hunter2'\n\"tabel\\u001b\" = 't'\ninput = 'q'";
+    for text in [with_query("SELECT n FROM s", sink), "password = \"hunter2\nname = 1".to_owned()] {
+        let shown = invalid(&text, &[]).to_string();
+        assert!(
+            shown.contains("*****") && !shown.contains("hunter2") && !shown.contains(['\x1b', '\u{9b}']),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn the_guarantee_follows_from_everything_upstream() {
+    let levels = |text: &str| -> Vec<_> {
+        valid(text, &[]).outline().components.iter().filter_map(|it| Some(it.guarantee.as_ref()?.level)).collect()
+    };
+    let raw = "[sink.raw]\ntype = 'stdout'\ninput = 's'";
+    assert_eq!(levels(&with_query("SELECT k, count(*) AS n FROM s GROUP BY k", raw)), ["best effort", "at least once"]);
+    let piped = with_query("SELECT n FROM s", "").replace("\"file\"\npath = \"in.jsonl\"", "\"stdin\"");
+    assert_eq!(levels(&piped), ["best effort"]);
+}
+
+#[test]
+fn only_stateless_files_can_resume() {
+    assert!(valid(&with_query("SELECT n FROM s", ""), &[]).local(2, true).is_ok());
+    let stateful = valid(&with_query("SELECT k, count(*) AS n FROM s GROUP BY k", ""), &[]);
+    assert!(stateful.local(2, true).err().unwrap().to_string().contains("--state cannot resume `q`"));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 300, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_damaged_file_is_accepted_or_explained(at in 0..2_000_usize, cut in 0..12_usize, add in "[\\[\\]{}=.,\"'$é\n1a-]{0,3}") {
+        let text = include_str!("../../../../examples/kafka-to-postgres.toml");
+        let at = at % text.len();
+        let damaged = format!("{}{add}{}", &text[..at], &text[(at + cut).min(text.len())..]);
+        if let Err(invalid) = parse(&damaged, &[]) {
+            prop_assert!(invalid.to_string().starts_with("error[SQ"));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Descriptions of topology files, and their reconstruction in a slot.
+
+use std::path::Path;
+
+use squall_pipeline::{Attachment, Deployment, InvalidFile, Worker, rebuild};
+use squall_types::topology::{Grouping, Topology};
+
+use crate::{valid, with_query};
+
+fn worker(host: &str, tag: &str) -> Worker {
+    Worker { host: host.to_owned(), cores: 3, tags: vec![tag.to_owned()] }
+}
+
+fn deploy(text: &str, params: &[(&str, &str)], workers: &[Worker]) -> Result<Deployment, InvalidFile> {
+    valid(text, params).deploy(workers, Path::new("/data"), 7)
+}
+
+fn topology(deployment: &Deployment) -> Topology {
+    serde_json::from_value(deployment.description.clone()).unwrap()
+}
+
+#[test]
+fn a_slot_rebuilds_the_submitted_topology() {
+    let sql = "SELECT k, window_start, count(*) AS c FROM TUMBLE(s, at, INTERVAL '1 minute') \
+               WHERE k <> $skip GROUP BY k, window_start";
+    let text = with_query(sql, "[params]\nskip = ''\nname = 1").replace("in.jsonl", "${name}");
+    let deployment = deploy(&text, &[("skip", "${x}'\""), ("name", "2")], &[worker("a", "x")]).unwrap();
+    let mut submitted = topology(&deployment);
+    assert!(submitted.config["squall.pipeline"]["file"].as_str().unwrap().contains("path = \"/data/2\""));
+    let rebuilt = rebuild(&submitted.config).unwrap().unwrap();
+    submitted.config.remove("squall.pipeline");
+    assert_eq!(rebuilt.topology(), &submitted);
+    let bolt = submitted.components.iter().find(|it| it.id.as_str() == "q").unwrap();
+    assert_eq!((submitted.components[0].parallelism, bolt.parallelism, bolt.tasks), (3, 3, 12));
+    assert!(rebuild(&submitted.config).is_none());
+}
+
+#[test]
+fn literal_secrets_travel_only_in_an_attachment() {
+    let sink = "# hunter2\n[params]\npw = 'hunter2'\n[sink.db]\ntype = 'postgres'\ninput = 'q'\ntable = 't'\n\
+                key = ['k']\nurl = 'postgres://me:${pw}@localhost/db'";
+    let deployment = deploy(&with_query("SELECT k FROM s", sink), &[("pw", "hunter3")], &[]).unwrap();
+    assert!(!deployment.description.to_string().contains("hunter"), "{}", deployment.description);
+    let [(_, Attachment::Secret(secrets))] = deployment.attachments.as_slice() else { panic!("no attachment") };
+    assert!(String::from_utf8_lossy(secrets).contains("me:hunter3@"));
+    let sink = topology(&deployment).components.into_iter().find(|it| it.id.as_str() == "db").unwrap();
+    assert!(matches!(&sink.inputs[0].grouping, Grouping::Fields(key) if key.iter().eq(["k"])));
+}
+
+#[test]
+fn a_local_path_on_several_machines_must_be_shared_or_pinned() {
+    let text = with_query("SELECT n FROM s", "");
+    let workers = [worker("a", "left"), worker("a", "left"), worker("b", "right")];
+    assert!(deploy(&text, &[], &workers[..2]).is_ok());
+    assert!(deploy(&text, &[], &workers).err().unwrap().to_string().contains("any of 2 machines"));
+    assert!(deploy(&text.replace("path =", "shared = true\npath ="), &[], &workers).is_ok());
+    let pinned = deploy(&text.replace("path =", "tag = 'left'\npath ="), &[], &workers).unwrap();
+    assert_eq!(topology(&pinned).components[0].tags, ["left"]);
+    let piped = text.replace("\"file\"\npath = \"in.jsonl\"", "\"stdin\"");
+    assert!(deploy(&piped, &[], &[]).err().unwrap().to_string().contains("no standard input"));
+}
+
+#[test]
+fn a_table_file_is_attached_unless_it_is_refreshed() {
+    let table = "[table.names]\ntype = 'file'\npath = 'my names.csv.gz'\nfields = { k = 'text', name = 'text' }\n";
+    let text = with_query("SELECT name FROM s JOIN names ON s.k = names.k", table);
+    let (text, workers) = (text.replace("path = \"", "shared = true\npath = \""), [worker("a", "x"), worker("b", "y")]);
+    let deployment = deploy(&text, &[], &workers).unwrap();
+    let [(name, Attachment::File(path))] = deployment.attachments.as_slice() else { panic!("no attachment") };
+    assert_eq!((name.as_str(), path.as_path()), ("table-names.csv.gz", Path::new("/data/my names.csv.gz")));
+    assert!(deploy(&(text + "refresh = '1m'"), &[], &workers).is_err());
+}

@@ -1,0 +1,94 @@
+//! Keeps the option tables in the docs equal to the JSON Schema. `SQUALL_WRITE_GOLDEN=1` rewrites them.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use squall_pipeline::option_schemas;
+
+const START: &str = "<!-- options: ";
+const END: &str = "<!-- /options -->";
+
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let all = paths.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
+    all.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+/// Returns the types or values that a schema accepts.
+fn kinds(schema: &Value) -> Vec<String> {
+    let list = |key: &str| match &schema[key] {
+        Value::Null => Vec::new(),
+        Value::Array(values) => values.clone(),
+        value => vec![value.clone()],
+    };
+    let alternatives = [list("anyOf"), list("oneOf"), list("allOf")].concat();
+    let values = [list("enum"), list("const")].concat();
+    if alternatives.iter().any(|it| it["properties"].get("env").is_some()) {
+        return vec!["secret".to_owned()];
+    }
+    let mut found: Vec<String> = alternatives.iter().flat_map(kinds).collect();
+    found.extend(values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")));
+    if found.is_empty() {
+        let types = list("type");
+        let types = types.iter().filter_map(Value::as_str).filter(|name| *name != "null");
+        found.extend(types.map(|name| name.replace("object", "table")));
+    }
+    found.dedup();
+    found
+}
+
+fn table(schema: &Value) -> String {
+    let is_required = |key: &str| schema["required"].as_array().is_some_and(|keys| keys.iter().any(|it| it == key));
+    let mut options: Vec<_> = schema["properties"].as_object().unwrap().iter().collect();
+    options.sort_by_key(|(key, _)| !is_required(key));
+    let mut table = "| Option | Type | Default | Description |\n|---|---|---|---|\n".to_owned();
+    for (key, option) in options {
+        let default = match &option["default"] {
+            _ if is_required(key) => "required".to_owned(),
+            Value::Null | Value::Array(_) | Value::Object(_) => String::new(),
+            value => format!("`{value}`"),
+        };
+        let description = option["description"].as_str().unwrap_or_else(|| panic!("`{key}` has no doc comment"));
+        let description = description.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
+        table += &format!("| `{key}` | {} | {default} | {description} |\n", kinds(option).join(", "));
+    }
+    table
+}
+
+#[test]
+fn option_tables_are_current() {
+    let schemas = option_schemas();
+    let mut documented = BTreeSet::new();
+    let mut stale = Vec::new();
+    for path in pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")) {
+        let page = std::fs::read_to_string(&path).unwrap();
+        let mut parts = page.split(START);
+        let mut current = parts.next().unwrap().to_owned();
+        for part in parts {
+            let (name, rest) = part.split_once(" -->").unwrap();
+            let schema = schemas.get(name).unwrap_or_else(|| panic!("{}: unknown options `{name}`", path.display()));
+            current += &format!("{START}{name} -->\n{}{END}{}", table(schema), rest.split_once(END).unwrap().1);
+            documented.insert(name.to_owned());
+        }
+        if current != page && std::env::var_os("SQUALL_WRITE_GOLDEN").is_some() {
+            std::fs::write(&path, current).unwrap();
+        } else if current != page {
+            stale.push(path);
+        }
+    }
+    assert!(stale.is_empty(), "regenerate {stale:?} with SQUALL_WRITE_GOLDEN=1");
+    assert_eq!(documented, schemas.into_keys().collect(), "every set of options needs a table");
+}
+
+#[test]
+fn the_schema_lists_each_connector_with_the_common_keys() {
+    let schema = squall_pipeline::schema();
+    let kinds = schema["properties"]["spout"]["additionalProperties"]["anyOf"].as_array().unwrap();
+    let kafka = kinds.iter().find(|kind| kind["properties"]["type"]["const"] == "kafka").unwrap();
+    for key in ["topic", "fields", "event_time", "on_error"] {
+        assert!(kafka["properties"][key]["description"].is_string(), "{key}");
+    }
+    assert!(kafka["properties"]["rate"]["anyOf"][1]["pattern"].is_string());
+    assert!(!schema.to_string().contains("$ref"));
+}
