@@ -2,10 +2,12 @@
 
 mod deaths;
 mod guard;
+mod health;
 mod life;
 mod lines;
 mod moves;
 mod restored;
 mod rolling_upgrade;
 mod secured;
+mod slot_inputs;
 mod upgrades;
