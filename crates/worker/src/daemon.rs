@@ -383,7 +383,8 @@ impl Daemon {
                 "delegate a cgroup to the worker (docs/operations.md), or unset slots.cpu_percent and slots.memory"
                     .to_owned(),
         });
-        let concerns = self.core.concerns().into_iter().chain(unwritten).chain(unlimited);
+        let concerns =
+            self.core.concerns().into_iter().chain(unwritten).chain(unlimited).chain(self.parts.cells.issue());
         let new = WorkerStatus { hello, concerns: concerns.map(|it| wire::concern(name, &it)).collect() };
         said.send_if_modified(|said| {
             let changed = **said != new;

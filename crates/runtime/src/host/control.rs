@@ -157,7 +157,7 @@ impl<'a> Control<'a> {
             Event::Said(Some(Down::Cell(response))) => self.relay.receive(response),
             Event::Call(call) => {
                 let daemon = self.daemon.as_ref().filter(|_| self.greeted);
-                self.relay.send(call, daemon.map(|daemon| (&daemon.up, self.daemon_level)));
+                self.relay.send(call, daemon.map(|daemon| (&daemon.up, self.daemon_level)))?;
             }
             Event::Said(Some(Down::Orders(orders))) => self.obey(orders).await?,
             Event::Said(Some(Down::MastersHeard(_))) => self.heard = Instant::now(),

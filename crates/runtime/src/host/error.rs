@@ -49,6 +49,9 @@ pub enum HostError {
     /// The worker started the slot without one of the topology's attachments.
     #[error("the worker did not provide the attachment {0:?}; upgrade the worker")]
     NoAttachment(String),
+    /// The topology uses the store, which the worker does not support.
+    #[error("the worker is too old to store source positions; upgrade the worker")]
+    NoStore,
     /// The topology isn't this program's.
     #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
@@ -69,6 +72,7 @@ impl HostError {
             Self::Stuck { .. } => codes::SLOT_STUCK,
             Self::Certificate(_) => codes::SLOT_CERTIFICATE,
             Self::NoAttachment(_) => codes::PACKAGE_NOT_HAD,
+            Self::NoStore => codes::LEVEL_OUT_OF_REACH,
             Self::Misfit(_) => codes::SLOT_MISFIT,
             Self::Start(error) => error.code(),
         }
@@ -88,7 +92,7 @@ impl HostError {
             Self::Certificate(_) => {
                 "remove the slot's file under keys in the worker's data directory, and kill the slot"
             }
-            Self::NoAttachment(_) => "run the same release on the workers as on the masters",
+            Self::NoAttachment(_) | Self::NoStore => "run the same release on the workers as on the masters",
             Self::Misfit(_) => "submit the topology again, with the program that it is to run",
             Self::Start(error) => error.next_step(),
         }

@@ -9,6 +9,7 @@ use squall_proto::internal::{CellOperation, CellRequest, CellResponse, CellResul
 use squall_proto::slot;
 use tokio::sync::{mpsc, oneshot};
 
+use super::HostError;
 use crate::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
 
 /// An operation and the channel for its outcome. Dropping it fails the operation.
@@ -41,17 +42,21 @@ impl Relay {
     }
 
     /// Sends a call to the worker, given its stream and protocol level if it is connected.
-    pub(super) fn send(&mut self, Call { operation, reply }: Call, worker: Option<(&mpsc::Sender<FromSlot>, u32)>) {
-        let Some((stream, level)) = worker else { return };
+    ///
+    /// # Errors
+    /// Fails if the worker is too old. The slot then exits, because such a worker would not pass on its health reports.
+    pub(super) fn send(&mut self, call: Call, worker: Option<(&mpsc::Sender<FromSlot>, u32)>) -> Result<(), HostError> {
+        let Call { operation, reply } = call;
+        let Some((stream, level)) = worker else { return Ok(()) };
         if level < slot::CELLS_LEVEL {
-            let _ = reply.send(Outcome::Error("this worker cannot store source positions; upgrade it".to_owned()));
-            return;
+            return Err(HostError::NoStore);
         }
         self.last_id += 1;
         let request = CellRequest { id: self.last_id, operation: Some(operation) };
         if stream.try_send(FromSlot { kind: Some(from_slot::Kind::Cell(request)) }).is_ok() {
             self.pending.insert(self.last_id, reply);
         }
+        Ok(())
     }
 
     /// Completes the call that a response belongs to.
@@ -113,7 +118,7 @@ mod tests {
         let store = relay.store();
         let worker = async {
             let call = relay.next().await.unwrap();
-            relay.send(call, Some((&stream, level)));
+            assert_eq!(relay.send(call, Some((&stream, level))).is_ok(), level >= slot::CELLS_LEVEL);
             then(&mut relay);
         };
         tokio::join!(store.get("key"), worker).0
@@ -131,9 +136,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_old_or_lost_worker_fails_the_call_until_it_is_replaced() {
-        let old = get(slot::CELLS_LEVEL - 1, |_| {}).await.unwrap_err();
-        assert!(old.to_string().contains("upgrade it") && !old.is_permanent(), "{old}");
+    async fn an_old_or_lost_worker_fails_the_call() {
+        assert!(get(slot::CELLS_LEVEL - 1, |_| {}).await.is_err());
         let lost = get(slot::LEVEL, Relay::disconnect).await.unwrap_err();
         assert!(lost.to_string().contains("not connected") && !lost.is_permanent(), "{lost}");
     }

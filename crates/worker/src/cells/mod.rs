@@ -12,13 +12,18 @@ use squall_proto::Failure;
 use squall_proto::internal::store_client::StoreClient;
 use squall_proto::internal::{AccessRequest, CellOperation, CellResult};
 use squall_types::cluster::{TopologyName, WorkerName};
+use squall_types::codes;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use crate::core::HealthIssue;
 use copies::Copies;
 
 /// Time allowed for one master, and for all of them. Slots give up after 10 s.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(6);
+/// How long an old master is reported after it last refused an operation.
+const REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// Identifies the cells that a slot may access.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +40,8 @@ pub(crate) struct Cells {
     /// Addresses in the order in which to try them.
     masters: Mutex<Vec<String>>,
     copies: Arc<Mutex<Copies>>,
+    /// When a master last turned out to have no store, unless an operation has succeeded since.
+    unsupported_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -43,12 +50,14 @@ enum AccessError {
     Unavailable(String),
     #[error("the masters' store refused the request: {0}")]
     Refused(String),
+    #[error("the masters are too old to store source positions; upgrade all masters")]
+    Unsupported,
 }
 
 impl From<Status> for AccessError {
     fn from(status: Status) -> Self {
         match (status.code(), Failure::from_status(&status)) {
-            (Code::Unimplemented, _) => Self::Refused("it requires feature level 6; upgrade all masters".to_owned()),
+            (Code::Unimplemented, _) => Self::Unsupported,
             (Code::Unavailable, Some(failure)) => Self::Unavailable(format!("{}: {}", failure.code, failure.cause)),
             (Code::Cancelled | Code::DeadlineExceeded, _) | (_, None) => Self::Unavailable(status.message().to_owned()),
             (_, Some(failure)) => Self::Refused(format!("{}: {}; {}", failure.code, failure.cause, failure.next_step)),
@@ -59,7 +68,17 @@ impl From<Status> for AccessError {
 impl Cells {
     /// Creates a client that keeps its copies in `folder`.
     pub(crate) fn new(worker: WorkerName, peers: Peers, folder: PathBuf) -> Self {
-        Self { worker, peers, masters: Mutex::default(), copies: Arc::new(Mutex::new(Copies::new(folder))) }
+        let copies = Arc::new(Mutex::new(Copies::new(folder)));
+        Self { worker, peers, masters: Mutex::default(), copies, unsupported_at: Mutex::default() }
+    }
+
+    /// Returns an issue if slots need a store that the masters lack. Such masters do not show the slots' own reports.
+    pub(crate) fn issue(&self) -> Option<HealthIssue> {
+        lock(&self.unsupported_at).filter(|at| at.elapsed() < REPORTED_FOR).map(|_| HealthIssue {
+            code: codes::LEVEL_OUT_OF_REACH,
+            cause: "a source is waiting, because storing its positions requires feature level 6".to_owned(),
+            next_step: "upgrade all masters".to_owned(),
+        })
     }
 
     /// Replaces the list of masters.
@@ -97,9 +116,15 @@ impl Cells {
             });
             request.set_timeout(ATTEMPT_TIMEOUT);
             match StoreClient::new(self.peers.channel(&master)).access(request).await.map_err(AccessError::from) {
-                Ok(response) => return Ok(response.into_inner()),
+                Ok(response) => {
+                    *lock(&self.unsupported_at) = None;
+                    return Ok(response.into_inner());
+                }
                 Err(error @ AccessError::Refused(_)) => return Err(error),
                 Err(error) => last = error,
+            }
+            if matches!(last, AccessError::Unsupported) {
+                *lock(&self.unsupported_at) = Some(Instant::now());
             }
             // Later operations try this master last.
             lock(&self.masters).sort_by_key(|address| *address == master);
