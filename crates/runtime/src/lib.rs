@@ -51,8 +51,8 @@ pub use slot::{
     Options, Program, Slot, StartError, Traffic,
 };
 pub use source::{
-    Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Source, SourceCollector, SourceSettings, Split,
-    SplitHandle, declare_source,
+    Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Source, SourceCollector, SourceEvent, SourceSettings,
+    Split, SplitHandle, declare_source,
 };
 pub use tap::Tap;
 pub use token::Token;

@@ -9,7 +9,7 @@ use squall_runtime::host::Misfit;
 use squall_runtime::{AsyncBolt, Bolt, Code, CustomGrouping, Declarer, GroupingFactory, Program, Spout};
 use squall_runtime::{OnError, Sink, Source, SourceSettings, declare_source};
 use squall_types::topology::{
-    Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent, Topology,
+    Checked, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent, Topology,
 };
 use squall_types::{ComponentId, StreamId};
 
@@ -122,7 +122,13 @@ impl TopologyBuilder {
     ) -> SpoutDeclarer<'_> {
         let mut streams = Declarer::new();
         declare_source(&make(), &mut streams);
-        SpoutDeclarer { component: self.add(id, Kind::Spout, streams, Code::source(settings, make)) }
+        let idle_after = settings.event_time.as_ref().map(|time| time.idle_after);
+        let source = SpoutDeclarer { component: self.add(id, Kind::Spout, streams, Code::source(settings, make)) };
+        // A quiet split may hold the watermark for `idle_after` before that is a problem.
+        let Some(timeout) = idle_after.map(|after| after.saturating_add(Checked::WATERMARK_TIMEOUT)) else {
+            return source;
+        };
+        source.config("squall.watermark_timeout", format!("{}s", timeout.as_secs().min(u32::MAX.into())))
     }
 
     /// Adds a sink, with the stream [`rejected`](crate::REJECTED). `on_error` applies to the rows that it refuses.

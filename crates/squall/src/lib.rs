@@ -1,6 +1,7 @@
 //! The SDK of Squall, a distributed real-time stream processor.
 //!
-//! A *topology* is a graph of sources ([`Spout`]) and operators ([`Bolt`] or [`AsyncBolt`]) connected by streams.
+//! A *topology* is a graph of inputs ([`Source`] or [`Spout`]), operators ([`Bolt`] or [`AsyncBolt`]) and outputs
+//! ([`Sink`]) connected by streams.
 //! Declare one with a [`TopologyBuilder`] and pass it to [`main`], or embed it with a [`Runner`]. Test it with the
 //! [`testing`] module. A topology needs no other Squall crate.
 //!
@@ -41,11 +42,11 @@ pub use squall_runtime::{
     Result, RouteError, Slot, Spout, SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token,
     Undelivered, metrics,
 };
-pub use squall_runtime::{HealthReporter, OnError, REJECTED, rejected_columns};
 pub use squall_runtime::{
-    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rows, Sink, SinkError, Source,
-    SourceCollector, SourceSettings, Split, SplitHandle, store,
+    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rows, Sink, SinkError,
+    Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
 };
+pub use squall_runtime::{HealthReporter, OnError, REJECTED, rejected_columns};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,
@@ -63,4 +64,6 @@ mod guides {
     pub struct GettingStarted;
     #[doc = include_str!("../../../README.md")]
     pub struct Readme;
+    #[doc = include_str!("../../../docs/sources-and-sinks.md")]
+    pub struct SourcesAndSinks;
 }

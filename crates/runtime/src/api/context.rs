@@ -11,6 +11,7 @@ use squall_types::{Code, ComponentId, TaskId, Timestamp};
 use super::{Fencing, HealthReporter, StreamHandle};
 use crate::clock::Clock;
 use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics};
+use crate::store::Store;
 use crate::token::Notify;
 
 /// The static description of a task.
@@ -275,10 +276,17 @@ pub struct BoltContext<'a> {
     pub(crate) clock: &'a Clock,
     pub(crate) metrics: &'a UserMetrics,
     pub(crate) state: Option<&'a mut StateStore>,
+    pub(crate) store: Option<&'a Arc<dyn Store>>,
 }
 
 impl BoltContext<'_> {
     common!();
+
+    /// Returns the topology's store if this component is a sink. It outlives the process only in a cluster or with a
+    /// state directory. Include the component's name in keys, and do not start them with `positions/`.
+    pub fn store(&self) -> Option<Arc<dyn Store>> {
+        self.store.cloned()
+    }
 
     /// Returns a handle to a keyed state table. The runtime owns the table, so it survives a panic of the task.
     ///

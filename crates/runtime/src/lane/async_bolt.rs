@@ -258,7 +258,7 @@ impl Lane<AsyncHead> {
         let (clock, metrics) = (&self.chain.run.clock, &self.chain.nodes[0].user_metrics);
         let prepared = async {
             let mut bolt = factory();
-            bolt.prepare(&mut BoltContext { info, clock, metrics, state: None }).await?;
+            bolt.prepare(&mut BoltContext { info, clock, metrics, state: None, store: None }).await?;
             Ok(Arc::from(bolt))
         };
         let caught = AssertUnwindSafe(prepared).catch_unwind().await;

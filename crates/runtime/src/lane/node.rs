@@ -176,8 +176,13 @@ impl Node {
 
     fn prepare_one(&mut self, task: usize, clock: &Clock) -> Result<(), Failure> {
         let cell = &mut self.tasks[task];
-        let mut context =
-            BoltContext { info: &cell.info, clock, metrics: &self.user_metrics, state: Some(&mut cell.state) };
+        let mut context = BoltContext {
+            info: &cell.info,
+            clock,
+            metrics: &self.user_metrics,
+            state: Some(&mut cell.state),
+            store: None,
+        };
         let bolt = &mut cell.bolt;
         catch_unwind(AssertUnwindSafe(|| bolt.prepare(&mut context)))
             .unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))

@@ -17,6 +17,7 @@ use crate::output::target::FlushPolicy;
 use crate::output::{AckBatch, NO_HEAD, Origin};
 use crate::sink::{Batching, Chunk, Link, Progress, Rejected, SinkFactory, Writer};
 use crate::source::nanos;
+use crate::store::Store;
 
 /// The lane takes rows until it holds one full batch of the sink and this many bytes more.
 const QUEUE_BYTES: usize = 8 << 20;
@@ -35,6 +36,7 @@ pub struct SinkParts {
     pub schemas: Vec<Arc<Schema>>,
     /// The spout tasks whose rows can wait behind this sink.
     pub spouts: Vec<TaskId>,
+    pub store: Arc<dyn Store>,
     pub timeout_ns: u64,
     pub simulated: bool,
 }
@@ -240,7 +242,8 @@ impl Lane<SinkHead> {
         let (info, metrics) = (&self.head.parts.infos[index], &self.chain.nodes[0].user_metrics);
         let prepare = || {
             let mut sink = (self.head.parts.factory)();
-            sink.prepare(&mut BoltContext { info, clock: &self.chain.run.clock, metrics, state: None })?;
+            let (clock, store) = (&self.chain.run.clock, Some(&self.head.parts.store));
+            sink.prepare(&mut BoltContext { info, clock, metrics, state: None, store })?;
             Ok((sink.batching(), sink))
         };
         let (limits, sink) = catch_unwind(AssertUnwindSafe(prepare))

@@ -144,10 +144,16 @@ impl SplitHandle {
 }
 
 /// A report from a source about one of its splits.
-pub(super) enum Event<P> {
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum SourceEvent<P> {
+    /// Records and the position after them, from [`SourceCollector::batch`].
     Batch(P, RecordBatch),
+    /// From [`SourceCollector::caught_up`].
     CaughtUp,
+    /// From [`SourceCollector::behind`].
     Behind,
+    /// From [`SourceCollector::finished`].
     Finished,
 }
 
@@ -161,7 +167,7 @@ pub(super) struct SplitGauges {
 
 /// The reports that the runtime has not processed yet.
 pub(super) struct Reports<P> {
-    pub events: VecDeque<(SplitHandle, Event<P>)>,
+    pub events: VecDeque<(SplitHandle, SourceEvent<P>)>,
     /// By split.
     pub gauges: Vec<SplitGauges>,
 }
@@ -190,24 +196,24 @@ impl<'a, P> SourceCollector<'a, P> {
     pub fn batch(&mut self, split: SplitHandle, position_after: P, batch: RecordBatch) {
         self.records += batch.records().max(1);
         self.bytes += batch.bytes();
-        self.reports.events.push_back((split, Event::Batch(position_after, batch)));
+        self.reports.events.push_back((split, SourceEvent::Batch(position_after, batch)));
     }
 
     /// Reports that the source is connected and has handed over all that the split holds. This lasts until the split's
     /// next record or [`behind`](Self::behind). Only a split that is caught up can become idle.
     pub fn caught_up(&mut self, split: SplitHandle) {
-        self.reports.events.push_back((split, Event::CaughtUp));
+        self.reports.events.push_back((split, SourceEvent::CaughtUp));
     }
 
     /// Reports that the split may hold unread records, for example because the connection is lost. It then holds the
     /// watermark back.
     pub fn behind(&mut self, split: SplitHandle) {
-        self.reports.events.push_back((split, Event::Behind));
+        self.reports.events.push_back((split, SourceEvent::Behind));
     }
 
     /// Reports that the split has no further records.
     pub fn finished(&mut self, split: SplitHandle) {
-        self.reports.events.push_back((split, Event::Finished));
+        self.reports.events.push_back((split, SourceEvent::Finished));
     }
 
     /// Sets the number of unread records or bytes in a split. The gauge `lag` is the sum over all splits.
@@ -219,6 +225,12 @@ impl<'a, P> SourceCollector<'a, P> {
     pub fn progress(&mut self, split: SplitHandle, done: u64, total: u64) {
         let gauges = &mut self.reports.gauges[split.0];
         (gauges.done, gauges.total) = (done, total);
+    }
+
+    /// Takes back the reports of this poll, in order. A source that wraps another can change or delay them.
+    pub fn take_events(&mut self) -> Vec<(SplitHandle, SourceEvent<P>)> {
+        (self.records, self.bytes) = (0, 0);
+        self.reports.events.drain(..).collect()
     }
 
     /// Returns the current time, which tests can simulate.

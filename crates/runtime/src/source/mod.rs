@@ -16,7 +16,7 @@ mod splits;
 mod spout;
 mod window;
 
-pub use api::{Discovery, Source, SourceCollector, Split, SplitHandle};
+pub use api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
 pub use batch::{RecordBatch, RejectedRecord};
 pub use settings::{EventTime, SourceSettings};
 pub(crate) use shared::SourceRegistry;

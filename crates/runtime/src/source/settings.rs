@@ -55,7 +55,7 @@ impl EventTime {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct SourceSettings {
-    /// Without event time, the source sends no watermark until it has finished.
+    /// Without event time, the source is idle until it has finished.
     pub event_time: Option<EventTime>,
     /// The maximum number of records per second, over all tasks.
     pub rate: Option<f64>,

@@ -45,6 +45,11 @@ impl SourceRegistry {
         Self { store, durable, slot_failed, sources: Mutex::default() }
     }
 
+    /// Returns the slot's store.
+    pub fn store(&self) -> Arc<dyn Store> {
+        self.store.clone()
+    }
+
     /// Returns the state of a source, creating it if needed.
     pub fn get(&self, component: &ComponentId) -> Arc<Shared> {
         let create = || Shared {

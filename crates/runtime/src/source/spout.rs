@@ -10,7 +10,7 @@ use squall_engine::ledger::FailureKind;
 use squall_types::Timestamp;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::api::{Event, Reports, SplitGauges};
+use super::api::{Reports, SourceEvent, SplitGauges};
 use super::event_time::{Status, Tracker};
 use super::intake::{Cursor, Intake, Times};
 use super::positions::Saved;
@@ -155,6 +155,8 @@ struct Task<S: Source> {
     /// The last watermark sent and whether it was idle, and the earliest time for the next.
     mark: (Timestamp, bool),
     mark_ns: u64,
+    /// Whether the last call asked to wait, so that an ack must wake the task.
+    waiting: bool,
     draining: bool,
     /// A fatal error has stopped the task from reading.
     halted: bool,
@@ -205,24 +207,24 @@ impl<S: Source> Task<S> {
             update_ns: 0,
             mark: (Timestamp::MIN, false),
             mark_ns: 0,
+            waiting: false,
             draining: false,
             halted: false,
             closed: false,
             source_health: context.health(),
             replay_health: context.health(),
             fatal: context.health(),
-            gauges: ["lag", "progress_done", "progress_total"].map(|name| context.gauge(name)),
+            gauges: ["lag", "progress_done", "progress_total"].map(|name| context.summed_gauge(name)),
             _saver: AbortOnDropHandle::new(saver),
         })
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, Root>) -> Next {
         let now_ns = self.clock.now_ns();
-        let mut wake_ns = u64::MAX;
-        if !self.draining && !self.halted && !self.has_input() && !self.window.has_unsent() && self.has_memory() {
-            wake_ns = self.poll(now_ns);
-        }
-        wake_ns = wake_ns.min(self.emit(now_ns, out));
+        let polled_ns = self.may_poll().then(|| self.poll(now_ns));
+        let mut wake_ns = self.emit(now_ns, out);
+        // This call may have consumed a wakeup from the source without polling it.
+        wake_ns = wake_ns.min(polled_ns.unwrap_or(if self.may_poll() { now_ns } else { u64::MAX }));
         let done = if self.draining { self.is_drained() } else { self.is_finished() };
         if now_ns >= self.update_ns || done || wake_ns > now_ns && self.tracker.has_paused() {
             wake_ns = wake_ns.min(self.update(now_ns));
@@ -230,10 +232,12 @@ impl<S: Source> Task<S> {
         if now_ns >= self.mark_ns || done {
             self.send_mark(now_ns, out);
         }
-        match wake_ns.min(self.update_ns).saturating_sub(now_ns) {
+        let wait_ns = wake_ns.min(self.update_ns).saturating_sub(now_ns);
+        self.waiting = wait_ns > 0;
+        match wait_ns {
             _ if done => Next::Done,
             0 => Next::More,
-            wait_ns => Next::WaitFor(Duration::from_nanos(wait_ns)),
+            _ => Next::WaitFor(Duration::from_nanos(wait_ns)),
         }
     }
 
@@ -241,8 +245,10 @@ impl<S: Source> Task<S> {
         self.current.is_some() || !self.reports.events.is_empty()
     }
 
-    fn has_memory(&self) -> bool {
-        self.unacked_bytes < MIN_UNACKED_BYTES || self.shared.unacked_bytes.load(Relaxed) < MAX_UNACKED_BYTES
+    fn may_poll(&self) -> bool {
+        let has_memory =
+            self.unacked_bytes < MIN_UNACKED_BYTES || self.shared.unacked_bytes.load(Relaxed) < MAX_UNACKED_BYTES;
+        has_memory && !self.draining && !self.halted && !self.has_input() && !self.window.has_unsent()
     }
 
     /// Returns `true` if records that the source has handed over may be read. A draining task reads them all. If it has
@@ -289,7 +295,7 @@ impl<S: Source> Task<S> {
             Ok(Next::Wait) => u64::MAX,
             Ok(Next::Done) => {
                 let splits = (0..self.splits.ids.len()).map(SplitHandle);
-                self.reports.events.extend(splits.map(|split| (split, Event::Finished)));
+                self.reports.events.extend(splits.map(|split| (split, SourceEvent::Finished)));
                 u64::MAX
             }
             Err(Stop::Fatal(cause)) => {
@@ -314,7 +320,7 @@ impl<S: Source> Task<S> {
         if now_ns < self.replay_ns {
             return self.replay_ns;
         }
-        let mut wake_ns = u64::MAX;
+        let mut wake_ns = if out.capacity() == 0 { now_ns } else { u64::MAX };
         while out.capacity() > 0 {
             if let Some((root, run)) = self.window.send(out.capacity()) {
                 out.emit_root(run.stream, root, run.rows.clone().map(|row| run.batch.row(row)));
@@ -382,17 +388,17 @@ impl<S: Source> Task<S> {
     fn take_report(&mut self) {
         let Some((split, event)) = self.reports.events.pop_front() else { return };
         match event {
-            Event::Batch(_, batch) if !batch.is_empty() && batch.width() != self.intake.width() => {
+            SourceEvent::Batch(_, batch) if !batch.is_empty() && batch.width() != self.intake.width() => {
                 let (width, fields) = (batch.width(), self.intake.width());
                 self.halt(&format!("the source produced rows of {width} values, but it has {fields} fields"));
             }
-            Event::Batch(position, batch) => {
+            SourceEvent::Batch(position, batch) => {
                 let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: batch.bytes() + BATCH_OVERHEAD };
                 self.current = Some((Cursor::new(batch), end));
             }
-            Event::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
-            Event::Behind => self.tracker.set_status(split.0, Status::Behind),
-            Event::Finished => self.tracker.set_status(split.0, Status::Finished),
+            SourceEvent::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
+            SourceEvent::Behind => self.tracker.set_status(split.0, Status::Behind),
+            SourceEvent::Finished => self.tracker.set_status(split.0, Status::Finished),
         }
     }
 
@@ -407,7 +413,7 @@ impl<S: Source> Task<S> {
         let mut wake_ns = u64::MAX;
         // A split that is about to be assigned must not be overtaken.
         if self.splits.is_settled() && !self.halted {
-            let queued = self.reports.events.iter().filter(|(_, event)| matches!(event, Event::Batch(..)));
+            let queued = self.reports.events.iter().filter(|(_, event)| matches!(event, SourceEvent::Batch(..)));
             let current = self.current.iter().map(|(_, end)| end.split);
             queued.map(|(split, _)| *split).chain(current).for_each(|split| self.tracker.touch(split.0));
             self.tracker.update(now_ns, std::mem::take(&mut self.polled), |split, paused| {
@@ -420,8 +426,12 @@ impl<S: Source> Task<S> {
 
     /// Sends the watermark if it has changed. It stays behind all rows that may still be emitted.
     fn send_mark(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, Root>) {
-        let held = self.window.watermark(self.settings.replay);
-        let mark = held.map_or((self.tracker.watermark, self.tracker.idle), |watermark| (watermark, false));
+        let mark = match self.window.watermark(self.settings.replay) {
+            // A source without event time must not hold back the other inputs of its receivers.
+            _ if self.settings.event_time.is_none() => (Timestamp::MIN, true),
+            Some(held) => (held, false),
+            None => (self.tracker.watermark, self.tracker.idle),
+        };
         if std::mem::replace(&mut self.mark, mark) == mark {
             return;
         }
@@ -440,7 +450,9 @@ impl<S: Source> Task<S> {
             self.replay_health.clear();
         }
         self.commit_acked();
-        self.waker.wake();
+        if std::mem::take(&mut self.waiting) {
+            self.waker.wake();
+        }
     }
 
     /// Commits the positions behind the acked prefix.

@@ -9,8 +9,7 @@ mod memory;
 use std::future::Future;
 use std::pin::Pin;
 
-use bytes::Bytes;
-
+pub use bytes::Bytes;
 pub use directory::DirectoryStore;
 pub use memory::MemoryStore;
 

@@ -24,8 +24,8 @@ pub enum CompleteError {
         /// The component.
         component: ComponentId,
     },
-    /// A per-tuple fault targets a spout.
-    #[error("{component} is a spout: only a bolt's tuples can be failed, delayed or made to panic")]
+    /// A per-tuple fault targets a spout or a sink.
+    #[error("{component} is a spout or sink: only a bolt's tuples can be failed, delayed or made to panic")]
     NotABolt {
         /// The component.
         component: ComponentId,

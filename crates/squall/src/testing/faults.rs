@@ -82,7 +82,7 @@ impl Faults {
         }
         for (bolt, rules) in &self.rules {
             let (component, code) = builder.code_mut(bolt)?;
-            if component.kind == Kind::Spout {
+            if component.kind == Kind::Spout || code.is_sink() {
                 return Err(CompleteError::NotABolt { component: bolt.clone() });
             }
             *code = code.clone().with_faults(injector(rules.clone(), Draws::new(self.seed, bolt)), simulated);

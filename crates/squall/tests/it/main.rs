@@ -4,6 +4,7 @@
 
 mod backtraces;
 mod common;
+mod connectors;
 mod guides;
 mod kit_pages;
 mod program;

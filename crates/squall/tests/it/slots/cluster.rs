@@ -46,7 +46,11 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a topology in so many slots.
     pub async fn start(topology: TopologyBuilder, options: &Options, slots: usize, place: &Place) -> Self {
-        let program = topology.build().expect("the topology is valid");
+        Self::start_program(topology.build().expect("the topology is valid"), options, slots, place).await
+    }
+
+    /// Like [`start`](Self::start), for a program that is already built.
+    pub async fn start_program(program: Program, options: &Options, slots: usize, place: &Place) -> Self {
         let placement = place_all(&program, 1, place);
         let network = Network::new();
         let mut cluster =
@@ -59,7 +63,11 @@ impl Cluster {
 
     /// A new version of a topology beside this one, that waits to be opened: in the same network, and in slots of its own.
     pub async fn beside(&self, topology: TopologyBuilder, place: &Place) -> Self {
-        let program = topology.build().expect("the topology is valid");
+        self.program_beside(topology.build().expect("the topology is valid"), place).await
+    }
+
+    /// Like [`beside`](Self::beside), for a program that is already built.
+    pub async fn program_beside(&self, program: Program, place: &Place) -> Self {
         let mut placement = place_all(&program, 1, place);
         placement.parallelism = program.topology().components().iter().map(|it| it.parallelism).collect();
         let others = placement.slots.iter_mut().map(|(slot, peer)| (slot.clone(), std::mem::take(&mut peer.executors)));

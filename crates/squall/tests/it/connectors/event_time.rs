@@ -1,0 +1,128 @@
+//! Watermarks, late rows and idle splits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use squall::testing::{CompleteOptions, complete_topology};
+use squall::{EventTime, LATE, OnError, REJECTED, SourceSettings, Timestamp, TopologyBuilder};
+
+use super::memory::*;
+use crate::common::*;
+
+fn event_time() -> EventTime {
+    EventTime::new("at", Duration::from_secs(5))
+}
+
+/// Returns a topology whose source has `tasks` tasks, and a log of the watermarks behind it. The receiver panics on a
+/// row behind its watermark.
+fn watching(topic: &Topic, time: EventTime, tasks: u32) -> (TopologyBuilder, Arc<Log<Timestamp>>) {
+    let (mut topology, marks) = (TopologyBuilder::new("t"), Log::new());
+    topology.source("in", SourceSettings::default().event_time(time), topic.source()).parallelism(tasks);
+    let mut watermark = Timestamp::MIN;
+    let watch = each_event(&marks, NONE, move |here, event, _| {
+        match event {
+            Event::Row(tuple) => assert!(tuple.get::<Timestamp>(1)? >= watermark),
+            Event::Watermark(to) => {
+                watermark = to;
+                here.log.push(to);
+            }
+            Event::Tick => {}
+        }
+        Ok(())
+    });
+    topology.bolt("watch", watch).global("in");
+    (topology, marks)
+}
+
+fn last(marks: &Log<Timestamp>) -> Timestamp {
+    marks.all().pop().unwrap_or(Timestamp::MIN)
+}
+
+#[test]
+fn a_row_is_late_only_behind_its_own_split() {
+    let future = Timestamp::from_millis(4_922_899_200_000);
+    let topic = Topic::of([row(100), row(95), row(94), Record::Filtered(at(200)), row(194), row(195)]);
+    topic.append(0, [Record::Row(1, Some(future)), Record::Filtered(future), Record::Row(2, None), row(196)]);
+    topic.append(1, [row(10), row(5), row(4)]);
+    let (table, late) = (Table::default(), Table::default());
+    let mut topology = copying(&topic, SourceSettings::default().event_time(event_time()), &table);
+    topology.sink("late", OnError::Fail, late.sink()).global(("in", LATE));
+    let done = complete_topology(topology, CompleteOptions::new()).unwrap();
+    assert_eq!((table.sorted(), late.sorted()), (vec![5, 10, 95, 100, 195, 196], vec![4, 94, 194]));
+    assert_eq!((counter(done.metrics(), "in", "late"), done.rows("in", REJECTED).len()), (3, 2));
+}
+
+#[test]
+fn a_split_far_ahead_is_paused_and_the_final_watermark_comes_last() {
+    let topic = Topic::bounded([0..50_000, 30_000..60_000]);
+    let (topology, marks) = watching(&topic, event_time(), 1);
+    let done = complete_topology(topology, CompleteOptions::new()).unwrap();
+    assert_books(done.delivery_stats(), 80_000, 0);
+    assert!(topic.state().pauses > 0 && marks.len() > 2 && last(&marks) == Timestamp::MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_splits_and_tasks_hold_the_watermark_until_they_are_idle() {
+    for tasks in [1, 3] {
+        let topic = Topic::live([0..0, 0..0]);
+        let (topology, marks) = watching(&topic, event_time(), tasks);
+        let slot = start(topology, &simulated()).await;
+        for second in 0..40 {
+            topic.append(0, [row(1_000 + second)]);
+            pass_seconds(1).await;
+            match second {
+                ..29 => assert_eq!(last(&marks), Timestamp::MIN),
+                31.. => assert_eq!(last(&marks), at(995 + second)),
+                _ => {}
+            }
+        }
+        assert_books(&drain(slot).await.0, 40, 0);
+        assert_eq!(last(&marks), at(1_034));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_source_follows_the_clock_while_it_is_connected() {
+    let topic = Topic::live([100..101, 110..111]);
+    let (topology, marks) = watching(&topic, event_time(), 3);
+    let slot = start(topology, &simulated()).await;
+    pass_seconds(29).await;
+    assert_eq!(last(&marks), at(95));
+    pass_seconds(61).await;
+    assert!((at(164)..=at(165)).contains(&last(&marks)), "{}", last(&marks));
+    topic.state().disconnected = true;
+    pass_seconds(60).await;
+    assert!(last(&marks) <= at(166));
+    topic.append(1, [row(120), row(300)]);
+    pass_seconds(1).await;
+    let (stats, metrics) = drain(slot).await;
+    assert_eq!((stats.failed, counter(&metrics, "in", "late")), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn following_the_clock_can_be_turned_off() {
+    let (topology, marks) = watching(&Topic::live([100..101, 0..0]), event_time().advance_when_idle(false), 2);
+    let slot = start(topology, &simulated()).await;
+    pass_seconds(120).await;
+    drain(slot).await;
+    assert_eq!(last(&marks), at(95));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watermark_waits_for_rows_that_may_be_replayed() {
+    let topic = Topic::live([0..5_000, 0..0]);
+    let (mut topology, marks) = watching(&topic, event_time().idle_after(Duration::from_secs(1)), 1);
+    let broken = Arc::new(AtomicBool::new(true));
+    let check = each(&broken, NONE, |here, event, _| {
+        if event.n() == Some(4_990) && here.log.load(SeqCst) { Err("not yet".into()) } else { Ok(()) }
+    });
+    topology.bolt("check", check).global("in");
+    let slot = start(topology, &simulated()).await;
+    pass_seconds(60).await;
+    assert!(last(&marks) < at(4_990));
+    broken.store(false, SeqCst);
+    pass_seconds(10).await;
+    assert!(last(&marks) >= at(4_994));
+    assert_eq!(drain(slot).await.1.component("watch").unwrap().total.failed, 0);
+}
