@@ -66,7 +66,7 @@ impl Link {
     pub(super) fn unreachable(&self) -> Fault {
         let brokers = &self.0.brokers;
         let Some((code, cause)) = lock(&self.0.cause).clone() else {
-            return Fault::outage(format!("Kafka at {brokers} has not answered for {} s", SLOW.as_secs()));
+            return Fault::outage(format!("Kafka at {brokers} has not answered; check the brokers and the network"));
         };
         let is_refusal = matches!(code, RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SSL);
         let is_setup = is_refusal && !self.0.has_connected.load(Ordering::Relaxed);
@@ -116,10 +116,7 @@ impl ClientContext for Link {
 
     fn error(&self, error: KafkaError, reason: &str) {
         match error.rdkafka_error_code() {
-            Some(RDKafkaErrorCode::AllBrokersDown) => {
-                lock(&self.0.cause).get_or_insert((RDKafkaErrorCode::AllBrokersDown, "all brokers are down".into()));
-                (self.0.on_down)(self.unreachable());
-            }
+            Some(RDKafkaErrorCode::AllBrokersDown) => (self.0.on_down)(self.unreachable()),
             Some(
                 code @ (RDKafkaErrorCode::BrokerTransportFailure
                 | RDKafkaErrorCode::Resolve

@@ -38,8 +38,17 @@ pub(super) fn value(value: &Value, format: Format, out: &mut Vec<u8>) {
         (Value::Float(number), _) if number.is_infinite() => {
             out.extend_from_slice(if *number > 0.0 { b"Infinity" } else { b"-Infinity" });
         }
-        (Value::Float(number), _) => display(number, out),
-        (Value::Timestamp(time), _) => display(time, out),
+        (Value::Float(number), _) => {
+            // A whole number gets no fraction, so it also fits an integer column. Writing to a vector cannot fail.
+            let _ = write!(out, "{number}");
+        }
+        (Value::Timestamp(_), _) => {
+            // The JSON encoder is faster than `Display`, but adds quotes.
+            let start = out.len();
+            squall_formats::write_json(value, out);
+            out.remove(start);
+            out.pop();
+        }
         (Value::Bytes(bytes), _) => hex(bytes, out),
         (Value::List(items), _) => array(items, out),
     }
@@ -86,11 +95,6 @@ fn escape(out: &mut Vec<u8>, start: usize, code: impl Fn(u8) -> Option<u8>) {
             out[to] = b'\\';
         }
     }
-}
-
-fn display(value: &impl std::fmt::Display, out: &mut Vec<u8>) {
-    // Writing to a vector cannot fail.
-    let _ = write!(out, "{value}");
 }
 
 fn hex(bytes: &[u8], out: &mut Vec<u8>) {

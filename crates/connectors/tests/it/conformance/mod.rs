@@ -1,0 +1,239 @@
+//! The behaviour that every connector must have when its server, its input or its own process fails.
+//!
+//! A [`Subject`] is one connector in a job whose other end is a file. To cover a new connector, implement the trait and
+//! pass it to [`check`]. Subjects that share a server go through each case together, since restarts are slow.
+
+mod subjects;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use serde_json::{Value, json};
+
+use crate::job::Job;
+
+/// The input of the memory case is 96 MiB, which is more than a job may hold.
+const LARGE_RECORDS: i64 = 6_144;
+const LARGE_RECORD_BYTES: usize = 16 << 10;
+const MAX_GROWTH_MIB: u64 = 64;
+
+/// A connector under test. Its records have the fields of [`fields`].
+trait Subject {
+    /// Returns `source` or `sink`.
+    fn component(&self) -> &'static str;
+
+    /// Creates the topic or table `name`, and a job that uses it until it is stopped.
+    fn create(&self, name: &str) -> Job;
+
+    /// Adds JSON lines to the job's input.
+    fn send(&self, job: &Job, lines: &str) {
+        job.feed(lines);
+    }
+
+    /// Returns the ids in the job's output.
+    fn received(&self, job: &Job) -> BTreeSet<i64> {
+        crate::job::ids(&job.rows()).into_iter().collect()
+    }
+
+    /// Returns a line that the connector must reject, and part of the reason.
+    fn bad_record(&self) -> (String, &'static str) {
+        ("{\"id\": \"seven\"}\n".to_owned(), "`id`")
+    }
+
+    /// Returns the options that log in with a password, if the connector has a server.
+    fn login(&self, _password: &str) -> Option<Value> {
+        None
+    }
+}
+
+/// A server that the cases can disturb.
+trait Server {
+    fn address(&self) -> String;
+    /// Returns the password that [`Subject::login`] needs.
+    fn password(&self) -> &'static str;
+    fn kill(&self);
+    fn restart(&self);
+    fn freeze(&self);
+    fn resume(&self);
+}
+
+fn fields() -> Value {
+    json!({ "id": "int", "text": "text" })
+}
+
+fn lines(ids: Range<i64>, text: &str) -> String {
+    ids.map(|id| format!("{{\"id\":{id},\"text\":\"{text}\"}}\n")).collect()
+}
+
+/// One job for each subject.
+struct Jobs<'a>(Vec<(&'a dyn Subject, Job)>);
+
+impl<'a> Jobs<'a> {
+    fn create(subjects: &[&'a dyn Subject], case: &str) -> Self {
+        eprintln!("case: {case}");
+        let job = |subject: &&'a dyn Subject| (*subject, subject.create(&format!("{case}_{}", subject.component())));
+        Self(subjects.iter().map(job).collect())
+    }
+
+    fn each(&mut self, mut step: impl FnMut(&dyn Subject, &mut Job)) -> &mut Self {
+        self.0.iter_mut().for_each(|(subject, job)| step(*subject, job));
+        self
+    }
+
+    fn start(&mut self) -> &mut Self {
+        self.each(|_, job| job.start())
+    }
+
+    fn send(&mut self, ids: Range<i64>) -> &mut Self {
+        self.send_to(&["source", "sink"], ids)
+    }
+
+    /// Sends records to some of the subjects. The input of a source cannot grow while its server is down.
+    fn send_to(&mut self, components: &[&str], ids: Range<i64>) -> &mut Self {
+        self.each(|subject, job| {
+            if components.contains(&subject.component()) {
+                subject.send(job, &lines(ids.clone(), ""));
+            }
+        })
+    }
+
+    /// Waits until the output has exactly these ids, in any order and with any repeats.
+    fn receive(&mut self, ids: Range<i64>) -> &mut Self {
+        let expected: BTreeSet<_> = ids.collect();
+        self.each(|subject, job| job.wait_until("all records", |job| subject.received(job) == expected))
+    }
+
+    /// Waits until each subject is unhealthy and has reported all `causes` in one message, which may not be its last.
+    fn wait_for_problem(&mut self, causes: &[&str]) -> &mut Self {
+        let names_cause = |line: &str| causes.iter().all(|cause| line.contains(cause));
+        self.each(|subject, job| {
+            job.wait_until(&format!("a report of {causes:?}"), |job| {
+                job.problem(subject.component()).is_some() && job.log().lines().any(names_cause)
+            });
+        })
+    }
+
+    fn wait_for_recovery(&mut self) -> &mut Self {
+        self.each(|subject, job| job.wait_until("recovery", |job| job.problem(subject.component()).is_none()))
+    }
+
+    fn wait_for_acks(&mut self, count: i64) -> &mut Self {
+        self.each(|_, job| job.wait_until("acks", |job| job.metric("acked") == Some(count)))
+    }
+
+    fn assert_acked_at_most(&mut self, count: i64) -> &mut Self {
+        self.each(|_, job| assert!(job.metric("acked").unwrap_or(0) <= count, "unwritten records were acked"))
+    }
+
+    fn stop(&mut self) {
+        self.each(|_, job| job.stop());
+    }
+}
+
+/// Runs every case that applies.
+fn check(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
+    bad_record(subjects);
+    slot_killed(server, subjects);
+    back_pressure(server, subjects);
+    if let Some(server) = server {
+        wrong_password(server, subjects);
+        server_absent_then_killed(server, subjects);
+    }
+}
+
+fn bad_record(subjects: &[&dyn Subject]) {
+    let mut jobs = Jobs::create(subjects, "bad_record");
+    jobs.each(|it, job| it.send(job, &[lines(0..50, ""), it.bad_record().0, lines(50..100, "")].concat()));
+    jobs.start().receive(0..100).stop();
+    jobs.each(|subject, job| {
+        let rejected = job.rejected();
+        assert_eq!(rejected.len(), 1, "{rejected:?}");
+        assert!(rejected[0]["reason"].as_str().unwrap().contains(subject.bad_record().1), "{rejected:?}");
+        assert!(rejected[0]["record"].as_str().unwrap().contains("\"id\""), "{rejected:?}");
+        assert_eq!(job.metric(&format!("{}.rejected", subject.component())), Some(1));
+    });
+}
+
+/// Kills the process in the middle of its input, and checks that the next one continues without a gap.
+fn slot_killed(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
+    let mut jobs = Jobs::create(subjects, "slot_killed");
+    jobs.each(|_, job| job.spec.durable = true).send(0..1_000).start().receive(0..1_000).stop();
+
+    // The rate limit makes the input last until the kill.
+    jobs.each(|_, job| job.spec.rate = Some(50.0)).send(1_000..20_000).start();
+    jobs.each(|_, job| job.wait_until("some rows", |job| job.metric("sink.written") > Some(0)));
+    server.inspect(|server| server.freeze());
+    jobs.each(|_, job| job.kill());
+    server.inspect(|server| server.resume());
+
+    jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000).stop();
+    jobs.each(|_, job| assert!(job.metric("source.records") <= Some(19_000), "the saved position was not used"));
+}
+
+/// Offers more input than a job may hold, while a source is throttled or a sink's server is frozen.
+fn back_pressure(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
+    let mut jobs = Jobs::create(subjects, "back_pressure");
+    let is_throttled = |subject: &dyn Subject| subject.component() == "source" || server.is_none();
+    jobs.each(|subject, job| job.spec.rate = is_throttled(subject).then_some(20.0));
+    jobs.send(0..1).start().receive(0..1).wait_for_acks(1);
+    let baselines: Vec<_> = jobs.0.iter().map(|(_, job)| job.peak_memory()).collect();
+
+    let large = lines(1..LARGE_RECORDS, &"x".repeat(LARGE_RECORD_BYTES));
+    let mut throttled = Jobs(jobs.0.extract_if(.., |(subject, _)| is_throttled(*subject)).collect());
+    throttled.each(|subject, job| subject.send(job, &large));
+    throttled.each(|_, job| job.wait_until("some rows", |job| job.metric("source.records") > Some(40)));
+    if let Some(server) = server {
+        server.freeze();
+        jobs.each(|subject, job| subject.send(job, &large));
+        jobs.wait_for_problem(&["has not answered"]).assert_acked_at_most(1);
+        throttled.wait_for_problem(&[&server.address(), "has not answered"]);
+    }
+    // Sources come first in `subjects`, so the order is that of the baselines.
+    for ((subject, job), baseline) in throttled.0.iter().chain(&jobs.0).zip(baselines) {
+        let growth = job.peak_memory() - baseline;
+        assert!(growth < MAX_GROWTH_MIB, "the {} job grew by {growth} MiB", subject.component());
+    }
+    server.inspect(|server| server.resume());
+    throttled.wait_for_recovery();
+    jobs.wait_for_acks(LARGE_RECORDS).wait_for_recovery().receive(0..LARGE_RECORDS).stop();
+}
+
+fn wrong_password(server: &dyn Server, subjects: &[&dyn Subject]) {
+    let mut jobs = Jobs::create(subjects, "wrong_password");
+    let log_in = |password: &'static str| {
+        move |subject: &dyn Subject, job: &mut Job| {
+            let options = if subject.component() == "source" { &mut job.spec.source } else { &mut job.spec.sink };
+            *options = crate::job::with(options.take(), subject.login(password).unwrap());
+        }
+    };
+    jobs.each(|_, job| job.spec.durable = true).each(log_in("not-the-password")).send(0..100).start();
+    jobs.each(|_, job| {
+        let error = job.wait().unwrap_err();
+        assert!(error.to_lowercase().contains("authentication failed"), "{error}");
+        assert!(!job.log().contains("not-the-password"), "{}", job.log());
+    });
+    jobs.assert_acked_at_most(0).each(log_in(server.password())).start().receive(0..100).stop();
+}
+
+fn server_absent_then_killed(server: &dyn Server, subjects: &[&dyn Subject]) {
+    let address = server.address();
+    let refused = [address.as_str(), "Connection refused"];
+    let mut jobs = Jobs::create(subjects, "server_down");
+    jobs.send(0..100);
+    server.kill();
+    jobs.start().wait_for_problem(&refused).assert_acked_at_most(0);
+    server.restart();
+    jobs.receive(0..100).wait_for_recovery().wait_for_acks(100);
+
+    // The server dies with a sink's request in its socket buffer.
+    server.freeze();
+    jobs.send_to(&["sink"], 100..200);
+    jobs.each(|subject, job| {
+        let read = if subject.component() == "sink" { 200 } else { 100 };
+        job.wait_until("the input to be read", |job| job.metric("source.records") == Some(read));
+    });
+    server.kill();
+    jobs.wait_for_problem(&[&address]).assert_acked_at_most(100);
+    server.restart();
+    jobs.send_to(&["source"], 100..200).receive(0..200).wait_for_recovery().wait_for_acks(200).stop();
+}

@@ -1,0 +1,214 @@
+//! The connectors that run the conformance cases.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::{Subject, check, fields};
+use crate::job::Job;
+
+/// Returns a job that follows its input file into `sink`.
+fn following(sink: Value) -> Job {
+    let mut job = Job::writing(fields(), sink);
+    job.spec.source["follow"] = true.into();
+    job
+}
+
+fn parse_ids(lines: &str) -> BTreeSet<i64> {
+    lines.lines().map(|line| line.parse().unwrap()).collect()
+}
+
+/// The file source, with the file sink as its other end.
+struct Files;
+
+impl Subject for Files {
+    fn component(&self) -> &'static str {
+        "source"
+    }
+
+    fn create(&self, _: &str) -> Job {
+        following(json!({ "type": "file", "path": "out.json", "if_exists": "append" }))
+    }
+}
+
+#[test]
+fn files() {
+    check(None, &[&Files]);
+}
+
+#[cfg(feature = "kafka")]
+mod kafka {
+    use std::cell::RefCell;
+
+    use squall_test_servers::Kafka;
+
+    use super::super::Server;
+    use super::*;
+
+    struct Broker(RefCell<Kafka>);
+    struct Source<'a>(&'a Broker);
+    struct Sink<'a>(&'a Broker);
+
+    impl Server for Broker {
+        fn address(&self) -> String {
+            self.0.borrow().brokers()
+        }
+
+        fn password(&self) -> &'static str {
+            Kafka::PASSWORD
+        }
+
+        fn kill(&self) {
+            self.0.borrow_mut().kill();
+        }
+
+        fn restart(&self) {
+            self.0.borrow_mut().restart();
+        }
+
+        fn freeze(&self) {
+            self.0.borrow().freeze();
+        }
+
+        fn resume(&self) {
+            self.0.borrow().resume();
+        }
+    }
+
+    impl Broker {
+        fn options(&self, topic: &str) -> Value {
+            self.0.borrow().create_topic(topic, 3);
+            json!({ "type": "kafka", "brokers": self.address(), "topic": topic })
+        }
+
+        fn login(&self, password: &str) -> Option<Value> {
+            let kafka = self.0.borrow();
+            let sasl = json!({ "mechanism": "SCRAM-SHA-256", "username": Kafka::USER, "password": password });
+            Some(
+                json!({ "brokers": kafka.sasl_brokers(), "tls": { "ca_file": kafka.certificates().ca }, "sasl": sasl }),
+            )
+        }
+    }
+
+    impl Subject for Source<'_> {
+        fn component(&self) -> &'static str {
+            "source"
+        }
+
+        fn create(&self, name: &str) -> Job {
+            Job::reading(crate::job::with(self.0.options(name), json!({ "fields": fields() })))
+        }
+
+        fn send(&self, job: &Job, lines: &str) {
+            self.0.0.borrow().kcat(&["-P", "-t", job.spec.source["topic"].as_str().unwrap()], lines);
+        }
+
+        fn login(&self, password: &str) -> Option<Value> {
+            self.0.login(password)
+        }
+    }
+
+    impl Subject for Sink<'_> {
+        fn component(&self) -> &'static str {
+            "sink"
+        }
+
+        fn create(&self, name: &str) -> Job {
+            following(crate::job::with(self.0.options(name), json!({ "key": ["id"] })))
+        }
+
+        fn received(&self, job: &Job) -> BTreeSet<i64> {
+            let topic = job.spec.sink["topic"].as_str().unwrap();
+            parse_ids(
+                &self.0.0.borrow().kcat(&["-C", "-e", "-X", "fetch.wait.max.ms=10", "-f", "%k\n", "-t", topic], ""),
+            )
+        }
+
+        fn bad_record(&self) -> (String, &'static str) {
+            (super::super::lines(-1..0, &"x".repeat(2 << 20)), "too large")
+        }
+
+        fn login(&self, password: &str) -> Option<Value> {
+            self.0.login(password)
+        }
+    }
+
+    #[test]
+    fn source_and_sink() {
+        let broker = Broker(RefCell::new(Kafka::start()));
+        check(Some(&broker), &[&Source(&broker), &Sink(&broker)]);
+    }
+}
+
+#[cfg(feature = "postgres")]
+mod postgres {
+    use std::cell::RefCell;
+
+    use squall_test_servers::Postgres;
+
+    use super::super::Server;
+    use super::*;
+
+    struct Database(RefCell<Postgres>);
+
+    /// The sink with the given key, which may be empty.
+    struct Sink<'a>(&'a Database, &'a [&'a str]);
+
+    impl Server for Database {
+        fn address(&self) -> String {
+            self.0.borrow().address()
+        }
+
+        fn password(&self) -> &'static str {
+            "correct-horse"
+        }
+
+        fn kill(&self) {
+            self.0.borrow_mut().kill();
+        }
+
+        fn restart(&self) {
+            self.0.borrow_mut().restart();
+        }
+
+        fn freeze(&self) {
+            self.0.borrow().freeze();
+        }
+
+        fn resume(&self) {
+            self.0.borrow().resume();
+        }
+    }
+
+    impl Subject for Sink<'_> {
+        fn component(&self) -> &'static str {
+            "sink"
+        }
+
+        fn create(&self, name: &str) -> Job {
+            let (server, Self(_, key)) = (self.0.0.borrow(), self);
+            let (table, index) = (format!("{name}_{}", key.len()), if key.is_empty() { "" } else { "PRIMARY KEY" });
+            server.psql(&format!("CREATE TABLE {table} (id bigint {index} CHECK (id >= 0), text text)"));
+            following(json!({ "type": "postgres", "url": server.url(), "table": table, "key": key }))
+        }
+
+        fn received(&self, job: &Job) -> BTreeSet<i64> {
+            parse_ids(&self.0.0.borrow().psql(&format!("SELECT id FROM {}", job.spec.sink["table"].as_str().unwrap())))
+        }
+
+        fn bad_record(&self) -> (String, &'static str) {
+            (super::super::lines(-1..0, ""), "check constraint")
+        }
+
+        fn login(&self, password: &str) -> Option<Value> {
+            Some(json!({ "url": format!("postgres://writer:{password}@{}/postgres", self.0.address()) }))
+        }
+    }
+
+    #[test]
+    fn append_and_upsert() {
+        let database = Database(RefCell::new(Postgres::start()));
+        database.0.borrow().psql(&format!("CREATE ROLE writer LOGIN SUPERUSER PASSWORD '{}'", database.password()));
+        check(Some(&database), &[&Sink(&database, &[]), &Sink(&database, &["id"])]);
+    }
+}

@@ -1,0 +1,108 @@
+//! The Kafka source and sink, against a real broker.
+
+mod options;
+mod sink;
+mod source;
+
+use serde_json::{Value, json};
+use squall_test_servers::Kafka;
+
+use crate::job::{Job, id_lines, ids, run_cases, with};
+
+/// Returns the options of a source or sink for `topic`, with those of `more`.
+fn connector(kafka: &Kafka, topic: &str, more: Value) -> Value {
+    with(json!({ "type": "kafka", "brokers": kafka.brokers(), "topic": topic }), more)
+}
+
+/// Returns a job that reads the field `id` from `topic`.
+fn reader(kafka: &Kafka, topic: &str, more: Value) -> Job {
+    Job::reading(connector(kafka, topic, with(json!({ "fields": { "id": "int" } }), more)))
+}
+
+/// Returns the messages of a topic in `kcat`'s `format`.
+fn consume(kafka: &Kafka, topic: &str, format: &str) -> String {
+    kafka.kcat(&["-C", "-e", "-X", "fetch.wait.max.ms=10", "-t", topic, "-f", format], "")
+}
+
+#[test]
+fn source_and_sink() {
+    let kafka = Kafka::start();
+    run_cases!(&kafka;
+        source::reads_keys_headers_timestamps_and_positions,
+        source::tombstones_differ_from_empty_values,
+        source::commits_only_acked_offsets_and_resumes_from_the_group,
+        source::reads_across_the_gaps_of_compaction,
+        source::replays_a_failed_record_that_kafka_has_deleted,
+        source::a_final_transaction_marker_leaves_no_lag,
+        source::deleted_offsets_are_reported,
+        source::added_partitions_are_read_from_their_beginning,
+    );
+    run_cases!(&kafka;
+        source::back_pressure_does_not_evict_the_consumer,
+        source::a_full_fetch_queue_does_not_stall_reading,
+        source::pausing_a_partition_neither_loses_nor_repeats,
+        source::a_missing_topic_is_named_until_it_exists,
+        source::a_group_with_members_is_reported,
+        sink::writes_keys_headers_timestamps_and_tombstones,
+        sink::partitions_keys_as_the_java_client_does,
+        sink::rejects_only_the_rows_that_the_broker_refuses,
+    );
+    run_cases!(&kafka; every_compression_works, every_authentication_works, an_untrusted_broker_is_refused);
+    sink::retries_neither_repeat_nor_reorder(&kafka);
+}
+
+/// Writes rows with the sink and reads them with the source, both with the options of `more`.
+fn round_trip(kafka: &Kafka, topic: &str, lines: &str, more: &Value, sink_only: Value) -> Vec<i64> {
+    let sink = connector(kafka, topic, with(more.clone(), sink_only));
+    let mut writer = Job::writing(json!({ "id": "int", "text": "text" }), sink);
+    writer.feed(lines);
+    writer.run().unwrap();
+    let mut reader = reader(kafka, topic, with(more.clone(), json!({ "bounded": true })));
+    reader.run().unwrap();
+    ids(&reader.rows())
+}
+
+fn every_compression_works(kafka: &Kafka) {
+    let line = format!("{{\"id\":1,\"text\":\"{}\"}}\n", "x".repeat(100_000));
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        // The message fits only if it is compressed.
+        kafka.create_topic_with(codec, 1, &[("max.message.bytes", "20000")]);
+        let read = round_trip(kafka, codec, &line, &json!({}), json!({ "compression": codec }));
+        assert_eq!(read, if codec == "none" { vec![] } else { vec![1] }, "{codec}");
+    }
+}
+
+fn every_authentication_works(kafka: &Kafka) {
+    let (files, dir) = (kafka.certificates(), tempfile::tempdir().unwrap());
+    let password = json!({ "file": dir.path().join("password") });
+    std::fs::write(dir.path().join("password"), format!("{}\n", Kafka::PASSWORD)).unwrap();
+    let over_tls = json!({ "brokers": kafka.sasl_brokers(), "tls": { "ca_file": files.ca } });
+    let sasl = |mechanism| json!({ "sasl": { "mechanism": mechanism, "username": Kafka::USER, "password": password } });
+    let properties = json!({ "properties": {
+        "security.protocol": "sasl_ssl", "sasl.mechanism": "PLAIN", "sasl.username": Kafka::USER,
+        "sasl.password": password, "socket.timeout.ms": 50_000, "socket.nagle.disable": true,
+    } });
+    let certificate = json!({ "ca_file": files.ca, "cert_file": files.client_cert, "key_file": files.client_key });
+    for (topic, options) in [
+        ("plain", with(over_tls.clone(), sasl("PLAIN"))),
+        ("scram256", with(over_tls.clone(), sasl("SCRAM-SHA-256"))),
+        ("scram512", with(over_tls.clone(), sasl("SCRAM-SHA-512"))),
+        ("properties", with(over_tls, properties)),
+        ("certificate", json!({ "brokers": kafka.tls_brokers(), "tls": certificate })),
+    ] {
+        kafka.create_topic(topic, 1);
+        assert_eq!(round_trip(kafka, topic, &id_lines(0..3), &options, json!({})), [0, 1, 2], "{topic}");
+    }
+}
+
+fn an_untrusted_broker_is_refused(kafka: &Kafka) {
+    let files = kafka.certificates();
+    let by_name = kafka.tls_brokers().replace("127.0.0.1", "localhost");
+    for (brokers, ca) in [(kafka.tls_brokers(), &files.other_ca), (by_name, &files.ca)] {
+        let tls = json!({ "ca_file": ca, "cert_file": files.client_cert, "key_file": files.client_key });
+        let properties = json!({ "broker.address.family": "v4" });
+        let mut job = reader(kafka, "any", json!({ "brokers": brokers, "tls": tls, "properties": properties }));
+        let error = job.run().unwrap_err();
+        assert!(error.contains("certificate verify failed"), "{error}");
+    }
+}

@@ -1,0 +1,98 @@
+//! Cases for the sink.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+use squall_test_servers::Kafka;
+
+use super::{connector, consume};
+use crate::job::{Job, id_lines, json_lines};
+
+pub fn writes_keys_headers_timestamps_and_tombstones(kafka: &Kafka) {
+    kafka.create_topic("written", 2);
+    let fields = json!({ "k": "text", "v": "text", "at": "timestamp", "h": "json", "p": "int", "gone": "bool" });
+    let options = json!({
+        "format": "text", "key": ["k"], "value": ["v"], "timestamp_column": "at", "headers_column": "h",
+        "partition_column": "p", "tombstone_column": "gone",
+    });
+    let mut job = Job::writing(fields, connector(kafka, "written", options));
+    let at = "2020-01-01T00:00:00.250Z";
+    for row in [
+        json!({ "k": "a", "v": "one", "at": at, "p": 1, "h": { "n": 5, "s": "x" } }),
+        json!({ "k": "", "v": "", "at": at, "p": 1 }),
+        json!({ "k": "a", "v": "ignored", "at": at, "p": 1, "gone": true }),
+        json!({ "at": at, "p": 1 }),
+        json!({ "v": "no such partition", "p": 2 }),
+        json!({ "v": "bad headers", "h": [1] }),
+        json!({ "v": "too early", "at": "1969-01-01T00:00:00Z" }),
+    ] {
+        job.feed(&format!("{row}\n"));
+    }
+    job.run().unwrap();
+    // The format shows the lengths of the key and the value, which are -1 for null.
+    let expected = "1 1577836800250 1:a 3:one n=5,s=x\n1 1577836800250 0: 0: \n1 1577836800250 1:a -1: \n\
+                    1 1577836800250 -1: -1: \n";
+    assert_eq!(consume(kafka, "written", "%p %T %K:%k %S:%s %h\n"), expected);
+    let reasons: String = job.rejected().iter().map(|row| row["reason"].to_string()).collect();
+    assert!(["artition", "JSON object", "1970"].iter().all(|reason| reasons.contains(reason)), "{reasons}");
+
+    kafka.create_topic("composite", 1);
+    let mut job = Job::writing(json!({ "a": "int", "b": "text" }), connector(kafka, "composite", json!({})));
+    job.spec.sink["key"] = json!(["b", "a"]);
+    job.feed("{\"a\":1,\"b\":\"x\"}\n");
+    job.run().unwrap();
+    assert_eq!(consume(kafka, "composite", "%k %s"), r#"{"b":"x","a":1} {"a":1,"b":"x"}"#);
+}
+
+pub fn partitions_keys_as_the_java_client_does(kafka: &Kafka) {
+    let placement = |topic| consume(kafka, topic, "%k@%p\n").lines().map(str::to_owned).collect::<BTreeSet<_>>();
+    for topic in ["ours", "murmur2", "crc32"] {
+        kafka.create_topic(topic, 5);
+    }
+    let mut job = Job::writing(json!({ "id": "int" }), connector(kafka, "ours", json!({ "key": ["id"] })));
+    job.feed(&id_lines(0..50));
+    job.run().unwrap();
+    let keyed: String = (0..50).map(|id| format!("{id}=x\n")).collect();
+    kafka.kcat(&["-P", "-K", "=", "-t", "murmur2", "-X", "partitioner=murmur2"], &keyed);
+    kafka.kcat(&["-P", "-K", "=", "-t", "crc32"], &keyed);
+    assert_eq!(placement("ours"), placement("murmur2"));
+    assert_ne!(placement("ours"), placement("crc32"));
+}
+
+/// A compacted topic refuses a message without a key, and with it the other messages of its batch.
+pub fn rejects_only_the_rows_that_the_broker_refuses(kafka: &Kafka) {
+    kafka.create_topic_with("strict", 1, &[("cleanup.policy", "compact")]);
+    let options = json!({ "key": ["k"], "properties": { "batch.num.messages": 8 } });
+    let mut job = Job::writing(json!({ "id": "int", "k": "int" }), connector(kafka, "strict", options));
+    let is_bad = |id: &i64| [3, 40].contains(id);
+    for id in 0..60 {
+        job.feed(&format!("{}\n", json!({ "id": id, "k": (!is_bad(&id)).then_some(id % 25) })));
+    }
+    job.run().unwrap();
+
+    let rejected: Vec<_> = job.rejected().iter().map(|row| format!("{}\n", row["record"].as_str().unwrap())).collect();
+    assert_eq!(crate::job::ids(&json_lines(&rejected.concat())), [3, 40]);
+    let written = crate::job::ids(&json_lines(&consume(kafka, "strict", "%s\n")));
+    let good = || (0..60).filter(|id| !is_bad(id));
+    assert_eq!(BTreeSet::from_iter(written.clone()), good().collect());
+    let last_by_key = |ids: Vec<i64>| ids.into_iter().map(|id| (id % 25, id)).collect::<BTreeMap<_, _>>();
+    assert_eq!(last_by_key(written), last_by_key(good().collect()));
+}
+
+/// Requests time out while the broker is frozen. It then receives both the originals and their retries.
+pub fn retries_neither_repeat_nor_reorder(kafka: &Kafka) {
+    kafka.create_topic("retried", 1);
+    let options = json!({ "properties": { "socket.timeout.ms": 1_500, "batch.num.messages": 100 } });
+    let mut job = Job::writing(json!({ "id": "int" }), connector(kafka, "retried", options));
+    job.spec.source["follow"] = true.into();
+    job.feed(&id_lines(0..1));
+    job.start();
+    job.wait_until("the first row", |job| job.metric("sink.written") == Some(1));
+    kafka.freeze();
+    job.feed(&id_lines(1..1_000));
+    job.wait_until("a report", |job| job.problem("sink").is_some());
+    assert_eq!(job.metric("acked"), Some(1));
+    kafka.resume();
+    job.wait_until("all acks", |job| job.metric("acked") == Some(1_000));
+    assert_eq!(consume(kafka, "retried", "%s\n"), id_lines(0..1_000));
+}

@@ -1,0 +1,37 @@
+//! The PostgreSQL sink and lookup tables, against a real server.
+
+mod sink;
+mod table;
+mod tls;
+
+use serde_json::{Value, json};
+use squall_test_servers::Postgres;
+
+use crate::job::{Job, run_cases, with};
+
+/// Returns a job that writes `rows` to `table`.
+fn writer(server: &Postgres, table: &str, fields: Value, more: Value, rows: &[Value]) -> Job {
+    let job = Job::writing(fields, with(json!({ "type": "postgres", "url": server.url(), "table": table }), more));
+    job.feed(&rows.iter().map(|row| format!("{row}\n")).collect::<String>());
+    job
+}
+
+#[test]
+fn sink_and_tables() {
+    let server = Postgres::start();
+    run_cases!(&server;
+        sink::every_type_arrives_unchanged,
+        sink::names_and_values_are_never_read_as_sql,
+        sink::the_last_row_of_a_key_wins,
+        sink::setup_errors_come_with_the_statement_that_fixes_them,
+        sink::columns_that_cannot_work_are_refused_at_the_start,
+        sink::nul_is_rejected_unless_replaced,
+        sink::only_the_refused_rows_are_rejected,
+        sink::deadlocks_and_lost_connections_are_retried_without_repeats,
+        sink::a_batch_may_have_more_values_than_a_statement_has_parameters,
+        sink::numeric_is_exact_and_other_columns_keep_their_defaults,
+        table::loads_every_type,
+        table::errors_name_their_cause,
+    );
+    tls::sslmode_decides_what_is_verified(&server);
+}

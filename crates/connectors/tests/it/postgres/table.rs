@@ -1,0 +1,57 @@
+//! Cases for lookup tables.
+
+use serde_json::json;
+use squall::{Timestamp, Value};
+use squall_connectors::postgres::load_table;
+use squall_test_servers::Postgres;
+
+use crate::job::with;
+
+pub fn load(url: &str, options: serde_json::Value) -> Result<Vec<Vec<Value>>, String> {
+    load_table(&serde_json::from_value(with(json!({ "url": url }), options)).unwrap())
+}
+
+pub fn loads_every_type(server: &Postgres) {
+    server.psql(
+        r#"CREATE TABLE "Devices" (unread int, a smallint, b boolean, c numeric, d uuid, e bytea, f timestamp, g jsonb);
+           INSERT INTO "Devices" VALUES (0, 7, true, 1.5, '00000000000000000000000000000001', '\x00ff',
+                                         '1970-01-01 00:00:01.5', '[1, "x"]'),
+                                        (0, NULL, NULL, NULL, NULL, NULL, NULL, NULL)"#,
+    );
+    let fields =
+        json!({ "a": "int", "b": "bool", "c": "float", "d": "text", "e": "bytes", "f": "timestamp", "g": "json" });
+    let rows = load(&server.url(), json!({ "table": "public.Devices", "fields": fields })).unwrap();
+    let first = vec![
+        Value::Int(7),
+        Value::Bool(true),
+        Value::Float(1.5),
+        Value::Str("00000000-0000-0000-0000-000000000001".into()),
+        Value::Bytes([0, 255].into()),
+        Value::Timestamp(Timestamp::from_millis(1_500)),
+        Value::List([Value::Int(1), Value::Str("x".into())].into()),
+    ];
+    assert_eq!(rows, [first, vec![Value::Null; 7]]);
+
+    for query in ["SELECT a + 1 AS n FROM \"Devices\" WHERE b;\n", "SELECT 8 AS n -- a comment"] {
+        assert_eq!(
+            load(&server.url(), json!({ "query": query, "fields": { "n": "int" } })).unwrap(),
+            [[Value::Int(8)]]
+        );
+    }
+}
+
+pub fn errors_name_their_cause(server: &Postgres) {
+    server.psql("CREATE SEQUENCE counter");
+    for (options, cause) in [
+        (json!({}), "either `table` or `query`"),
+        (json!({ "table": "nowhere" }), "\"nowhere\" does not exist"),
+        (json!({ "query": "SELECT 1 AS m" }), "source.n does not exist"),
+        (json!({ "query": "SELECT 1.5 AS n" }), "invalid input syntax"),
+        (json!({ "query": "SELECT nextval('counter') AS n" }), "read-only"),
+        (json!({ "query": "SELECT 'infinity' AS n", "fields": { "n": "timestamp" } }), "infinite"),
+        (json!({ "table": "t", "fields": { "n": { "type": "int", "path": "m" } } }), "can only have a type"),
+    ] {
+        let error = load(&server.url(), with(json!({ "fields": { "n": "int" } }), options)).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
