@@ -1,7 +1,5 @@
 //! The keyed state, timers and gauge that the stateful bolts have in common.
 
-use std::sync::{Arc, Mutex, PoisonError};
-
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use squall::metrics::Gauge;
@@ -58,23 +56,18 @@ pub(crate) fn watermark(out: &Collector<'_>) -> i64 {
     out.current_watermark().unwrap_or(Timestamp::MIN).micros()
 }
 
-/// One task's share of the [`OPEN_WINDOWS`] gauge. A gauge holds one value per process, so the tasks share a total.
+/// One task's part of the [`OPEN_WINDOWS`] gauge.
+#[derive(Default)]
 pub(crate) struct OpenWindows {
-    total: Arc<Mutex<i64>>,
     gauge: Gauge,
     /// Whether the state that the task started with has been counted.
     counted: bool,
     own: i64,
-    published: i64,
 }
 
 impl OpenWindows {
-    pub fn new(total: Arc<Mutex<i64>>) -> Self {
-        Self { total, gauge: Gauge::default(), counted: false, own: 0, published: 0 }
-    }
-
     pub fn prepare(&mut self, context: &BoltContext<'_>) {
-        self.gauge = context.gauge(OPEN_WINDOWS);
+        self.gauge = context.summed_gauge(OPEN_WINDOWS);
     }
 
     /// Counts the state that a task inherits from a migration or restart. Only the first call does anything.
@@ -93,18 +86,7 @@ impl OpenWindows {
         self.own += after as i64 - before as i64;
     }
 
-    pub fn publish(&mut self) {
-        if self.own != self.published {
-            let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
-            *total += self.own - std::mem::replace(&mut self.published, self.own);
-            self.gauge.set(*total);
-        }
-    }
-}
-
-impl Drop for OpenWindows {
-    /// Leaves the gauge as it is, so that a stopped run can report the windows that were still open.
-    fn drop(&mut self) {
-        *self.total.lock().unwrap_or_else(PoisonError::into_inner) -= self.published;
+    pub fn publish(&self) {
+        self.gauge.set(self.own);
     }
 }

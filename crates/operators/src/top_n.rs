@@ -31,8 +31,8 @@ fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
 }
 
 impl TopNBolt {
-    pub fn new(transformer: Transformer, keys: usize, top: TopN, open: OpenWindows) -> Self {
-        Self { transformer, keys, top, keyed: Keyed::default(), open }
+    pub fn new(transformer: Transformer, keys: usize, top: TopN) -> Self {
+        Self { transformer, keys, top, keyed: Keyed::default(), open: OpenWindows::default() }
     }
 }
 

@@ -11,7 +11,6 @@ use crate::QueryOptions;
 use crate::combine::CombineBolt;
 use crate::group::GroupBolt;
 use crate::join::JoinBolt;
-use crate::keyed::OpenWindows;
 use crate::map::MapBolt;
 use crate::table::SharedTable;
 use crate::top_n::TopNBolt;
@@ -159,22 +158,21 @@ fn setup(
 
 fn add_bolt<'a>(builder: &'a mut TopologyBuilder, id: &str, setup: Setup, options: &QueryOptions) -> BoltDeclarer<'a> {
     let (operator, keys, ttl) = (setup.stage.operator.clone(), setup.stage.keys, options.ttl);
-    let (setup, total) = (Arc::new(setup), Arc::default());
+    let setup = Arc::new(setup);
     let transformer = move || Transformer::new(Arc::clone(&setup));
-    let open = move || OpenWindows::new(Arc::clone(&total));
     match operator {
         Operator::Map => builder.bolt(id, move || MapBolt(transformer())),
         Operator::Combine(groups, window) => {
             builder.bolt(id, move || CombineBolt::new(transformer(), groups.clone(), window))
         }
         Operator::Window(groups, Window::Fixed(window)) => {
-            builder.bolt(id, move || WindowBolt::<Panes>::new(transformer(), groups.clone(), window, open()))
+            builder.bolt(id, move || WindowBolt::<Panes>::new(transformer(), groups.clone(), window))
         }
         Operator::Window(groups, Window::Session { gap }) => {
-            builder.bolt(id, move || WindowBolt::<Sessions>::new(transformer(), groups.clone(), gap, open()))
+            builder.bolt(id, move || WindowBolt::<Sessions>::new(transformer(), groups.clone(), gap))
         }
         Operator::Group(groups) => builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl)),
-        Operator::TopN(top) => builder.bolt(id, move || TopNBolt::new(transformer(), keys, top.clone(), open())),
+        Operator::TopN(top) => builder.bolt(id, move || TopNBolt::new(transformer(), keys, top.clone())),
         Operator::Join(join) => builder.bolt(id, move || JoinBolt::new(transformer(), keys, join.clone())),
     }
 }

@@ -59,8 +59,15 @@ pub(crate) struct WindowBolt<W: Windows> {
 }
 
 impl<W: Windows> WindowBolt<W> {
-    pub fn new(transformer: Transformer, aggregation: Aggregation, shape: W::Shape, open: OpenWindows) -> Self {
-        Self { transformer, aggregation, shape, keyed: Keyed::default(), open, result: Vec::new() }
+    pub fn new(transformer: Transformer, aggregation: Aggregation, shape: W::Shape) -> Self {
+        Self {
+            transformer,
+            aggregation,
+            shape,
+            keyed: Keyed::default(),
+            open: OpenWindows::default(),
+            result: Vec::new(),
+        }
     }
 }
 
@@ -135,5 +142,63 @@ impl<W: Windows> Bolt for WindowBolt<W> {
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
         self.flush(out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall::{Column, DataType, KeyGroup, StateStore};
+    use squall_sql::stage::{Operator, Window};
+    use squall_sql::{Catalog, StreamSchema};
+
+    use super::*;
+
+    fn plan(window: &str) -> (Aggregation, Window) {
+        let mut catalog = Catalog::default();
+        let schema = StreamSchema::new(vec![Column::new("at", DataType::Timestamp)]).with_event_time(0);
+        catalog.streams.insert("a".into(), schema);
+        let query = squall_sql::plan(&format!("SELECT count(*) FROM {window} GROUP BY window_end"), &catalog).unwrap();
+        let Operator::Window(calls, window) = query.stages()[1].operator.clone() else { panic!("not a window") };
+        (calls, window)
+    }
+
+    /// Counts one row at each second in `times`, and moves the state to another store after every step.
+    fn counts<W: Windows>(shape: W::Shape, calls: &Aggregation, times: &[i64]) -> Vec<(i64, Value)> {
+        let migrate = |windows: W| {
+            let (group, mut old, mut new) = (KeyGroup::new(0), StateStore::new(1, 0), StateStore::new(1, 0));
+            let (from, to) = (old.register::<u8, W>("state").unwrap(), new.register::<u8, W>("state").unwrap());
+            old.group(&from, group).insert(0, windows);
+            new.restore(group, &old.snapshot(group).unwrap()).unwrap();
+            new.group(&to, group).remove(&0).unwrap()
+        };
+        let (mut windows, mut timers, mut results) = (W::default(), std::collections::BTreeSet::new(), Vec::new());
+        for time in times.iter().map(|time| time * 1_000_000) {
+            let (accumulators, timer) = windows.open(shape, (time, time), calls).unwrap();
+            accumulators[0].update(&Value::Bool(true));
+            timers.extend(timer);
+            windows = migrate(windows);
+        }
+        while let Some(end) = timers.pop_first() {
+            let (closed, timer) = windows.close(shape, end, calls).unwrap();
+            let count = closed.map(|closed| calls.aggregates[0].finish(&closed.accumulators[0]).unwrap());
+            results.extend(count.map(|count| (end / 1_000_000, count)));
+            timers.extend(timer);
+            windows = migrate(windows);
+        }
+        assert_eq!(windows.count(), 0);
+        results
+    }
+
+    #[test]
+    fn panes_survive_a_migration_between_any_two_windows() {
+        let (calls, Window::Fixed(window)) = plan("HOP(a, at, '1s', '3s')") else { panic!("not fixed") };
+        let expected = [(1, 1), (2, 3), (3, 4), (4, 4), (5, 3), (6, 2), (7, 1)].map(|(end, n)| (end, Value::Int(n)));
+        assert_eq!(counts::<Panes>(window, &calls, &[1, 0, 4, 1, 2, 3]), expected);
+    }
+
+    #[test]
+    fn sessions_survive_a_migration_and_merge() {
+        let (calls, Window::Session { gap }) = plan("SESSION(a, at, '3s')") else { panic!("not a session") };
+        assert_eq!(counts::<Sessions>(gap, &calls, &[7, 4, 0, 2]), [(7, Value::Int(3)), (10, Value::Int(1))]);
     }
 }

@@ -72,9 +72,11 @@ fn parse(text: &str, data_type: DataType) -> Value {
 /// Batch forms of the window functions over `a`.
 const WINDOWS: &str = "
 CREATE FUNCTION hop(slide interval, size interval)
-RETURNS TABLE (id bigint, k text, n bigint, x float8, tags text[], at timestamptz, window_start timestamptz, window_end timestamptz)
+RETURNS TABLE (id bigint, k text, n bigint, x float8, tags text[], at timestamptz,
+  window_start timestamptz, window_end timestamptz)
 LANGUAGE sql AS $$
-  SELECT a.*, s, s + size FROM a, generate_series(date_bin(slide, at - size, 'epoch'), at, slide) AS s WHERE at < s + size
+  SELECT a.*, s, s + size
+  FROM a, generate_series(date_bin(slide, at - size, 'epoch'), at, slide) AS s WHERE at < s + size
 $$;
 CREATE FUNCTION sessions(gap interval, keyed bool)
 RETURNS TABLE (k text, n bigint, x float8, window_start timestamptz, window_end timestamptz)
@@ -179,7 +181,7 @@ fn windows_match_postgres() {
             "SELECT window_end, count(*) FROM @ WHERE x < 80 GROUP BY window_end HAVING sum(n) > 10",
             "SELECT window_start, (n % 3) + 1 AS r, upper(k) AS u, max(x) - min(x) AS d FROM @ GROUP BY 1, N%3, u",
             "SELECT tag, window_start, count(*) FROM @ CROSS JOIN UNNEST(tags) AS t(tag) GROUP BY tag, window_start",
-            "SELECT site, window_start, sum(n) FROM @ AS e LEFT JOIN sites s ON e.k = s.k GROUP BY s.site, window_start",
+            "SELECT site, window_start, sum(n) FROM @ e LEFT JOIN sites s ON e.k = s.k GROUP BY s.site, window_start",
             "SELECT id, window_start, window_end FROM @ WHERE at > window_start",
         ] {
             oracle.chain(&[&template.replace('@', streaming)], &template.replace('@', batch));
@@ -191,7 +193,8 @@ fn windows_match_postgres() {
         {
             let sql = |from| {
                 format!(
-                    "SELECT {key} window_start, window_end, {aggregates} FROM {from} GROUP BY {key} window_start, window_end"
+                    "SELECT {key} window_start, window_end, {aggregates} FROM {from} \
+                     GROUP BY {key} window_start, window_end"
                 )
             };
             oracle.chain(
@@ -212,9 +215,12 @@ fn chained_windows_and_top_n_match_postgres() {
         &[
             counts,
             "SELECT * FROM q1 WHERE c > 1",
-            "SELECT window_start, max(c), sum(c) FROM TUMBLE(q2, window_time, INTERVAL '10 seconds') GROUP BY window_start",
+            "SELECT window_start, max(c), sum(c) FROM TUMBLE(q2, window_time, '10s') GROUP BY window_start",
         ],
-        &format!("SELECT date_bin('10s', window_start, 'epoch'), max(c), sum(c) FROM {batch_counts} WHERE c > 1 GROUP BY 1"),
+        &format!(
+            "SELECT date_bin('10s', window_start, 'epoch'), max(c), sum(c) \
+             FROM {batch_counts} WHERE c > 1 GROUP BY 1"
+        ),
     );
     let top = format!(
         "SELECT * FROM (SELECT *, row_number() OVER (PARTITION BY window_start ORDER BY c DESC, k) AS r \
@@ -238,8 +244,9 @@ fn chained_windows_and_top_n_match_postgres() {
                  QUALIFY row_number() OVER (PARTITION BY k, window_end ORDER BY {order}) = 2"
             )],
             &format!(
-                "SELECT id, window_end FROM (SELECT *, row_number() OVER (PARTITION BY k, window_end ORDER BY {order}, id) \
-                 AS r FROM hop('5s', '10s')) AS ranked WHERE r = 2"
+                "SELECT id, window_end \
+                 FROM (SELECT *, row_number() OVER (PARTITION BY k, window_end ORDER BY {order}, id) AS r \
+                 FROM hop('5s', '10s')) AS ranked WHERE r = 2"
             ),
         );
     }

@@ -54,7 +54,7 @@ fn stateless_queries_keep_each_tasks_order() {
         add_query(&mut builder, "q", &plan(sql), options);
         let done = complete_topology(builder, CompleteOptions::new()).expect("it runs");
         let (mut next, mut tasks) = (BTreeMap::new(), BTreeMap::new());
-        for row in done.rows("q", "default").iter() {
+        for row in done.rows("q", "default") {
             let (key, expected) = (&row.values()[0], next.entry(row.values()[0].clone()).or_insert(0_i64));
             assert_eq!(row.values()[1], Value::Int(*expected), "{sql}");
             *expected += 1;

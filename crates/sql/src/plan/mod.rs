@@ -26,13 +26,16 @@ use stage::{
     Aggregation, IntervalJoin, Item, Lookup, Operator, SortOrder, Stage, StageInput, Step, TopN, Transform, Window,
 };
 
+/// A name and its byte range in a query.
+type Mention = (String, Option<Range<usize>>);
+
 /// Returns the streams and tables that a query reads, each with the byte range of its first mention.
 ///
 /// The query is not checked further, so this works before the inputs' columns are known.
 ///
 /// # Errors
 /// Fails if the text does not parse as one query.
-pub fn inputs(sql: &str) -> Result<Vec<(String, Option<Range<usize>>)>, SqlError> {
+pub fn inputs(sql: &str) -> Result<Vec<Mention>, SqlError> {
     let query = clauses::parse_query(sql)?;
     let mut inputs: Vec<(String, _)> = Vec::new();
     for name in from::mentioned(&query) {

@@ -211,7 +211,7 @@ fn unify(output: &mut Output, other: &Output) -> Result<(), SqlError> {
         _ if other.untyped => {}
         (_, found) if output.untyped => (output.column.data_type, output.untyped) = (found, false),
         (DataType::Int, DataType::Float) | (DataType::Float, DataType::Int) => {
-            output.column.data_type = DataType::Float
+            output.column.data_type = DataType::Float;
         }
         (expected, found) if expected == found => {}
         (expected, found) => {

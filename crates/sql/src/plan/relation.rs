@@ -192,9 +192,8 @@ impl Relation {
             return unknown.help(format!("FROM defines {}", Vec::from_iter(known).join(", ")));
         }
         if WINDOW_COLUMNS.iter().any(|column| refers_to(last, column)) {
-            return unknown.help(
-                "TUMBLE, HOP and SESSION add the window columns; to use them in a later query, select them in the first",
-            );
+            return unknown
+                .help("TUMBLE, HOP and SESSION add this column; a later query has it only if it was selected");
         }
         names.extend(self.window.iter().flat_map(|_| WINDOW_COLUMNS));
         match nearest(&last.value, names.iter().copied()) {
