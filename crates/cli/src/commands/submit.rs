@@ -1,14 +1,17 @@
 //! `squall submit` and `squall plan`: submit a topology, or preview a change.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
+use squall_pipeline::Guarantee;
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
 
+use super::pipeline::{self, Prepared, pair};
 use super::placement::{executor, named, place, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
 use super::views;
@@ -16,18 +19,24 @@ use crate::client::package::{Package, describe};
 use crate::client::submission::{Attach, Submission};
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Client, Session};
-use crate::error::CliError;
+use crate::error::{CliError, PipelineError};
 use crate::output::{Table, View, slot};
 
 /// The topology and options shared by `submit` and `plan submit`.
 #[derive(clap::Args)]
 pub struct TopologyArgs {
-    /// Topology binary, which must call `squall::main`
+    /// Topology file ending in .toml, or a binary that calls `squall::main`
     #[arg(required_unless_present = "description")]
     program: Option<PathBuf>,
     /// Read the topology description from this JSON file; without a binary, the topology is placed but cannot run
     #[arg(long, value_name = "FILE", conflicts_with = "args")]
     description: Option<PathBuf>,
+    /// Override a parameter of a topology file
+    #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
+    params: Vec<(String, String)>,
+    /// The squall binary that runs a topology file on the workers [default: this binary]
+    #[arg(long, value_name = "BINARY")]
+    runtime: Option<PathBuf>,
     /// Ship a file with the topology, under its own name or NAME; may be repeated
     #[arg(long, value_name = "[NAME=]FILE", value_parser = Attach::parse)]
     attach: Vec<Attach>,
@@ -99,13 +108,26 @@ enum PlanCommand {
     },
 }
 
-fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
-    parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
-}
-
 impl TopologyArgs {
-    fn submission(&self) -> Result<Submission, CliError> {
+    async fn prepare(&self, session: &mut Session) -> Result<Prepared, CliError> {
+        let wrong = |message| Err(PipelineError::WrongOption(message).into());
+        let mut prepared = match self.program.as_deref().filter(|path| pipeline::is_topology_file(path)) {
+            Some(_) if self.description.is_some() || !self.args.is_empty() => {
+                return wrong("--description and arguments after -- do not apply to a topology file");
+            }
+            Some(file) => pipeline::prepare(file, &self.params, self.runtime.as_deref(), session).await?,
+            None if self.runtime.is_some() || !self.params.is_empty() => {
+                return wrong("--param and --runtime apply only to a topology file");
+            }
+            None => Prepared::from(self.binary()?),
+        };
+        for Attach { name, path } in &self.attach {
+            prepared.submission.attach(name, path)?;
+        }
+        Ok(prepared)
+    }
+
+    fn binary(&self) -> Result<Submission, CliError> {
         let (description, package) = match (&self.program, &self.description) {
             (Some(program), Some(file)) => (read(file)?, Some(Package::of(program)?)),
             (Some(program), None) => {
@@ -119,11 +141,7 @@ impl TopologyArgs {
             (None, Some(file)) => (read(file)?, None),
             (None, None) => unreachable!("clap wants one of them"),
         };
-        let mut submission = Submission::new(description, package);
-        for Attach { name, path } in &self.attach {
-            submission.attach(name, path)?;
-        }
-        Ok(submission)
+        Ok(Submission::new(description, package))
     }
 
     fn header(&self, submission: &Submission) -> v1::SubmitHeader {
@@ -160,9 +178,10 @@ fn read(path: &PathBuf) -> Result<String, CliError> {
 
 /// Uploads a topology's files, then submits it.
 pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode, CliError> {
-    let submission = args.what.submission()?;
+    let prepared = args.what.prepare(session).await?;
+    let submission = &prepared.submission;
     submission.upload(session).await?;
-    let mut header = args.what.header(&submission);
+    let mut header = args.what.header(submission);
     // Not before: a request is known for two minutes, and an upload may take longer.
     header.mutation = Client::mutation()?;
     let call = |link| {
@@ -184,7 +203,8 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: submission.has_program(), answer })
 }
 
-struct Planned(v1::PlanResponse);
+/// A plan and, for a topology file, the guarantee of each sink.
+struct Planned(v1::PlanResponse, BTreeMap<String, Guarantee>);
 
 impl View for Planned {
     fn text(&self, _: bool) -> String {
@@ -201,6 +221,7 @@ impl View for Planned {
         table.text("nothing would move")
             + &states(&self.0.states)
             + &self.0.costs.iter().map(|cost| format!("cost   {cost}\n")).collect::<String>()
+            + &self.1.iter().map(|(sink, guarantee)| format!("sink   {sink}: {guarantee}\n")).collect::<String>()
             + &unplaced(&self.0.unplaced)
             + &views::concerns(&self.0.concerns)
     }
@@ -212,13 +233,17 @@ impl View for Planned {
                 "from": it.from.as_ref().map(place), "to": it.to.as_ref().map(place), "reason": it.reason,
             })
         };
-        json!({
+        let mut plan = json!({
             "revision": self.0.revision,
             "moves": self.0.moves.iter().map(moved).collect::<Vec<_>>(),
             "states": self.0.states.iter().map(state).collect::<Vec<_>>(), "costs": self.0.costs,
             "unplaced": self.0.unplaced.iter().map(executor).collect::<Vec<_>>(),
             "concerns": self.0.concerns.iter().map(views::concern).collect::<Vec<_>>(),
-        })
+        });
+        if !self.1.is_empty() {
+            plan["guarantees"] = json!(self.1);
+        }
+        plan
     }
 }
 
@@ -238,11 +263,13 @@ fn states(states: &[v1::StateMove]) -> String {
 /// Shows what would be done.
 pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     use v1::plan_request::What;
+    let mut guarantees = BTreeMap::new();
     let what = match &args.what {
         PlanCommand::Submit(what) => {
-            let submission = what.submission()?;
-            submission.check_cluster(session).await?;
-            What::Submit(what.header(&submission))
+            let prepared = what.prepare(session).await?;
+            prepared.submission.check_cluster(session).await?;
+            guarantees = prepared.guarantees;
+            What::Submit(what.header(&prepared.submission))
         }
         PlanCommand::Kill { name } => What::Kill(name.clone()),
         PlanCommand::Rebalance(args) => What::Rebalance(args.request(None)),
@@ -254,5 +281,5 @@ pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, Cl
         async move { TopologiesClient::new(link).plan(request).await }
     };
     let answer = session.client.ask(call).await?;
-    session.show(&Planned(answer))
+    session.show(&Planned(answer, guarantees))
 }

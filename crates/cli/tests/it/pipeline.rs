@@ -155,6 +155,18 @@ fn a_file_keeps_its_order_on_several_cores() {
 }
 
 #[test]
+fn a_closed_pipe_ends_the_run_quietly() {
+    let file = "name = 'endless'\n[spout.s]\ntype = 'generator'\nfields = { n = { type = 'sequence' } }\n\
+                [sink.out]\ntype = 'stdout'\ninput = 's'";
+    let folder = Folder::with(&[("t.toml", file)]);
+    let mut running =
+        Running(folder.command("run t.toml").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    BufReader::new(running.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let stderr = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
+    assert!(running.0.wait().unwrap().success() && !stderr.contains("pipe"), "{stderr}");
+}
+
+#[test]
 fn rejected_rows_fail_the_run_unless_they_are_written_or_skipped() {
     let folder =
         Folder::with(&[("copy.toml", COPY), ("in.jsonl", "{\"n\": 1}\n{\"n\": \"x\"}\n{\"n\": 0}\n{\"n\": 2}")]);
@@ -226,7 +238,7 @@ async fn a_file_is_submitted_updated_rebalanced_and_rolled_back() {
         };
         until("the row is written", Duration::from_secs(120), look).await;
     };
-    assert!(run("plan submit copy.toml --max-slots 1").1.contains("out: at least once"));
+    assert!(run("plan submit copy.toml --max-slots 1").0.contains("out: at least once"));
     run("submit copy.toml --max-slots 1 --wait");
     std::fs::remove_file(folder.0.path().join("names.csv")).unwrap();
     reaches(2, 30).await;
@@ -237,6 +249,6 @@ async fn a_file_is_submitted_updated_rebalanced_and_rolled_back() {
     reaches(3, 200).await;
     run("rollback copy@1 --wait");
     reaches(4, 15).await;
-    run("rebalance copy --parallelism numbers=2 --parallelism inverse=2 --wait");
+    run("rebalance copy --parallelism inverse=2 --wait");
     reaches(5, 12).await;
 }

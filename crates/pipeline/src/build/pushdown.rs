@@ -26,8 +26,8 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
         _ => None,
     });
     let Some(queries) = queries.collect::<Option<Vec<_>>>() else { return pushdown };
-    // A value of these types can be invalid, which rejects its record, so they are decoded even if nothing uses them.
-    let can_fail = |index: &usize| !matches!(schema.columns[*index].data_type, DataType::Text | DataType::Json);
+    // An invalid value rejects its record, so fields other than text are decoded even if nothing uses them.
+    let can_fail = |index: &usize| schema.columns[*index].data_type != DataType::Text;
     let validated: BTreeSet<usize> = (0..schema.columns.len()).filter(can_fail).collect();
     // A bolt's rejected stream shows the whole input row.
     if !readers.iter().any(|reader| is_read(&reader.id, "rejected")) {

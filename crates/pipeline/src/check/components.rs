@@ -10,7 +10,7 @@ use super::Checker;
 use super::graph::{Declared, Section, report_sql};
 use crate::codes;
 use crate::connectors::ConnectorType;
-use crate::document::{Item, Node};
+use crate::document::{Item, Node, write};
 use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
 use crate::model::{Component, Kind, Table};
 use crate::options::{keys_of, schema_of};
@@ -117,6 +117,7 @@ impl Checker<'_> {
         let connector = found.and_then(|found| (found.read)(&mut self.reader, node, &others));
         let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
         let mut schema = StreamSchema::new(checked.or_else(|| Self::declared_columns(node))?);
+        self.check_field_names(node);
         if let Some(event_time) = node.get("event_time") {
             let field = event_time.get("field")?;
             // Late rows are behind the watermark, so their stream has no event time.
@@ -125,6 +126,17 @@ impl Checker<'_> {
         }
         self.catalog.streams.insert(it.id().to_owned(), schema);
         Some((type_name?, Kind::Source { connector: connector?, keys: keys? }))
+    }
+
+    /// Applies the runtime's rule for field names here, where the names have places.
+    fn check_field_names(&mut self, node: &Node) {
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.');
+        for field in node.section("fields").iter().filter(|field| !field.key.chars().all(is_legal)) {
+            self.reader.problems.at(&field.span, format!("invalid field name `{}`", field.key)).help(format!(
+                "use ASCII letters, digits and _; to read this column, write name = {{ type = ..., path = {} }}",
+                write::string(&field.key)
+            ));
+        }
     }
 
     fn time_column(&mut self, field: &Node, columns: &[Column]) -> Option<usize> {

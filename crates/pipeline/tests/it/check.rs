@@ -82,6 +82,7 @@ fn invalid_options_are_refused() {
     assert_only(&file.replace("field = \"at\"", "field = \"n\""), "6:24 the event time `n` has type int");
     assert_only(&file.replace("\"1s\"", "\"1 sec\""), "6:42 invalid duration");
     assert_only(&file.replace("\"int\"", "\"itn\""), "`int`");
+    assert_only(&file.replace("k =", "'first name' ="), "5:12 invalid field name");
     assert_only(&file.replace("path =", "max_record_size = 'big'\npath ="), "4:19 ");
     assert_only(&file.replace("input =", "parallelism = 2\ninput ="), "runs as one task");
     assert_only(&with_query("SELECT n FROM s", "ttl = '1h'"), "`ttl` has no effect");

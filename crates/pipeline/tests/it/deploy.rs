@@ -31,8 +31,17 @@ fn a_slot_rebuilds_the_submitted_topology() {
     submitted.config.remove("squall.pipeline");
     assert_eq!(rebuilt.topology(), &submitted);
     let bolt = submitted.components.iter().find(|it| it.id.as_str() == "q").unwrap();
-    assert_eq!((submitted.components[0].parallelism, bolt.parallelism, bolt.tasks), (3, 3, 12));
+    assert_eq!((submitted.components[0].parallelism, bolt.parallelism, bolt.tasks), (1, 3, 12));
     assert!(rebuild(&submitted.config).is_none());
+}
+
+#[test]
+fn a_sink_without_a_key_keeps_each_senders_order() {
+    let text = with_query("SELECT n FROM s", "[sink.files]\ntype = 'file'\ninput = 'q'\npath = 'out/'");
+    let topology = topology(&deploy(&text.replace("in.jsonl", "in/*.jsonl"), &[], &[worker("a", "x")]).unwrap());
+    let shapes: Vec<_> =
+        topology.components.iter().skip(1).map(|it| (it.tasks, it.inputs[0].grouping.name())).collect();
+    assert_eq!(shapes, [(3, "local-or-shuffle"), (1, "global"), (3, "custom")]);
 }
 
 #[test]

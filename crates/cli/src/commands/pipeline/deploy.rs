@@ -1,9 +1,10 @@
 //! Turns a topology file into a submission.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::Path;
 
-use squall_pipeline::{Attachment, Outline, Worker};
+use squall_pipeline::{Attachment, Guarantee, Worker};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use tempfile::NamedTempFile;
@@ -14,12 +15,19 @@ use crate::client::package::Package;
 use crate::client::submission::Submission;
 use crate::error::CliError;
 
-/// A topology file that is ready to be submitted or planned.
+/// A topology that is ready to be submitted or planned.
 pub struct Prepared {
     pub submission: Submission,
-    pub outline: Outline,
+    /// The guarantee of each sink of a topology file.
+    pub guarantees: BTreeMap<String, Guarantee>,
     /// The files that hold secret attachments. Only their owner can read them, and they are deleted on drop.
-    pub secrets: Vec<NamedTempFile>,
+    _secrets: Vec<NamedTempFile>,
+}
+
+impl From<Submission> for Prepared {
+    fn from(submission: Submission) -> Self {
+        Self { submission, guarantees: BTreeMap::new(), _secrets: Vec::new() }
+    }
 }
 
 /// Returns `true` if `path` names a topology file rather than a binary.
@@ -58,7 +66,9 @@ pub async fn prepare(
             }
         }
     }
-    Ok(Prepared { submission, outline: pipeline.outline(), secrets })
+    let guarantees =
+        pipeline.outline().components.into_iter().filter_map(|it| Some((it.name, it.guarantee?))).collect();
+    Ok(Prepared { submission, guarantees, _secrets: secrets })
 }
 
 fn worker(it: &v1::Worker) -> Worker {

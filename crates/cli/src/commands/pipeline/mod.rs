@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
 
-pub use deploy::{is_topology_file, prepare};
+pub use deploy::{Prepared, is_topology_file, prepare};
 pub use run::{RunArgs, run};
 pub use test::test;
 

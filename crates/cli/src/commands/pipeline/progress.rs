@@ -5,7 +5,9 @@ use std::io::{self, IsTerminal as _, Write};
 use indicatif::{ProgressBar, ProgressStyle};
 use squall::metrics::Snapshot;
 use squall_pipeline::{Outline, Role};
+use tracing::{Level, Metadata};
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 use crate::client::Output;
 use crate::output::Grouped;
@@ -29,7 +31,10 @@ impl Progress {
         bar.set_style(style("{elapsed} {msg}"));
         let progress = Self { bar, bounded: outline.bounded };
         let writer = progress.clone();
-        let logs = tracing_subscriber::fmt().with_writer(move || writer.clone()).with_max_level(LevelFilter::WARN);
+        // The summary prints a fatal error, with its code.
+        let is_fatal = |event: &Metadata<'_>| *event.level() == Level::ERROR && event.target().ends_with("::reporter");
+        let writer = (move || writer.clone()).with_filter(move |event| !is_fatal(event));
+        let logs = tracing_subscriber::fmt().with_writer(writer).with_max_level(LevelFilter::WARN);
         let logs = logs.with_ansi(false).with_target(false).log_internal_errors(false);
         // No other subscriber is installed in this process.
         let _ = match output {
@@ -44,6 +49,10 @@ impl Progress {
     }
 
     pub fn update(&self, now: &squall::Progress<'_>) {
+        let count = |name| Grouped(counter(now.snapshot, name));
+        let stopping = if now.draining { "; stopping" } else { "" };
+        let (read, written, rejected) = (count("records"), count("written"), count("rejected"));
+        self.bar.set_message(format!("{read} read, {written} written, {rejected} rejected{stopping}"));
         let gauge = |name| now.snapshot.components.iter().filter_map(|it| it.user.gauges.get(name)).sum::<i64>();
         let (done, total) = (gauge("progress_done").unsigned_abs(), gauge("progress_total").unsigned_abs());
         if self.bounded && total > 0 {
@@ -53,10 +62,6 @@ impl Progress {
             self.bar.set_length(total);
             self.bar.set_position(done);
         }
-        let count = |name| Grouped(counter(now.snapshot, name));
-        let stopping = if now.draining { "; stopping" } else { "" };
-        let (read, written, rejected) = (count("records"), count("written"), count("rejected"));
-        self.bar.set_message(format!("{read} read, {written} written, {rejected} rejected{stopping}"));
     }
 
     pub fn finish(&self) {
