@@ -82,12 +82,16 @@ pub struct Field {
     /// The unit of a timestamp that is written as a number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<TimeUnit>,
+    /// With `true`, a record in which the field is absent or null is rejected. With `false`, there is no warning if no
+    /// record has the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub required: Option<bool>,
 }
 
 impl Field {
     /// Declares a field that is found by its name.
     pub fn new(kind: FieldType) -> Self {
-        Self { kind, path: Vec::new(), format: None, unit: None }
+        Self { kind, path: Vec::new(), format: None, unit: None, required: None }
     }
 
     /// Sets the alternative paths. The first that is present and not null wins.
@@ -108,6 +112,21 @@ impl Field {
     #[must_use]
     pub fn unit(mut self, unit: TimeUnit) -> Self {
         self.unit = Some(unit);
+        self
+    }
+
+    /// Rejects records in which the field is absent or null. Records that a pushed-down filter drops are not checked,
+    /// unless the filter reads the field.
+    #[must_use]
+    pub fn required(mut self) -> Self {
+        self.required = Some(true);
+        self
+    }
+
+    /// Turns off the warning that no record has the field.
+    #[must_use]
+    pub fn optional(mut self) -> Self {
+        self.required = Some(false);
         self
     }
 }

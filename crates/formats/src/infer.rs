@@ -16,6 +16,8 @@ use crate::{DecodeOptions, Field, FieldType, Fields, Format, ReadError, TimeUnit
 
 const MAX_RECORDS: usize = 1_000;
 const MAX_FIELDS: usize = 200;
+/// The number of characters of a path that its field name is made from.
+const MAX_NAME: usize = 64;
 /// Objects below this depth become one `json` field.
 const FLATTENED_DEPTH: usize = 3;
 
@@ -247,12 +249,12 @@ fn csv_columns(head: &[u8], end: bool, is_csv: bool, lines: usize, options: &mut
     names.iter().enumerate().filter(|(_, name)| is_unique(name)).map(column).collect()
 }
 
-/// Makes a lower-case name, not yet in `taken`, that SQL accepts without quotes.
+/// Makes a lower-case ASCII name, not yet in `taken`, that SQL accepts without quotes.
 fn identifier(path: &str, taken: &Fields) -> String {
     let (mut name, mut previous) = (String::new(), '_');
-    for c in path.chars() {
+    for c in path.chars().take(MAX_NAME) {
         let starts_word = !previous.is_alphanumeric() || (previous.is_lowercase() && c.is_uppercase());
-        if c.is_alphanumeric() {
+        if c.is_ascii_alphanumeric() {
             name.extend((starts_word && !name.is_empty()).then_some('_'));
             name.extend(c.to_lowercase());
         }

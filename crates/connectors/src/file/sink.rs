@@ -164,6 +164,7 @@ impl Sink for FileSink {
                 io::Error::other("a single file needs one task; set `tasks = 1`, or end `path` with `/`").into()
             );
         }
+        self.claims.stored = context.store().map(|store| (store, format!("file/{}", context.component())));
         self.task = Some((context.task_index() as u32, context.logger()));
         Ok(())
     }

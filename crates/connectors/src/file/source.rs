@@ -39,6 +39,29 @@ impl FileSourceOptions {
     pub fn new(path: impl Into<PathBuf>, decode: DecodeOptions) -> Self {
         Self { path: path.into(), follow: false, decode }
     }
+
+    /// Creates the source of one task, for code that wraps it.
+    ///
+    /// # Errors
+    /// Returns the first invalid option.
+    pub fn source(&self, pushdown: &Pushdown) -> Result<impl Source + use<>, OptionError> {
+        self.factory(pushdown).map(|make| make())
+    }
+
+    fn factory(&self, pushdown: &Pushdown) -> Result<impl Fn() -> FileSource + use<>, OptionError> {
+        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
+        let decoder = Decoder::new(&self.decode.for_path(&self.path), pushdown).map_err(option_error)?;
+        let (path, follow) = (self.path.to_string_lossy().into_owned(), self.follow);
+        Ok(move || FileSource {
+            path: path.clone(),
+            follow,
+            fields: columns.iter().map(|column| column.name.clone()).collect(),
+            decoder: decoder.clone(),
+            listing: Listing::default(),
+            assigned: Vec::new(),
+            running: None,
+        })
+    }
 }
 
 impl SourceConnector for FileSourceOptions {
@@ -80,18 +103,7 @@ impl SourceConnector for FileSourceOptions {
         settings: SourceSettings,
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
-        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let decoder = Decoder::new(&self.decode.for_path(&self.path), pushdown).map_err(option_error)?;
-        let (path, follow) = (self.path.to_string_lossy().into_owned(), self.follow);
-        Ok(topology.source(id, settings, move || FileSource {
-            path: path.clone(),
-            follow,
-            fields: columns.iter().map(|column| column.name.clone()).collect(),
-            decoder: decoder.clone(),
-            listing: Listing::default(),
-            assigned: Vec::new(),
-            running: None,
-        }))
+        Ok(topology.source(id, settings, self.factory(pushdown)?))
     }
 }
 

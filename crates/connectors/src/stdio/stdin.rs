@@ -1,5 +1,7 @@
 //! The standard input source.
 
+use std::fs::File;
+use std::path::PathBuf;
 use std::{io, thread};
 
 use schemars::JsonSchema;
@@ -21,12 +23,36 @@ pub struct StdinOptions {
     /// The format of the input.
     #[serde(flatten)]
     pub decode: DecodeOptions,
+    /// A named pipe to read in place of standard input. Only Rust code can set it.
+    #[serde(skip)]
+    pub pipe: Option<PathBuf>,
 }
 
 impl StdinOptions {
     /// Creates options.
     pub fn new(decode: DecodeOptions) -> Self {
-        Self { decode }
+        Self { decode, pipe: None }
+    }
+
+    /// Creates the source of one task, for code that wraps it.
+    ///
+    /// # Errors
+    /// Returns the first invalid option.
+    pub fn source(&self, pushdown: &Pushdown) -> Result<impl Source + use<>, OptionError> {
+        self.factory(pushdown).map(|make| make())
+    }
+
+    fn factory(&self, pushdown: &Pushdown) -> Result<impl Fn() -> Stdin + use<>, OptionError> {
+        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
+        let (decoder, pipe) = (Decoder::new(&self.decode, pushdown).map_err(option_error)?, self.pipe.clone());
+        Ok(move || Stdin {
+            fields: columns.iter().map(|column| column.name.clone()).collect(),
+            decoder: decoder.clone(),
+            pipe: pipe.clone(),
+            sender: None,
+            feed: None,
+            split: None,
+        })
     }
 }
 
@@ -56,21 +82,14 @@ impl SourceConnector for StdinOptions {
         settings: SourceSettings,
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
-        let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let decoder = Decoder::new(&self.decode, pushdown).map_err(option_error)?;
-        Ok(topology.source(id, settings, move || Stdin {
-            fields: columns.iter().map(|column| column.name.clone()).collect(),
-            decoder: decoder.clone(),
-            sender: None,
-            feed: None,
-            split: None,
-        }))
+        Ok(topology.source(id, settings, self.factory(pushdown)?))
     }
 }
 
 struct Stdin {
     fields: Vec<String>,
     decoder: Decoder,
+    pipe: Option<PathBuf>,
     sender: Option<Sender<()>>,
     feed: Option<Feed<()>>,
     split: Option<SplitHandle>,
@@ -97,8 +116,9 @@ impl Source for Stdin {
         let (Some(sender), Some(feed)) = (self.sender.take(), &mut self.feed) else {
             return Err(io::Error::other("cannot start a thread to read standard input").into());
         };
+        let pipe = self.pipe.clone();
         // A blocked read cannot be interrupted, so the thread is not joined. It stops after its next read.
-        thread::Builder::new().name("squall-stdin".to_owned()).spawn(move || read(split, &sender))?;
+        thread::Builder::new().name("squall-stdin".to_owned()).spawn(move || read(pipe, split, &sender))?;
         (feed.unfinished, self.split) = (1, Some(split));
         Ok(())
     }
@@ -117,8 +137,15 @@ impl Source for Stdin {
     }
 }
 
-fn read(split: SplitHandle, sender: &Sender<()>) {
-    let mut reader = Reader::new(io::stdin(), "stdin", &sender.decoder);
+fn read(pipe: Option<PathBuf>, split: SplitHandle, sender: &Sender<()>) {
+    let mut reader = match pipe.map(|path| (File::open(&path), path.display().to_string())) {
+        None => Reader::new(io::stdin(), "stdin", &sender.decoder),
+        Some((Ok(file), name)) => Reader::new(file, &name, &sender.decoder),
+        Some((Err(error), name)) => {
+            sender.send(Event::Fatal(format!("cannot read {name}: {error}")));
+            return;
+        }
+    };
     let last = loop {
         match reader.next(false) {
             Ok(Step::Chunk(chunk)) => {

@@ -49,11 +49,20 @@ pub(crate) struct Converter {
     pub zone: Option<TimeZone>,
     pub decimal: Option<char>,
     pub null_values: Vec<String>,
+    pub required: bool,
 }
 
 impl Converter {
     pub fn new(data_type: DataType) -> Self {
-        Self { data_type, format: None, unit: None, zone: None, decimal: None, null_values: Vec::new() }
+        Self {
+            data_type,
+            format: None,
+            unit: None,
+            zone: None,
+            decimal: None,
+            null_values: Vec::new(),
+            required: false,
+        }
     }
 
     /// Converts a CSV cell, a line, or the content of a JSON string.

@@ -54,7 +54,8 @@ pub(crate) fn with_format(text: &str, format: &str, zone: Option<&TimeZone>) -> 
 
 #[inline]
 fn micros(instant: jiff::Timestamp) -> Timestamp {
-    Timestamp::from_micros(instant.as_microsecond())
+    // jiff rounds towards the epoch. Rounding down keeps times before 1970 in their own second.
+    Timestamp::from_micros(instant.as_microsecond() - i64::from(instant.subsec_nanosecond() % 1_000 < 0))
 }
 
 #[inline]

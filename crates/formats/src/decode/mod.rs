@@ -141,11 +141,13 @@ impl Decoder {
         }
     }
 
-    /// Decodes a message without a payload, such as a Kafka tombstone. Every declared field is null.
+    /// Decodes a message without a payload, such as a Kafka tombstone. Every field is null, even a required one.
     pub fn null_message(&mut self, extra: &[Value], out: &mut impl Output) {
         self.set_extra(extra);
-        // The conversion cannot fail.
-        let _ = emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Null));
+        self.row[..self.plan.names.len()].fill(Value::Null);
+        if passes(&self.plan, &self.row, out) {
+            out.row(self.row.iter_mut().map(mem::take));
+        }
     }
 
     fn set_extra(&mut self, extra: &[Value]) {
@@ -223,13 +225,21 @@ impl Decoder {
                 names
             });
         }
-        emit(plan, &mut self.row, out, |field, converter| {
-            let mut values = plan.slots[field].iter().filter_map(|&slot| text.get(slots[slot].clone()));
-            match values.find(|json| !json.is_empty() && !json.starts_with('n')) {
-                Some(json) => converter.json(json, escapes),
-                None => Ok(Value::Null),
+        let find = |field: usize| {
+            let mut ranges = plan.slots[field].iter().map(|&slot| &slots[slot]);
+            ranges.find(|range| range.start < range.end && text.as_bytes()[range.start] != b'n')
+        };
+        let convert = |field: usize, converter: &Converter| match find(field).and_then(|range| text.get(range.clone()))
+        {
+            Some(json) => converter.json(json, escapes),
+            None => Ok(Value::Null),
+        };
+        for &field in &plan.skipped_text {
+            if find(field).is_some_and(|range| matches!(text.as_bytes()[range.start], b'{' | b'[')) {
+                convert(field, &plan.converters[field]).map_err(|reason| field_error(plan, field, &reason))?;
             }
-        })
+        }
+        emit(plan, &mut self.row, out, convert)
     }
 
     fn csv(&mut self, text: &str, file_header: Option<&Header>, out: &mut impl Output) -> Decoded {
@@ -263,18 +273,34 @@ fn emit(
     let fill = |row: &mut [Value], fields: &[usize]| {
         for &field in fields {
             match convert(field, &plan.converters[field]) {
+                Ok(Value::Null) if plan.converters[field].required => {
+                    return Err(field_error(plan, field, "a value is required, but it is missing or null"));
+                }
                 Ok(value) => row[field] = value,
-                Err(reason) => return Err(format!("field `{}`: {reason}", plan.names[field])),
+                Err(reason) => return Err(field_error(plan, field, &reason)),
             }
         }
         Ok(())
     };
     fill(row, &plan.early)?;
-    if plan.filter.as_ref().is_some_and(|filter| !filter(row)) {
-        out.skipped(plan.event_time.and_then(|column| row.get(column)?.as_timestamp()));
-        return Ok(());
+    if passes(plan, row, out) {
+        fill(row, &plan.late)?;
+        out.row(row.iter_mut().map(mem::take));
     }
-    fill(row, &plan.late)?;
-    out.row(row.iter_mut().map(mem::take));
     Ok(())
+}
+
+/// Runs the filter, and tells `out` if it drops the row.
+#[inline]
+fn passes(plan: &Plan, row: &[Value], out: &mut impl Output) -> bool {
+    let passes = plan.filter.as_ref().is_none_or(|filter| filter(row));
+    if !passes {
+        out.skipped(plan.event_time.and_then(|column| row.get(column)?.as_timestamp()));
+    }
+    passes
+}
+
+#[cold]
+fn field_error(plan: &Plan, field: usize, reason: &str) -> String {
+    format!("field `{}`: {reason}", plan.names[field])
 }

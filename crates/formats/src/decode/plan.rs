@@ -32,6 +32,8 @@ pub(crate) struct Plan {
     pub(super) early: Vec<usize>,
     /// The other used fields.
     pub(super) late: Vec<usize>,
+    /// The text fields that may not be converted. Their JSON type is checked anyway, because that is cheap.
+    pub(super) skipped_text: Vec<usize>,
     pub(super) filter: Option<Filter>,
     pub(super) event_time: Option<usize>,
 }
@@ -64,6 +66,7 @@ impl Plan {
             zone: zone.clone(),
             decimal: options.decimal_separator,
             null_values: options.null_values.clone(),
+            required: field.required == Some(true),
         };
         let alternatives =
             |(name, field): (&str, &Field)| if field.path.is_empty() { vec![name.into()] } else { field.path.clone() };
@@ -73,7 +76,13 @@ impl Plan {
         let is_early = |field: &usize| {
             pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
         };
-        let is_used = |field: &usize| is_early(field) || pushdown.used.as_ref().is_none_or(|it| it.contains(field));
+        let converters: Vec<Converter> = fields.iter().map(converter).collect();
+        let is_used = |field: &usize| {
+            is_early(field) || converters[*field].required || pushdown.used.as_ref().is_none_or(|it| it.contains(field))
+        };
+        let may_be_skipped = |field: &usize| !is_early(field) && (pushdown.filter.is_some() || !is_used(field));
+        let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
+        let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
         let (early, late) = (0..paths.len()).filter(is_used).partition(is_early);
         Ok(Self {
             format,
@@ -82,8 +91,9 @@ impl Plan {
             max_record_size: options.max_record_size.0 as usize,
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
-            presence: Presence::new(paths.len()),
-            converters: fields.iter().map(converter).collect(),
+            presence: Presence::new(fields.iter().map(|(_, field)| field.required.is_some())),
+            converters,
+            skipped_text,
             message_header: Header::new(delimiter.unwrap_or(b','), "", order.iter().map(String::as_str), &paths),
             paths,
             tree,

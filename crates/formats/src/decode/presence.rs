@@ -15,15 +15,16 @@ const MAX_NAMES: usize = 1_000;
 /// State shared by all clones of a decoder.
 #[derive(Debug)]
 pub(crate) struct Presence {
-    /// Whether each field was seen or already reported.
+    /// Whether each field was seen, is already reported or is exempt.
     settled: Vec<AtomicBool>,
     sampled: AtomicU64,
     names: Mutex<BTreeSet<String>>,
 }
 
 impl Presence {
-    pub fn new(fields: usize) -> Self {
-        let settled = (0..fields).map(|_| AtomicBool::new(false)).collect();
+    /// Takes, for each field, whether it is exempt from the warning.
+    pub fn new(exempt: impl Iterator<Item = bool>) -> Self {
+        let settled = exempt.map(AtomicBool::new).collect();
         Self { settled, sampled: AtomicU64::new(0), names: Mutex::default() }
     }
 

@@ -1,0 +1,6 @@
+//! Tests of the file and generator connectors in real local runs.
+
+mod generator;
+mod sink;
+mod source;
+mod support;

@@ -1,0 +1,222 @@
+//! Patterns, positions, rotation and truncation.
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::time::Duration;
+
+use serde_json::json;
+use squall::{EventTime, SourceSettings};
+use squall_test_servers::wait_for;
+
+use super::support::Scratch;
+
+fn numbers(range: std::ops::Range<u32>) -> String {
+    range.map(|n| format!("{n}\n")).collect()
+}
+
+#[test]
+fn a_pattern_is_read_in_name_order_whatever_the_compression() {
+    let (scratch, mut gzip) = (Scratch::new(), Vec::new());
+    let text = numbers(20_000..30_000);
+    flate2::read::GzEncoder::new(text.as_bytes(), flate2::Compression::fast()).read_to_end(&mut gzip).unwrap();
+    scratch.write("in/c.zst", zstd::encode_all(&b"no final newline"[..], 1).unwrap());
+    scratch.write("in/b/deep.gz", gzip);
+    scratch.write("in/a", numbers(0..20_000));
+    scratch.write("in/empty", "");
+    scratch.write("in/.unfinished", "hidden\n");
+    let expected = numbers(0..30_000) + "no final newline\n";
+    for _ in 0..2 {
+        scratch.copy("in/**/*", false).finish();
+        assert!(scratch.read("out") == expected);
+    }
+}
+
+#[test]
+fn a_folder_or_a_name_with_brackets_needs_no_escaping() {
+    for path in ["in[1]", "in[1]/a[2]"] {
+        let scratch = Scratch::new();
+        scratch.write("in[1]/a[2]", "x\n");
+        scratch.copy(path, false).finish();
+        assert_eq!(scratch.read("out"), "x\n");
+    }
+}
+
+#[test]
+fn a_bounded_read_fails_without_usable_input() {
+    let scratch = Scratch::new();
+    scratch.write("events.log", "x\n");
+    scratch.write("cut.gz", b"\x1F\x8B\x08\0");
+    for (path, expected) in [("*.txt", "no file matches"), ("event.log", "\"events.log\"?"), ("cut.gz", "cannot read")]
+    {
+        let fatal = scratch.copy(path, false).wait().fatal().unwrap();
+        assert!(fatal.contains(expected) && fatal.contains(path), "{fatal}");
+    }
+}
+
+#[test]
+fn rejected_records_keep_their_line_across_a_resume() {
+    let scratch = Scratch::new();
+    let run =
+        || scratch.files(json!({ "path": "in.csv", "fields": { "n": "int" } }), json!({ "path": "out" })).finish();
+    scratch.write("in.csv", "note;N\n\"a\nb\";1\n");
+    run();
+    scratch.append("in.csv", "c;two\nd;3\n");
+    run();
+    assert_eq!(scratch.read("out"), "{\"n\":1}\n{\"n\":3}\n");
+    let rejected: serde_json::Value = serde_json::from_str(&scratch.read("rejected")).unwrap();
+    assert_eq!(rejected["record"], "c;two");
+    assert_eq!(rejected["position"], format!("{}:4", scratch.path("in.csv").display()));
+}
+
+#[test]
+fn a_huge_line_is_reported_and_the_next_is_read() {
+    let scratch = Scratch::new();
+    scratch.write("in", format!("a\n{}\nb\n", "x".repeat(1 << 20)));
+    let source = json!({ "path": "in", "format": "text", "max_record_size": "4KiB" });
+    scratch.files(source, json!({ "path": "out", "format": "text" })).finish();
+    assert_eq!(scratch.read("out"), "a\nb\n");
+    let rejected = scratch.read("rejected");
+    assert!(rejected.contains("in:2") && rejected.contains("max_record_size") && rejected.len() < 2_000);
+}
+
+#[test]
+fn another_file_with_the_same_first_lines_is_read_in_full() {
+    let scratch = Scratch::new();
+    let head = numbers(0..1_000);
+    scratch.write("in", &head);
+    scratch.copy("in", false).finish();
+    scratch.write("new", format!("{head}more\n"));
+    scratch.rename("new", "in");
+    scratch.copy("in", false).finish();
+    assert_eq!(scratch.read("out"), format!("{head}{head}more\n"));
+}
+
+#[test]
+fn a_reused_inode_or_a_shorter_file_is_read_from_the_start() {
+    let scratch = Scratch::new();
+    let contents = ["old\n".to_owned(), numbers(0..2_000), numbers(0..1_000)];
+    for content in &contents {
+        // Writing in place keeps the inode.
+        scratch.write("in", content);
+        scratch.copy("in", false).finish();
+    }
+    assert_eq!(scratch.read("out"), contents.concat());
+}
+
+#[test]
+fn following_waits_for_the_end_of_a_line() {
+    let scratch = Scratch::new();
+    let run = scratch.copy("in/*", true);
+    scratch.write("in/a", "one\ntw");
+    scratch.expect("one\n");
+    // A file that appears later shows that the source has looked at the half line again.
+    scratch.write("in/b", "other\n");
+    scratch.expect("one\nother\n");
+    run.stop();
+    let run = scratch.copy("in/*", true);
+    scratch.append("in/a", "o\n");
+    scratch.expect("one\nother\ntwo\n");
+    run.stop();
+}
+
+#[test]
+fn a_renamed_or_deleted_file_is_drained_before_its_successor() {
+    for delete in [false, true] {
+        let scratch = Scratch::new();
+        scratch.write("in", "same\n");
+        let mut writer = File::options().append(true).open(scratch.path("in")).unwrap();
+        let run = scratch.copy("in", true);
+        scratch.expect("same\n");
+        if delete {
+            fs::remove_file(scratch.path("in")).unwrap()
+        } else {
+            scratch.rename("in", "in.1")
+        }
+        scratch.write("in", "");
+        writer.write_all(b"late\nunterminated").unwrap();
+        scratch.append("in", "same\nnew\n");
+        scratch.expect("same\nlate\nunterminated\nsame\nnew\n");
+        run.stop();
+    }
+}
+
+#[test]
+fn a_file_rotated_while_stopped_is_drained() {
+    let scratch = Scratch::new();
+    scratch.write("in", "a\n");
+    let run = scratch.copy("in", true);
+    scratch.expect("a\n");
+    run.stop();
+    scratch.append("in", "b\n");
+    scratch.rename("in", "in.1");
+    scratch.write("in", "c\n");
+    let run = scratch.copy("in", true);
+    scratch.expect("a\nb\nc\n");
+    run.stop();
+}
+
+#[test]
+fn a_pattern_that_matches_rotated_names_repeats_nothing() {
+    let scratch = Scratch::new();
+    scratch.write("in/log", "a\n");
+    let run = scratch.copy("in/log*", true);
+    scratch.expect("a\n");
+    scratch.rename("in/log", "in/log.1");
+    scratch.write("in/log", "b\n");
+    scratch.expect("a\nb\n");
+    scratch.append("in/log.1", "c\n");
+    scratch.expect("a\nb\nc\n");
+    run.stop();
+    scratch.rename("in/log.1", "in/log.2");
+    scratch.rename("in/log", "in/log.1");
+    scratch.write("in/log", "d\n");
+    let run = scratch.copy("in/log*", true);
+    scratch.expect("a\nb\nc\nd\n");
+    scratch.append("in/log.1", "e\n");
+    scratch.expect("a\nb\nc\nd\ne\n");
+    scratch.append("in/log.2", "f\n");
+    scratch.expect("a\nb\nc\nd\ne\nf\n");
+    run.stop();
+}
+
+#[test]
+fn a_followed_file_is_read_again_after_truncation() {
+    let scratch = Scratch::new();
+    scratch.write("in", "first\n");
+    let run = scratch.copy("in", true);
+    scratch.expect("first\n");
+    scratch.write("in", "x\n");
+    scratch.expect("first\nx\n");
+    scratch.write("in", "longer than before\n");
+    scratch.expect("first\nx\nlonger than before\n");
+    run.stop();
+}
+
+#[test]
+fn more_files_are_followed_than_are_kept_open() {
+    let scratch = Scratch::new();
+    (0..200).for_each(|n| scratch.write(&format!("in/{n}"), format!("{n}\n")));
+    let run = scratch.copy("in", true);
+    let lines =
+        |count| wait_for("all lines", || (scratch.read("out").lines().count() >= count).then_some(()).ok_or(""));
+    lines(200);
+    (0..200).for_each(|n| scratch.append(&format!("in/{n}"), &format!("{}\n", n + 200)));
+    lines(400);
+    run.stop();
+    let mut found: Vec<u32> = scratch.read("out").lines().map(|line| line.parse().unwrap()).collect();
+    found.sort_unstable();
+    assert!(found.into_iter().eq(0..400));
+}
+
+#[test]
+fn files_that_are_far_apart_in_event_time_are_all_read() {
+    let mut scratch = Scratch::new();
+    scratch.settings = SourceSettings::default().event_time(EventTime::new("at", Duration::ZERO));
+    for file in 0..3 {
+        let lines = (0..10_000).map(|n| format!("{{\"at\":{}}}\n", (2 - file) * 10_000_000 + n * 60));
+        scratch.write(&format!("in/{file}"), lines.collect::<String>());
+    }
+    let source = json!({ "path": "in/", "fields": { "at": { "type": "timestamp", "unit": "s" } } });
+    scratch.files(source, json!({ "path": "out" })).finish();
+    assert_eq!(scratch.read("out").lines().count(), 30_000);
+}

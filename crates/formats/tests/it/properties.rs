@@ -1,0 +1,74 @@
+//! Seeded property tests against independent parsers.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::json;
+use squall::{Timestamp, Value};
+use squall_formats::{EncodeOptions, Encoder, Format, parse_timestamp, write_json};
+
+use crate::support::{decoder, options, read_in_pieces, rows};
+
+fn row() -> impl Strategy<Value = Vec<Value>> {
+    let years = -62_000_000_000_000_000..250_000_000_000_000_000_i64;
+    (any::<i64>(), "[a\"\\\\,;{}\\[\r\n\t\0 é😀]{1,12}", prop::num::f64::ANY, years).prop_map(|(a, b, c, d)| {
+        vec![Value::Int(a), Value::Str(b.into()), Value::Float(c), Value::Timestamp(Timestamp::from_micros(d))]
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn rows_survive_encoding_and_decoding(written in vec(row(), 1..6), piece in 1..200_usize) {
+        for (format, name) in [(Format::Json, "json"), (Format::Csv, "csv")] {
+            let declared = json!({ "format": name, "fields": { "a": "int", "b": "text", "c": "float", "d": "timestamp" } });
+            let encoder = Encoder::new(&EncodeOptions::new(format), &options(declared.clone()).check().unwrap()).unwrap();
+            let mut bytes = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+            written.iter().for_each(|row| encoder.line(row, &mut bytes).unwrap());
+            let batch = read_in_pieces(&mut decoder(declared), &bytes, piece).unwrap();
+            prop_assert_eq!(batch.rows().collect::<Vec<_>>(), written.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn csv_records_match_the_csv_crate(body in "([ab\"]{0,3},[ab\",]{0,4}(\n|\r\n|\r)){0,6}", piece in 1..20_usize) {
+        let input = format!("x,y\n{body}z\"\"\",z\"\n");
+        let declared = json!({ "format": "csv", "fields": { "x": "text", "y": "text" } });
+        let batch = read_in_pieces(&mut decoder(declared), input.as_bytes(), piece).unwrap();
+        // The csv crate accepts a quote that is never closed.
+        prop_assume!(batch.rejected().iter().all(|it| !it.reason.contains("closing quote")));
+        let records = csv::ReaderBuilder::new().flexible(true).from_reader(input.as_bytes()).into_records();
+        let expected: Vec<Vec<String>> = records
+            .map(|record| record.unwrap().iter().map(str::to_owned).collect::<Vec<_>>())
+            .filter(|cells| cells.len() >= 2 && cells[2..].iter().all(|cell| cell.trim().is_empty()))
+            .filter(|cells| cells.iter().any(|cell| !cell.trim().is_empty()))
+            .map(|cells| cells[..2].to_vec())
+            .collect();
+        let cells = |row: &[Value]| row.iter().map(|it| it.as_str().unwrap_or("").to_owned()).collect::<Vec<_>>();
+        prop_assert_eq!(batch.rows().map(cells).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn damaged_json_gives_the_same_result_for_any_read_size(
+        start in "|\\[\\{\"a\":1\\}|\\{\n",
+        body in "(\\{\"a\":[0-9]\\}|[{}\\[\\],:\"\\\\ \n\r1é]){0,30}",
+        piece in 1..9_usize,
+    ) {
+        let input = format!("{start}{body}");
+        let declared = json!({ "fields": { "a": "json" }, "max_record_size": 20 });
+        let read = |piece| read_in_pieces(&mut decoder(declared.clone()), input.as_bytes(), piece).unwrap();
+        let (whole, pieces) = (read(usize::MAX), read(piece));
+        prop_assert_eq!(rows(&whole), rows(&pieces));
+        prop_assert_eq!(crate::support::positions(&whole), crate::support::positions(&pieces));
+    }
+
+    #[test]
+    fn timestamps_match_the_sdk(micros in -62_000_000_000_000_000..250_000_000_000_000_000_i64, digits in 0..7_u32) {
+        let time = Timestamp::from_micros(micros - micros.rem_euclid(10_i64.pow(digits)));
+        let mut text = Vec::new();
+        write_json(&Value::Timestamp(time), &mut text);
+        prop_assert_eq!(String::from_utf8(text).unwrap(), format!("\"{time}\""));
+        prop_assert_eq!(parse_timestamp(&time.to_string()), Ok(time));
+    }
+}
