@@ -55,6 +55,14 @@ fn rows_with_all_that_a_batch_can_have() {
 }
 
 #[test]
+fn idle_marks() {
+    let idle = |to| hex(&frame(&Batch { mark: Some(Mark::Idle(to)), ..Batch::default() }));
+    let zeros = "00".repeat(20);
+    assert_eq!(idle(None), format!("01090000{zeros}0000000000000000"));
+    assert_eq!(idle(Some(Timestamp::from_micros(5))), format!("01090400{zeros}0500000000000000"));
+}
+
+#[test]
 fn a_value_of_each_type() {
     let map = BTreeMap::from([(Str::new("k"), Value::Int(1))]);
     let long = "x".repeat(64);

@@ -38,6 +38,7 @@ fn mark() -> impl Strategy<Value = Option<Mark>> {
     prop_oneof![
         Just(None),
         any::<i64>().prop_map(|micros| Some(Mark::Watermark(Timestamp::from_micros(micros)))),
+        any::<Option<i64>>().prop_map(|micros| Some(Mark::Idle(micros.map(Timestamp::from_micros)))),
         any::<u64>().prop_map(|number| Some(Mark::Barrier(number))),
     ]
 }

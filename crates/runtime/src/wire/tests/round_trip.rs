@@ -18,7 +18,8 @@ proptest! {
     fn a_batch_comes_back_as_it_was(batch in batch()) {
         let (frames, refused) = frames(&batch);
         prop_assert_eq!((frames.len(), refused.len()), (1, 0));
-        prop_assert_eq!(kind(&frames[0]), Ok(Kind::Rows));
+        let is_idle = matches!(batch.mark, Some(squall_types::Mark::Idle(_)));
+        prop_assert_eq!(kind(&frames[0]), Ok(if is_idle { Kind::Idle } else { Kind::Rows }));
         let mut read = Batch::default();
         read_rows(&frames[0].clone().freeze(), &mut read).unwrap();
         prop_assert_eq!(shown(&read), shown(&batch));

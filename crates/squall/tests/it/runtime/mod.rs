@@ -10,6 +10,8 @@ mod groupings;
 mod lifecycle;
 mod marks;
 mod pressure;
+mod reject;
 mod spouts;
 mod state;
+mod timers;
 mod tokens;

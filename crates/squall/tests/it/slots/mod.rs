@@ -2,7 +2,9 @@
 
 #[allow(dead_code, reason = "shared with the tests of one slot; not all of it is used by both")]
 mod cluster;
+mod connectors;
 mod dialling;
+mod event_time;
 mod failover;
 mod flow;
 mod losses;
