@@ -149,7 +149,8 @@ impl Rolling {
     pub fn total(&self, now: Timestamp, spec: &WindowSpec) -> u64 {
         let last = spec.slot(now);
         let inside = spec.before(last)..last;
-        let slots = self.slots.iter().rev().skip_while(|(slot, _)| *slot > last);
+        let end = self.slots.partition_point(|(slot, _)| *slot <= last);
+        let slots = self.slots.range(..end).rev();
         slots.take_while(|(slot, _)| *slot > inside.start).fold(0, |sum, (_, n)| sum.saturating_add(*n))
     }
 
