@@ -151,8 +151,7 @@ impl SinkHead {
             let Some(oldest) = task.held.front() else { continue };
             is_slow |= now_ns - oldest.taken_ns >= interval_ns;
             let waited_ns = now_ns - oldest.taken_ns.max(task.committed_ns);
-            let is_explained = task.failed || task.link.progress().retrying;
-            if is_explained {
+            if task.failed || task.link.progress().retrying {
                 task.health.clear();
             } else if waited_ns >= nanos(task.limits.max_age).saturating_add(OVERDUE_NS) {
                 task.health

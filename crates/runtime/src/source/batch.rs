@@ -14,7 +14,7 @@ pub struct RecordBatch {
     values: Vec<Value>,
     heap_bytes: usize,
     /// The records that are not rows, in order.
-    pub(super) gaps: Vec<Gap>,
+    gaps: Vec<Gap>,
     rejected: Vec<RejectedRecord>,
 }
 
@@ -109,6 +109,14 @@ impl RecordBatch {
     /// Returns the rejected records.
     pub fn rejected(&self) -> &[RejectedRecord] {
         &self.rejected
+    }
+
+    /// Takes the gaps and frees unused capacity, because the rows stay in memory until they are acked.
+    pub(super) fn compact(&mut self) -> Vec<Gap> {
+        if self.values.len() < self.values.capacity() / 2 {
+            self.values.shrink_to_fit();
+        }
+        std::mem::take(&mut self.gaps)
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 //!
 //! The cost of an update is linear in the number of splits, so the task updates periodically rather than per batch.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use squall_types::Timestamp;
@@ -11,8 +12,11 @@ use super::{EventTime, nanos};
 /// One update adds at most this much to a split's quiet time. Longer gaps come from back-pressure or a pause, and say
 /// nothing about the split.
 const MAX_QUIET_STEP_NS: u64 = 250_000_000;
-/// A split is paused when it is ahead of the slowest by this much, or by `max_delay` if that is longer.
+/// A split is ahead if it leads the slowest by this much event time, or by `max_delay` if that is longer.
 const MAX_DRIFT: Duration = Duration::from_secs(60);
+/// A split is paused if the slowest takes this long to catch up with it. Old data can span hours between two updates,
+/// so without this allowance, splits that advance together would take turns.
+const MAX_LEAD_NS: u64 = 500_000_000;
 /// A split that has delivered nothing for this long no longer causes others to pause.
 const STALE_NS: u64 = 2_000_000_000;
 
@@ -35,6 +39,8 @@ struct SplitTime {
     quiet_ns: u64,
     /// Whether there was news since the last update.
     touched: bool,
+    /// An earlier value of `high` that the slowest split must reach, and the time at which it was taken.
+    lead: (Timestamp, u64),
     paused: bool,
 }
 
@@ -61,7 +67,8 @@ impl Tracker {
 
     /// Adds the next split, with the highest event time of an earlier run.
     pub fn add(&mut self, high: Timestamp) {
-        self.splits.push(SplitTime { high, status: Status::Behind, quiet_ns: 0, touched: true, paused: false });
+        let lead = (Timestamp::MIN, 0);
+        self.splits.push(SplitTime { high, status: Status::Behind, quiet_ns: 0, touched: true, lead, paused: false });
         self.idle = false;
     }
 
@@ -95,13 +102,8 @@ impl Tracker {
         self.finished == self.splits.len()
     }
 
-    pub fn has_paused(&self) -> bool {
-        self.splits.iter().any(|split| split.paused)
-    }
-
-    /// Recomputes the watermark, and calls `pause` for each split that must be paused or resumed. `polled` tells
-    /// whether the source had the chance to deliver records since the last update.
-    pub fn update(&mut self, now_ns: u64, polled: bool, pause: impl FnMut(usize, bool)) {
+    /// Recomputes the watermark. `polled` tells whether the source could deliver records since the last update.
+    pub fn update(&mut self, now_ns: u64, polled: bool) {
         let Some(EventTime { max_delay, idle_after, advance_when_idle, .. }) = self.settings else { return };
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));
         let elapsed_ns = if polled { elapsed_ns } else { 0 };
@@ -121,25 +123,47 @@ impl Tracker {
         self.watermark = self.watermark.max(lowest.unwrap_or(highest) - max_delay);
         let was_quiet = std::mem::replace(&mut self.all_quiet, all_quiet);
         if advance_when_idle && all_quiet && was_quiet && self.watermark > Timestamp::MIN {
-            self.watermark = self.watermark + Duration::from_nanos(elapsed_ns);
+            self.watermark += Duration::from_nanos(elapsed_ns);
         }
-        self.align(max_delay.max(MAX_DRIFT), pause);
     }
 
-    /// Pauses the splits that are more than `drift` ahead of the slowest one that is delivering records.
-    fn align(&mut self, drift: Duration, mut pause: impl FnMut(usize, bool)) {
+    /// Returns the event time of the slowest split that is delivering records.
+    pub fn slowest(&self) -> Option<Timestamp> {
         let is_delivering = |split: &&SplitTime| {
             split.status == Status::Reading && split.high > Timestamp::MIN && split.quiet_ns < STALE_NS
         };
-        let limit = self.splits.iter().filter(is_delivering).map(|split| split.high + drift).min();
+        self.splits.iter().filter(is_delivering).map(|split| split.high).min()
+    }
+
+    /// Calls `pause` for each split that must be paused or resumed. `slowest` is the minimum of
+    /// [`slowest`](Self::slowest) over the slot's tasks.
+    pub fn align(&mut self, slowest: Option<Timestamp>, mut pause: impl FnMut(usize, bool)) {
+        let Some(EventTime { max_delay, .. }) = self.settings else { return };
+        let limit = slowest.map_or(Timestamp::MAX, |slowest| slowest + max_delay.max(MAX_DRIFT));
         for (index, split) in self.splits.iter_mut().enumerate() {
-            let paused = split.status == Status::Reading && limit.is_some_and(|limit| split.high > limit);
+            if split.status != Status::Reading || split.lead.0 <= limit {
+                split.lead = (split.high, self.updated_ns);
+            }
+            let paused = self.updated_ns - split.lead.1 >= MAX_LEAD_NS;
             // A paused split is silent, but it is not stale.
             split.touched |= paused;
             if std::mem::replace(&mut split.paused, paused) != paused {
                 pause(index, paused);
             }
         }
+    }
+}
+
+/// The slowest split of each task in a slot.
+#[derive(Debug, Default)]
+pub(super) struct Alignment(BTreeMap<usize, (Timestamp, u64)>);
+
+impl Alignment {
+    /// Records a task's slowest split, and returns the slowest of all tasks that have reported recently.
+    pub fn report(&mut self, task: usize, slowest: Option<Timestamp>, now_ns: u64) -> Option<Timestamp> {
+        self.0.retain(|other, (_, at_ns)| *other != task && now_ns.saturating_sub(*at_ns) < STALE_NS);
+        self.0.extend(slowest.map(|slowest| (task, (slowest, now_ns))));
+        self.0.values().map(|(slowest, _)| *slowest).min()
     }
 }
 
@@ -164,7 +188,8 @@ mod tests {
     fn run(tracker: &mut Tracker, steps: u64) -> Vec<(usize, bool)> {
         let mut calls = Vec::new();
         for _ in 0..steps {
-            tracker.update(tracker.updated_ns + STEP_NS, true, |split, paused| calls.push((split, paused)));
+            tracker.update(tracker.updated_ns + STEP_NS, true);
+            tracker.align(tracker.slowest(), |split, paused| calls.push((split, paused)));
         }
         calls
     }
@@ -186,8 +211,8 @@ mod tests {
         let mut tracker = tracker(1);
         tracker.set_status(0, Status::CaughtUp);
         run(&mut tracker, 1);
-        tracker.update(3_600 * 10 * STEP_NS, true, |_, _| {});
-        (1..100).for_each(|_| tracker.update(tracker.updated_ns + STEP_NS, false, |_, _| {}));
+        tracker.update(3_600 * 10 * STEP_NS, true);
+        (1..100).for_each(|_| tracker.update(tracker.updated_ns + STEP_NS, false));
         assert!(!tracker.idle);
     }
 
@@ -212,9 +237,19 @@ mod tests {
         let mut tracker = tracker(3);
         tracker.read(0, at(0));
         tracker.read(1, at(1_000));
-        assert_eq!(run(&mut tracker, 2), [(1, true)]);
+        assert_eq!(run(&mut tracker, 6), [(1, true)]);
         tracker.read(0, at(2_000));
-        assert_eq!(run(&mut tracker, 1), [(0, true), (1, false)]);
+        assert_eq!(run(&mut tracker, 6), [(1, false), (0, true)]);
         assert_eq!(run(&mut tracker, 25), [(0, false)]);
+    }
+
+    #[test]
+    fn splits_that_advance_together_are_not_paused() {
+        let mut tracker = tracker(2);
+        for hour in 1..100 {
+            tracker.read(0, at(hour * 3_600));
+            tracker.read(1, at((hour + 2) * 3_600));
+            assert_eq!(run(&mut tracker, 1), []);
+        }
     }
 }

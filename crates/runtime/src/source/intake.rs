@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use squall_types::{ComponentId, Timestamp, Value};
 
+use super::batch::Gap;
 use super::window::Run;
 use super::{LATE, RecordBatch, SourceSettings};
 use crate::api::reject::{FIELDS, Rejecter, escape_record, row_json};
@@ -17,18 +18,24 @@ const LOGGED: u64 = 5;
 /// A batch and the number of its records that have been sorted.
 pub(super) struct Cursor {
     batch: Arc<RecordBatch>,
+    gaps: Vec<Gap>,
     row: usize,
     gap: usize,
     rejected: usize,
 }
 
 impl Cursor {
-    pub fn new(batch: RecordBatch) -> Self {
-        Self { batch: Arc::new(batch), row: 0, gap: 0, rejected: 0 }
+    pub fn new(mut batch: RecordBatch) -> Self {
+        Self { gaps: batch.compact(), batch: Arc::new(batch), row: 0, gap: 0, rejected: 0 }
+    }
+
+    /// Returns the memory that the batch needs until it is acked.
+    pub fn bytes(&self) -> usize {
+        self.batch.bytes()
     }
 
     pub fn remaining(&self) -> usize {
-        self.batch.records() - self.row - self.gap
+        self.batch.len() + self.gaps.len() - self.row - self.gap
     }
 
     /// Returns a run without rows.
@@ -111,7 +118,7 @@ impl Intake {
         let latest = self.event_time.map_or(Timestamp::MIN, |(.., max_future)| times.now + max_future);
         let (mut left, mut ok) = (remaining.min(max_records), true);
         while left > 0 && ok {
-            let gap = batch.gaps.get(cursor.gap);
+            let gap = cursor.gaps.get(cursor.gap).copied();
             if let Some(gap) = gap.filter(|gap| gap.row as usize == cursor.row) {
                 if gap.rejected {
                     let bad = &batch.rejected()[cursor.rejected];

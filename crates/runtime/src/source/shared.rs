@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use squall_types::ComponentId;
 use tokio::sync::watch;
 
+use super::event_time::Alignment;
 use super::positions::Positions;
 use super::rate::RateLimiter;
 use crate::store::{MemoryStore, Store};
@@ -21,9 +22,14 @@ pub(crate) struct Shared {
     /// Becomes `true` when any component of the slot reports a fatal error.
     pub(super) slot_failed: watch::Receiver<bool>,
     limiter: Mutex<RateLimiter>,
+    alignment: Mutex<Alignment>,
 }
 
 impl Shared {
+    pub(super) fn alignment(&self) -> MutexGuard<'_, Alignment> {
+        self.alignment.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn limiter(&self) -> MutexGuard<'_, RateLimiter> {
         self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,6 +64,7 @@ impl SourceRegistry {
             unacked_bytes: AtomicUsize::new(0),
             slot_failed: self.slot_failed.clone(),
             limiter: Mutex::default(),
+            alignment: Mutex::default(),
         };
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
         sources.entry(component.clone()).or_insert_with(|| Arc::new(create())).clone()

@@ -226,7 +226,7 @@ impl<S: Source> Task<S> {
         // This call may have consumed a wakeup from the source without polling it.
         wake_ns = wake_ns.min(polled_ns.unwrap_or(if self.may_poll() { now_ns } else { u64::MAX }));
         let done = if self.draining { self.is_drained() } else { self.is_finished() };
-        if now_ns >= self.update_ns || done || wake_ns > now_ns && self.tracker.has_paused() {
+        if now_ns >= self.update_ns || done {
             wake_ns = wake_ns.min(self.update(now_ns));
         }
         if now_ns >= self.mark_ns || done {
@@ -393,8 +393,9 @@ impl<S: Source> Task<S> {
                 self.halt(&format!("the source produced rows of {width} values, but it has {fields} fields"));
             }
             SourceEvent::Batch(position, batch) => {
-                let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: batch.bytes() + BATCH_OVERHEAD };
-                self.current = Some((Cursor::new(batch), end));
+                let cursor = Cursor::new(batch);
+                let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: cursor.bytes() + BATCH_OVERHEAD };
+                self.current = Some((cursor, end));
             }
             SourceEvent::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
             SourceEvent::Behind => self.tracker.set_status(split.0, Status::Behind),
@@ -416,7 +417,9 @@ impl<S: Source> Task<S> {
             let queued = self.reports.events.iter().filter(|(_, event)| matches!(event, SourceEvent::Batch(..)));
             let current = self.current.iter().map(|(_, end)| end.split);
             queued.map(|(split, _)| *split).chain(current).for_each(|split| self.tracker.touch(split.0));
-            self.tracker.update(now_ns, std::mem::take(&mut self.polled), |split, paused| {
+            self.tracker.update(now_ns, std::mem::take(&mut self.polled));
+            let slowest = self.shared.alignment().report(self.index, self.tracker.slowest(), now_ns);
+            self.tracker.align(slowest, |split, paused| {
                 self.source.pause(SplitHandle(split), paused);
                 wake_ns = if paused { wake_ns } else { now_ns };
             });

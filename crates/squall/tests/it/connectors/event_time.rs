@@ -55,11 +55,13 @@ fn a_row_is_late_only_behind_its_own_split() {
 
 #[test]
 fn a_split_far_ahead_is_paused_and_the_final_watermark_comes_last() {
-    let topic = Topic::bounded([0..50_000, 30_000..60_000]);
-    let (topology, marks) = watching(&topic, event_time(), 1);
-    let done = complete_topology(topology, CompleteOptions::new()).unwrap();
-    assert_books(done.delivery_stats(), 80_000, 0);
-    assert!(topic.state().pauses > 0 && marks.len() > 2 && last(&marks) == Timestamp::MAX);
+    for tasks in [1, 2] {
+        let topic = Topic::bounded([0..100_000, 100_000..200_000]);
+        let (topology, marks) = watching(&topic, event_time(), tasks);
+        let done = complete_topology(topology, CompleteOptions::new()).unwrap();
+        assert_books(done.delivery_stats(), 200_000, 0);
+        assert_eq!((topic.state().pauses, last(&marks)), (1, Timestamp::MAX));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -29,9 +29,9 @@ impl Pipeline {
         topology.source("in", SourceSettings::default(), self.topic.source()).tasks(source_tasks);
         let pass = each(&Arc::new(()), ONE, move |_, event, out| {
             if anchored {
-                out.emit((event.n(),))
+                out.emit((event.n(),));
             } else {
-                out.emit_unanchored(StreamHandle::DEFAULT, (event.n(),))
+                out.emit_unanchored(StreamHandle::DEFAULT, (event.n(),));
             }
             Ok(())
         });
