@@ -1,0 +1,45 @@
+//! Component health and stalled event time, as `status`, `why` and `top` show them.
+
+use squall_tests::whole::{SOON, Whole};
+use squall_tests::{program, until};
+
+/// Waits until the JSON output of a command contains all of `parts`.
+async fn shows(cluster: &Whole, command: &[&str], parts: &[&str]) {
+    let look = || async {
+        let text = cluster.json(command)?.to_string();
+        if parts.iter().all(|part| text.contains(part)) { Ok(()) } else { Err(text) }
+    };
+    until(&format!("{command:?} shows {parts:?}"), SOON, look).await;
+}
+
+#[tokio::test]
+async fn status_names_a_stalled_task_and_a_failing_component_and_turns_green_again() {
+    let cluster = Whole::start(1, 1);
+    let mood = cluster.folder().join("mood");
+    let (program, setting) = (program("moody").display().to_string(), format!("mood={}", mood.display()));
+    cluster.json(&["submit", &program, "--set", &setting]).unwrap();
+    for (text, color, cause) in [
+        (None, "amber", "the watermark of store is held by task 2 of spout clock"),
+        (Some("problem"), "amber", "has a problem: connection refused"),
+        (Some("fatal"), "red", "failed: wrong password"),
+    ] {
+        text.into_iter().for_each(|text| std::fs::write(&mood, text).unwrap());
+        shows(&cluster, &["status"], &[&format!(r#""health":"{color}""#), cause]).await;
+        shows(&cluster, &["why", "moody"], &[&format!("{color}: "), cause]).await;
+    }
+    shows(&cluster, &["topologies"], &[r#""health":"red""#]).await;
+    std::fs::write(&mood, "fine").unwrap();
+    shows(&cluster, &["status"], &[r#""health":"green""#]).await;
+    shows(&cluster, &["why", "moody"], &["held by task 1 of spout clock"]).await;
+    let look = || async {
+        let top = cluster.json(&["top", "moody", "--once"])?;
+        let [clock, store] = [0, 1].map(|index| &top["topologies"][0]["components"][index]);
+        let has_time = clock["watermark"].is_string() && store["watermark"].is_string();
+        if has_time && clock["lag"] == 42 && store["rejected"].as_u64() > Some(0) {
+            Ok(())
+        } else {
+            Err(top.to_string())
+        }
+    };
+    until("top shows the lag, the watermarks and the rejected rows", SOON, look).await;
+}
