@@ -499,6 +499,7 @@ fn counted(worker: u32, seconds: u64) -> v1::SlotStats {
         process: spread,
         inputs: vec![v1::InputStats { from: "sentences".to_owned(), stream: "default".to_owned(), taken: rows }],
         counters: [("skipped".to_owned(), 7)].into(),
+        event_time: Some(v1::EventTime { watermark: Some(60_000_000 * i64::from(worker)), idle: false }),
         ..v1::ComponentStats::default()
     };
     let slot = Some(v1::Slot { worker: format!("node-{worker}"), number: 0 });
