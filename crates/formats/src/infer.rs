@@ -6,7 +6,7 @@ use std::path::Path;
 use jiter::Jiter;
 
 use crate::convert::{number, time};
-use crate::decode::csv::{Splitter, fold};
+use crate::decode::csv::{Splitter, fold, is_padded};
 use crate::decode::json;
 use crate::error::quote;
 use crate::read::input::Input;
@@ -215,7 +215,10 @@ fn json_columns(head: &[u8], end: bool) -> Vec<Observed> {
 fn csv_columns(head: &[u8], end: bool, is_csv: bool, lines: usize, options: &mut DecodeOptions) -> Vec<Observed> {
     let table = |delimiter: u8| {
         let mut splitter = Splitter::new(delimiter);
-        let split = |record: &str| splitter.split(record).iter().map(|cell| cell.trim().to_owned()).collect();
+        let split = |record: &str| {
+            splitter.padded = is_padded(record, delimiter);
+            splitter.split(record).iter().map(|cell| cell.trim().to_owned()).collect()
+        };
         let mut rows: Vec<Vec<String>> = records(head, Framing::Csv(delimiter), end).into_iter().map(split).collect();
         let widths: Vec<usize> = rows.iter().map(Vec::len).collect();
         let width =

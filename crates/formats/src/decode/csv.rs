@@ -7,6 +7,8 @@ use csv_core::{ReadFieldResult, ReaderBuilder};
 /// Splits records into cells, reusing its buffers.
 pub(crate) struct Splitter {
     pub delimiter: u8,
+    /// Whether a space after a delimiter belongs to the delimiter.
+    pub padded: bool,
     parser: Option<Box<csv_core::Reader>>,
     unquoted: Vec<u8>,
     ranges: Vec<Range<usize>>,
@@ -42,7 +44,7 @@ const MAX_CELLS: usize = 65_536;
 
 impl Splitter {
     pub fn new(delimiter: u8) -> Self {
-        Self { delimiter, parser: None, unquoted: Vec::new(), ranges: Vec::new() }
+        Self { delimiter, padded: false, parser: None, unquoted: Vec::new(), ranges: Vec::new() }
     }
 
     /// Splits one record, which has no line ending.
@@ -52,7 +54,7 @@ impl Splitter {
         if memchr::memchr(b'"', record.as_bytes()).is_none() {
             for end in memchr::memchr_iter(self.delimiter, record.as_bytes()).take(MAX_CELLS) {
                 self.ranges.push(start..end);
-                start = end + 1;
+                start = end + 1 + usize::from(self.padded && record.as_bytes().get(end + 1) == Some(&b' '));
             }
             self.ranges.push(start..record.len());
             return Cells { text: record, ranges: &self.ranges };
@@ -70,7 +72,10 @@ impl Splitter {
             (input, end) = (&input[read..], end + written);
             match result {
                 ReadFieldResult::InputEmpty => {}
-                ReadFieldResult::Field { .. } => self.ranges.push(std::mem::replace(&mut start, end)..end),
+                ReadFieldResult::Field { .. } => {
+                    self.ranges.push(std::mem::replace(&mut start, end)..end);
+                    input = input.strip_prefix(b" ").filter(|_| self.padded).unwrap_or(input);
+                }
                 ReadFieldResult::End | ReadFieldResult::OutputFull => break,
             }
         }
@@ -85,6 +90,8 @@ pub(crate) struct Header {
     pub delimiter: u8,
     /// The header line, so that repeats of it can be skipped. Empty if the names come from the options.
     pub line: String,
+    /// Whether the header has a space after every delimiter, as in `id, name`.
+    pub padded: bool,
     pub names: Vec<String>,
     /// The number of columns, without unnamed ones at the end.
     pub width: usize,
@@ -113,7 +120,7 @@ impl Header {
         };
         let columns = fields.iter().map(|alternatives| alternatives.iter().filter_map(&mut find).collect()).collect();
         let width = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
-        Self { delimiter, line: line.to_owned(), names, width, columns, repeated }
+        Self { delimiter, line: line.to_owned(), padded: is_padded(line, delimiter), names, width, columns, repeated }
     }
 
     /// Returns the number of fields that have a column.
@@ -126,12 +133,17 @@ impl Header {
         let is_extra = |at| !cells.get(at).trim().is_empty();
         if cells.len() < self.width || (self.names.len()..cells.len()).any(is_extra) {
             let (found, expected, delimiter) = (cells.len(), self.width, char::from(self.delimiter));
-            return Err(format!(
-                "expected {expected} columns, found {found}; quote values that contain {delimiter:?}, or set `delimiter`"
-            ));
+            let help = format!("quote values that contain {delimiter:?}, or set `delimiter`");
+            return Err(format!("expected {expected} columns, found {found}; {help}"));
         }
         Ok(())
     }
+}
+
+/// Returns `true` if `line` has delimiters, and a space after each.
+pub(crate) fn is_padded(line: &str, delimiter: u8) -> bool {
+    let mut after = line.split(char::from(delimiter)).skip(1).peekable();
+    delimiter != b' ' && after.peek().is_some() && after.all(|cell| cell.starts_with(' '))
 }
 
 /// Normalizes a column name, so that `Created At` matches `created_at`.

@@ -7,6 +7,7 @@ pub(crate) mod csv;
 pub(crate) mod json;
 pub(crate) mod plan;
 mod presence;
+mod shape;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,6 +18,7 @@ use squall::{RecordBatch, Timestamp, Value};
 
 use self::csv::{Header, Splitter};
 use self::plan::Plan;
+use self::shape::Shape;
 use crate::convert::Converter;
 use crate::{Chunk, DecodeOptions, Format, FormatError};
 
@@ -78,6 +80,7 @@ pub struct Decoder {
     pub(crate) plan: Arc<Plan>,
     row: Vec<Value>,
     slots: Vec<Range<usize>>,
+    shape: Shape,
     splitter: Splitter,
     all_fields_seen: bool,
 }
@@ -109,7 +112,14 @@ impl Decoder {
 
     fn with_plan(plan: Arc<Plan>) -> Self {
         let (row, slots) = (vec![Value::Null; plan.names.len()], vec![0..0; plan.slot_count]);
-        Self { splitter: Splitter::new(plan.message_header.delimiter), plan, row, slots, all_fields_seen: false }
+        Self {
+            splitter: Splitter::new(plan.message_header.delimiter),
+            plan,
+            row,
+            slots,
+            shape: Shape::default(),
+            all_fields_seen: false,
+        }
     }
 
     /// Returns the number of declared fields.
@@ -130,9 +140,9 @@ impl Decoder {
         } else {
             match self.plan.encoding.unwrap_or(encoding_rs::UTF_8).decode(bytes) {
                 (text, _, false) if self.plan.format == Format::Csv => {
-                    self.record(text.trim_end_matches(['\r', '\n']), None, true, out)
+                    self.record(text.trim_end_matches(['\r', '\n']), None, out)
                 }
-                (text, _, false) => self.record(&text, None, true, out),
+                (text, _, false) => self.record(&text, None, out),
                 (_, _, true) => Err(self.bad_encoding()),
             }
         };
@@ -161,7 +171,7 @@ impl Decoder {
         let data = chunk.data();
         // One pass over the chunk is much faster than one for each record.
         let text = if self.plan.format == Format::Bytes { None } else { str::from_utf8(data).ok() };
-        let escapes = memchr::memchr(b'\\', data).is_some();
+
         for (index, record) in chunk.records.iter().enumerate() {
             let mut bytes = &data[record.range.clone()];
             let dropped = chunk.oversized.as_deref().filter(|_| index == 0);
@@ -177,7 +187,7 @@ impl Decoder {
                 // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.
                 match line.map(|line| line.strip_prefix('\u{feff}').unwrap_or(line)) {
                     Some(line) if line.trim_ascii_start().is_empty() || line == "\u{1a}" => Ok(()),
-                    Some(line) => self.record(line, chunk.header.as_deref(), escapes, out),
+                    Some(line) => self.record(line, chunk.header.as_deref(), out),
                     None => Err(self.bad_encoding()),
                 }
             };
@@ -201,18 +211,24 @@ impl Decoder {
     }
 
     #[inline]
-    fn record(&mut self, text: &str, header: Option<&Header>, escapes: bool, out: &mut impl Output) -> Decoded {
+    fn record(&mut self, text: &str, header: Option<&Header>, out: &mut impl Output) -> Decoded {
         match self.plan.format {
-            Format::Json => self.json(text, escapes, out),
+            Format::Json => self.json(text, out),
             Format::Csv => self.csv(text, header, out),
             Format::Text | Format::Bytes => emit(&self.plan, &mut self.row, out, |_, converter| converter.text(text)),
         }
     }
 
     #[inline]
-    fn json(&mut self, text: &str, escapes: bool, out: &mut impl Output) -> Decoded {
+    fn json(&mut self, text: &str, out: &mut impl Output) -> Decoded {
         let plan = &*self.plan;
-        plan.tree.scan(text, &mut self.slots)?;
+        let is_simple = shape::is_simple(text);
+        if !(is_simple && self.shape.matches(text.as_bytes(), &mut self.slots)) {
+            plan.tree.scan(text, &mut self.slots)?;
+            if is_simple {
+                self.shape.learn(text.as_bytes(), &self.slots);
+            }
+        }
         let slots = &self.slots;
         if !self.all_fields_seen {
             let has = |field: usize| plan.slots[field].iter().any(|&slot| !slots[slot].is_empty());
@@ -231,7 +247,7 @@ impl Decoder {
         };
         let convert = |field: usize, converter: &Converter| match find(field).and_then(|range| text.get(range.clone()))
         {
-            Some(json) => converter.json(json, escapes),
+            Some(json) => converter.json(json, !is_simple),
             None => Ok(Value::Null),
         };
         for &field in &plan.skipped_text {
@@ -247,6 +263,7 @@ impl Decoder {
         if self.splitter.delimiter != header.delimiter {
             self.splitter = Splitter::new(header.delimiter);
         }
+        self.splitter.padded = header.padded;
         let cells = self.splitter.split(text);
         if file_header.is_some() && ((header.width > 1 && text == header.line) || cells.is_blank()) {
             return Ok(());

@@ -6,7 +6,7 @@ use jiter::{Jiter, JiterErrorType, JsonErrorType};
 
 use super::scan::{Framing, Scanner};
 use crate::Format;
-use crate::decode::csv::{Header, Splitter};
+use crate::decode::csv::{Header, Splitter, is_padded};
 use crate::decode::plan::Plan;
 use crate::error::quote;
 
@@ -129,6 +129,7 @@ fn candidate(plan: &Plan, head: &[u8], start: usize, end: bool, delimiter: u8) -
     for _ in 0..HEADER_LINES {
         let Some(record) = scanner.next(head, end) else { break };
         let line = String::from_utf8_lossy(&head[record.range.clone()]);
+        splitter.padded = is_padded(&line, delimiter);
         let header = Header::new(delimiter, &line, splitter.split(&line).iter(), &plan.paths);
         match &mut best {
             Some(best) if header.matches() <= best.header.matches() => {

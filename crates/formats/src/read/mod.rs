@@ -171,7 +171,8 @@ impl Reader {
             self.input.skip(buffered, start).map_err(|error| self.io(error))?;
             (self.buffer.len, self.offset) = (0, start);
         }
-        self.scanner = Some(Scanner::new(layout.framing, (start - self.offset) as usize, line));
+        let scanner = self.scanner.insert(Scanner::new(layout.framing, (start - self.offset) as usize, line));
+        scanner.padded = layout.header.as_ref().is_some_and(|header| header.padded);
         self.header = layout.header;
         Ok(())
     }
@@ -189,8 +190,8 @@ impl Reader {
         let mut count = scanner.start;
         if records.is_empty() && (self.oversized.is_some() || scanner.at - scanner.start > self.plan.max_record_size) {
             self.oversized.get_or_insert_with(|| data[count..scanner.at.min(count + KEPT_PREFIX)].to_vec());
-            // The scanner needs the previous byte.
-            count = scanner.at.saturating_sub(1);
+            // The scanner looks back two bytes.
+            count = scanner.at.saturating_sub(2);
         }
         if count == 0 {
             return None;

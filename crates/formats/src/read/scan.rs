@@ -35,6 +35,8 @@ pub(crate) struct Scanner {
     /// The next byte to examine, and its line.
     pub at: usize,
     line: u64,
+    /// Whether a quoted CSV cell may start after a delimiter and a space.
+    pub padded: bool,
     quoted: bool,
     /// The index after the last closing quote in CSV.
     after_quote: usize,
@@ -58,7 +60,7 @@ struct JsonState {
 impl Scanner {
     pub fn new(framing: Framing, start: usize, line: u64) -> Self {
         let json = JsonState { indent: Some(0), ..JsonState::default() };
-        Self { framing, start, start_line: line, at: start, line, quoted: false, after_quote: 0, json }
+        Self { framing, start, start_line: line, at: start, line, padded: false, quoted: false, after_quote: 0, json }
     }
 
     /// Adjusts the indexes after `count` bytes were removed from the front of the buffer.
@@ -82,7 +84,7 @@ impl Scanner {
             // Give up only the line with the stray quote, and scan the rest again.
             let (framing, mut lines) = (self.framing, Self::new(Framing::Lines, self.start, self.start_line));
             let record = lines.next(data, true)?;
-            *self = Self { framing, ..lines };
+            *self = Self { framing, padded: self.padded, ..lines };
             return Some(Record { unclosed_quote, ..record });
         }
         Some(self.finish(data.len()))
@@ -133,7 +135,11 @@ impl Scanner {
         if self.quoted {
             (self.quoted, self.after_quote) = (false, at + 1);
         } else {
-            self.quoted = at == self.start || at == self.after_quote || Framing::Csv(data[at - 1]) == self.framing;
+            let before = &data[self.start..at];
+            let before = before.strip_suffix(b" ").filter(|_| self.padded).unwrap_or(before);
+            self.quoted = at == self.start
+                || at == self.after_quote
+                || before.last().is_some_and(|&byte| Framing::Csv(byte) == self.framing);
         }
     }
 

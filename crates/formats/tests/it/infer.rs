@@ -18,7 +18,8 @@ fn json_is_flattened_and_typed() {
     let sample = r#"[{"n":1,"user":{"screenName":"a"},"at":"2026-01-01 10:00:00","tags":[],"time_us":1779719009132431},
         {"n":1.5,"user":null,"id":"12","big":18446744073709551616}]"#;
     let (options, notes) = inferred("sample", sample, 2);
-    let expected = "{'format':'json','fields':{'n':'float','user_screen_name':{'type':'text','path':['user.screenName']},\
+    let expected = "{'format':'json','fields':{'n':'float',\
+        'user_screen_name':{'type':'text','path':['user.screenName']},\
         'at':'timestamp','tags':'json','time_us':{'type':'timestamp','unit':'us'},'id':'text','big':'text'}}";
     assert_eq!(options, expected);
     assert!(matches!(&notes[..], [note] if note.contains("`unit`")));

@@ -4,8 +4,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;
-use squall::{Timestamp, Value};
-use squall_formats::{EncodeOptions, Encoder, Format, parse_timestamp, write_json};
+use squall::{RecordBatch, Timestamp, Value};
+use squall_formats::{Decoder, EncodeOptions, Encoder, Format, parse_timestamp, write_json};
 
 use crate::support::{decoder, options, read_in_pieces, rows};
 
@@ -22,8 +22,10 @@ proptest! {
     #[test]
     fn rows_survive_encoding_and_decoding(written in vec(row(), 1..6), piece in 1..200_usize) {
         for (format, name) in [(Format::Json, "json"), (Format::Csv, "csv")] {
-            let declared = json!({ "format": name, "fields": { "a": "int", "b": "text", "c": "float", "d": "timestamp" } });
-            let encoder = Encoder::new(&EncodeOptions::new(format), &options(declared.clone()).check().unwrap()).unwrap();
+            let fields = json!({ "a": "int", "b": "text", "c": "float", "d": "timestamp" });
+            let declared = json!({ "format": name, "fields": fields });
+            let columns = options(declared.clone()).check().unwrap();
+            let encoder = Encoder::new(&EncodeOptions::new(format), &columns).unwrap();
             let mut bytes = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
             written.iter().for_each(|row| encoder.line(row, &mut bytes).unwrap());
             let batch = read_in_pieces(&mut decoder(declared), &bytes, piece).unwrap();
@@ -61,6 +63,26 @@ proptest! {
         let (whole, pieces) = (read(usize::MAX), read(piece));
         prop_assert_eq!(rows(&whole), rows(&pieces));
         prop_assert_eq!(crate::support::positions(&whole), crate::support::positions(&pieces));
+    }
+
+    #[test]
+    fn earlier_json_records_do_not_affect_later_ones(
+        edits in vec((any::<prop::sample::Index>(), 0..3_usize, "[\"\\\\,:{}\\[\\] \t0-2.eé-]{0,2}|null"), 1..30),
+    ) {
+        let model = r#"{"a": 1,"b":"x","c":{"d":[true,"y"]},"a":20,"e":null}"#;
+        let fields = json!({ "a": "float", "b": "text", "d": { "type": "json", "path": "c.d[1]" }, "e": "json" });
+        let mut reused = decoder(json!({ "fields": fields }));
+        for (at, removed, inserted) in edits {
+            let (mut record, at) = (model.to_owned(), at.index(model.len() - 1));
+            record.replace_range(at..at + removed, &inserted);
+            let decode = |decoder: &mut Decoder, record: &str| {
+                let mut batch = RecordBatch::new(4);
+                decoder.message(record.as_bytes(), &[], String::new, &mut batch);
+                (rows(&batch), batch.rejected().to_vec())
+            };
+            (0..4).for_each(|_| drop(decode(&mut reused, model)));
+            prop_assert_eq!(decode(&mut reused.clone(), &record), decode(&mut reused, &record));
+        }
     }
 
     #[test]

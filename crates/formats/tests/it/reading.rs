@@ -79,6 +79,7 @@ fn json_layouts_give_the_same_rows() {
 #[test]
 fn csv_layouts_give_the_same_rows() {
     for input in [
+        "id, user_name, x\n1, Zoë, \n2, \"a,{b\", \"y\nz\"\n",
         "id;user_name\n1;Zoë\n2;a,{b\n",
         "id\tuser_name\n1\tZoë\n2\ta,{b\n",
         "sep=|\nid|user_name\n1|Zoë\n2|a,{b\n",

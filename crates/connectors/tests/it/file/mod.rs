@@ -1,4 +1,4 @@
-//! Tests of the file and generator connectors in real local runs.
+//! Tests of the file, stdin and generator connectors in real local runs.
 
 mod generator;
 mod sink;

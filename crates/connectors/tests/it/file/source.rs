@@ -2,10 +2,13 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use serde_json::json;
 use squall::{EventTime, SourceSettings};
+use squall_connectors::stdio::StdinOptions;
+use squall_formats::{DecodeOptions, Fields, Format};
 use squall_test_servers::wait_for;
 
 use super::support::Scratch;
@@ -69,6 +72,20 @@ fn rejected_records_keep_their_line_across_a_resume() {
 }
 
 #[test]
+fn a_pipe_is_read_as_its_records_arrive() {
+    let scratch = Scratch::new();
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    let mut options = StdinOptions::new(DecodeOptions::new(Format::Text, Fields::new()));
+    options.pipe = Some(format!("/dev/fd/{}", reader.as_raw_fd()).into());
+    let run = scratch.start(&options, json!({ "path": "out", "format": "text" }));
+    writer.write_all(b"a\nb").unwrap();
+    scratch.expect("a\n");
+    drop(writer);
+    run.finish();
+    assert_eq!(scratch.read("out"), "a\nb\n");
+}
+
+#[test]
 fn a_huge_line_is_reported_and_the_next_is_read() {
     let scratch = Scratch::new();
     scratch.write("in", format!("a\n{}\nb\n", "x".repeat(1 << 20)));
@@ -128,9 +145,9 @@ fn a_renamed_or_deleted_file_is_drained_before_its_successor() {
         let run = scratch.copy("in", true);
         scratch.expect("same\n");
         if delete {
-            fs::remove_file(scratch.path("in")).unwrap()
+            fs::remove_file(scratch.path("in")).unwrap();
         } else {
-            scratch.rename("in", "in.1")
+            scratch.rename("in", "in.1");
         }
         scratch.write("in", "");
         writer.write_all(b"late\nunterminated").unwrap();

@@ -1,0 +1,125 @@
+//! A fast path for JSON records that differ from an earlier record only in their values.
+//!
+//! Programs usually write the same keys in the same order. After the parser has validated one such record, later ones
+//! are checked by comparing the text between their values. A record that differs goes to the parser.
+
+use std::ops::Range;
+
+use jiter::Jiter;
+
+/// After this many consecutive misses, the shape is learned again.
+const LEARN_AT: u8 = 3;
+/// After this many, matching pauses until the count wraps around.
+const PAUSE_AT: u8 = 8;
+const MAX_RECORD: usize = 16 << 10;
+
+/// Returns `true` if the record has no escape and no control character, so that every quote starts or ends a string.
+#[inline]
+pub(super) fn is_simple(record: &str) -> bool {
+    // Without an early exit, the compiler uses vector instructions.
+    record.bytes().fold(0, |found, byte| found | u8::from((byte < 0x20) | (byte == b'\\'))) == 0
+}
+
+/// A string or another scalar in the model record.
+struct Leaf {
+    /// The text since the previous leaf, including a string's opening quote.
+    before: Range<usize>,
+    is_string: bool,
+    slot: Option<usize>,
+}
+
+/// The layout of a recent record.
+#[derive(Default)]
+pub(super) struct Shape {
+    /// Empty if no layout is known.
+    model: Vec<u8>,
+    leaves: Vec<Leaf>,
+    /// The start of the text after the last leaf.
+    end: usize,
+    misses: u8,
+}
+
+impl Shape {
+    /// Fills `slots` as the parser would and returns `true`, if a [simple](is_simple) record has this shape.
+    #[inline]
+    pub fn matches(&mut self, record: &[u8], slots: &mut [Range<usize>]) -> bool {
+        let matches = self.misses < PAUSE_AT && !self.model.is_empty() && self.compare(record, slots).is_some();
+        self.misses = if matches { 0 } else { self.misses.wrapping_add(1) };
+        matches
+    }
+
+    #[inline]
+    fn compare(&self, record: &[u8], slots: &mut [Range<usize>]) -> Option<()> {
+        slots.fill(0..0);
+        let mut rest = record;
+        for leaf in &self.leaves {
+            rest = rest.strip_prefix(&self.model[leaf.before.clone()])?;
+            let start = record.len() - rest.len() - usize::from(leaf.is_string);
+            rest = &rest[if leaf.is_string { memchr::memchr(b'"', rest)? + 1 } else { scalar_length(rest)? }..];
+            if let Some(slot) = leaf.slot {
+                slots[slot] = start..record.len() - rest.len();
+            }
+        }
+        (rest == &self.model[self.end..]).then_some(())
+    }
+
+    /// Takes a simple record that did not match, and that the parser has accepted, as the model if one is due.
+    pub fn learn(&mut self, record: &[u8], slots: &[Range<usize>]) {
+        if self.misses == LEARN_AT {
+            self.model.clear();
+            if record.len() <= MAX_RECORD && self.find_leaves(record, slots).is_some() {
+                self.model.extend_from_slice(record);
+            }
+        }
+    }
+
+    /// Returns `None` if a slot holds an object or an array.
+    fn find_leaves(&mut self, record: &[u8], slots: &[Range<usize>]) -> Option<()> {
+        self.leaves.clear();
+        self.end = 0;
+        let mut at = 0;
+        while let Some(&byte) = record.get(at) {
+            let (start, is_string) = (at, byte == b'"');
+            if b"{}[],: ".contains(&byte) {
+                at += 1;
+                continue;
+            }
+            at += if is_string { memchr::memchr(b'"', &record[at + 1..])? + 2 } else { scalar_length(&record[at..])? };
+            if !record[at..].trim_ascii_start().starts_with(b":") {
+                let slot = slots.iter().position(|range| *range == (start..at));
+                self.leaves.push(Leaf { before: self.end..start + usize::from(is_string), is_string, slot });
+                self.end = at;
+            }
+        }
+        let filled = slots.iter().filter(|range| range.start < range.end).count();
+        (self.leaves.iter().filter(|leaf| leaf.slot.is_some()).count() == filled).then_some(())
+    }
+}
+
+/// Returns the length of the valid number, bool or null at the start of `text`.
+#[inline]
+fn scalar_length(text: &[u8]) -> Option<usize> {
+    if !matches!(text.first()?, b'0'..=b'9' | b'-' | b't' | b'f' | b'n') {
+        return None;
+    }
+    let mut parser = Jiter::new(text);
+    parser.next_skip().ok()?;
+    Some(parser.current_index())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_layout_takes_the_fast_path() {
+        let (mut shape, mut slots) = (Shape::default(), [13..16, 0..0]);
+        while !shape.matches(br#"{"n": 1, "s":"x", "o":[true]}"#, &mut slots) {
+            assert!(shape.misses <= LEARN_AT);
+            shape.learn(br#"{"n": 1, "s":"x", "o":[true]}"#, &[13..16, 0..0]);
+        }
+        assert!(shape.matches(br#"{"n": -2.5, "s":"y:z", "o":[null]}"#, &mut slots));
+        assert_eq!(slots, [16..21, 0..0]);
+        assert!(!shape.matches(br#"{"n": 01, "s":"x", "o":[true]}"#, &mut slots));
+    }
+}
