@@ -1,5 +1,6 @@
 //! A Kafka broker.
 
+use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::fs;
 use std::path::PathBuf;
@@ -158,7 +159,7 @@ impl Kafka {
     ///
     /// # Panics
     /// If `kcat` fails.
-    pub fn kcat(&self, args: &[&str], input: impl AsRef<[u8]>) -> String {
+    pub fn kcat(&self, args: &[impl AsRef<OsStr>], input: impl AsRef<[u8]>) -> String {
         let mut kcat = Command::new("kcat");
         // An empty configuration file keeps the user's own settings out.
         kcat.args(["-F", "/dev/null", "-q", "-b", &self.brokers()]).args(args);

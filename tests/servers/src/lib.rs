@@ -1,8 +1,8 @@
 //! Installs and runs Kafka and PostgreSQL for tests.
 //!
 //! Each server gets its own loopback ports and temporary directory, and stops when it is dropped or the test process
-//! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and are kept in
-//! `~/.cache/squall-tools`. If a server cannot be installed or started, the test panics with the cause; it is never
+//! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and are kept
+//! in `~/.cache/squall-tools`. If a server cannot be installed or started, the test panics with the cause; it is never
 //! skipped.
 
 mod certificates;

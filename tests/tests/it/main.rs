@@ -4,5 +4,6 @@
 
 mod chaos;
 mod hosts;
+mod pipelines;
 mod processes;
 mod workers;

@@ -64,7 +64,7 @@ pub(super) fn is_setup(error: &Error) -> bool {
 /// Returns `true` if the handshake failed or the server's access rules refuse the connection, as `hostnossl` does.
 fn is_tls_refused(error: &Error) -> bool {
     let io = error.source().and_then(|source| source.downcast_ref::<std::io::Error>());
-    io.and_then(std::io::Error::get_ref).is_some_and(|cause| cause.is::<rustls::Error>())
+    io.and_then(std::io::Error::get_ref).and_then(|cause| cause.downcast_ref::<rustls::Error>()).is_some()
         || error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
 }
 

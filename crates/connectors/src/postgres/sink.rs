@@ -149,8 +149,8 @@ impl PostgresSink {
         let (_, column) = values.find(|(value, _)| encode::has_nul(value))?;
         let kind = if column.data_type == DataType::Json { "JSON" } else { "text" };
         Some(format!(
-            "the column `{}` holds the character NUL, which PostgreSQL cannot store in {kind}; set `replace_nul = true` \
-             to replace it",
+            "the column `{}` holds the character NUL, which PostgreSQL cannot store in {kind}; set \
+             `replace_nul = true` to replace it",
             column.name
         ))
     }

@@ -69,7 +69,7 @@ impl TableConnector for PostgresTableOptions {
         let mut errors = Vec::from_iter(check_url(&self.url).err());
         match (&self.table, &self.query) {
             (Some(table), None) => {
-                errors.extend(names::check_table(table).err().map(|it| OptionError::new("table", it)))
+                errors.extend(names::check_table(table).err().map(|it| OptionError::new("table", it)));
             }
             (None, Some(_)) => {}
             _ => errors.push(OptionError::new("table", "set either `table` or `query`")),

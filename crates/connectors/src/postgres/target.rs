@@ -63,8 +63,8 @@ impl Target {
         };
         if let Some((input, column)) = input.iter().zip(&matched).find(|(input, column)| !fits(input, column)) {
             return Err(format!(
-                "the column {} of {table} has the type {}, but the input has {}; cast the value in the query, or change \
-                 the column to {}",
+                "the column {} of {table} has the type {}, but the input has {}; cast the value in the query, or \
+                 change the column to {}",
                 quote(&column.name),
                 column.sql_type,
                 input.data_type,

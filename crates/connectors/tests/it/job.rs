@@ -76,7 +76,8 @@ impl Job {
         fs::write(self.path("spec.json"), serde_json::to_vec(&self.spec).unwrap()).unwrap();
         fs::write(self.path("metrics.json"), "{}").unwrap();
         fs::write(self.path("outcome.json"), "").unwrap();
-        let mut command = Command::new(std::env::current_exe().unwrap());
+        // Unlike the path of the test binary, this stays valid if a build replaces the file.
+        let mut command = Command::new("/proc/self/exe");
         command.args(["--exact", "job::a_job_copies_its_input", "--nocapture"]).env(VARIABLE, self.dir.path());
         command.current_dir(self.dir.path()).stdin(Stdio::piped()).stdout(Stdio::null());
         self.child = Some(command.stderr(File::create(self.path("log")).unwrap()).spawn().unwrap());
@@ -189,7 +190,8 @@ pub fn with(mut base: Value, more: Value) -> Value {
 macro_rules! run_cases {
     ($server:expr; $($case:path),+ $(,)?) => {
         std::thread::scope(|scope| {
-            $(std::thread::Builder::new().name(stringify!($case).into()).spawn_scoped(scope, || $case($server)).unwrap();)+
+            let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
+            $(named(stringify!($case)).spawn_scoped(scope, || $case($server)).unwrap();)+
         })
     };
 }

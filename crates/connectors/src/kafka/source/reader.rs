@@ -209,9 +209,9 @@ impl Reader<'_> {
         for (number, partition) in self.partitions.iter_mut().filter(|(_, it)| test(it) != it.fetching) {
             let list = self.monitor.list([(*number, Offset::Offset(partition.next))])?;
             if partition.fetching {
-                consumer.incremental_unassign(&list)?
+                consumer.incremental_unassign(&list)?;
             } else {
-                consumer.incremental_assign(&list)?
+                consumer.incremental_assign(&list)?;
             }
             partition.fetching = !partition.fetching;
         }

@@ -29,6 +29,7 @@ fn source_and_sink() {
     let kafka = Kafka::start();
     run_cases!(&kafka;
         source::reads_keys_headers_timestamps_and_positions,
+        source::a_header_name_that_is_not_text_rejects_only_its_message,
         source::tombstones_differ_from_empty_values,
         source::commits_only_acked_offsets_and_resumes_from_the_group,
         source::reads_across_the_gaps_of_compaction,

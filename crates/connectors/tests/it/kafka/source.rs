@@ -1,6 +1,8 @@
 //! Cases for the source.
 
+use std::ffi::OsStr;
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -72,6 +74,17 @@ pub fn reads_keys_headers_timestamps_and_positions(kafka: &Kafka) {
     job.spec.source["key_type"] = "bytes".into();
     job.run().unwrap();
     assert_eq!(job.rows()[2]["key"], "/w==");
+}
+
+pub fn a_header_name_that_is_not_text_rejects_only_its_message(kafka: &Kafka) {
+    kafka.create_topic("headers", 1);
+    let args = [OsStr::new("-P"), OsStr::new("-theaders"), OsStr::new("-H"), OsStr::from_bytes(b"\xff=1")];
+    kafka.kcat(&args, id_lines(0..1));
+    produce(kafka, "headers", 0, 1..2);
+    let mut job = reader(kafka, "headers", json!({ "bounded": true, "headers_column": "headers" }));
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows()), [1]);
+    assert_eq!(job.rejected()[0]["reason"], "a header's name is not valid UTF-8");
 }
 
 pub fn tombstones_differ_from_empty_values(kafka: &Kafka) {

@@ -36,7 +36,8 @@ pub fn every_type_arrives_unchanged(server: &Postgres) {
         writer(server, &table, fields.clone(), options, &rows).run().unwrap();
         let stored = server.psql(&format!("SELECT json_strip_nulls(json_agg(t ORDER BY id)) FROM {table} t"));
         let full = json!({
-            "id": i64::MIN, "b": true, "f": 0.1, "s": text, "raw": "\\x00ff5c", "at": "2026-03-04T05:06:07.123456+00:00",
+            "id": i64::MIN, "b": true, "f": 0.1, "s": text, "raw": "\\x00ff5c",
+            "at": "2026-03-04T05:06:07.123456+00:00",
             "j": { "$bytes": [1, "\\", null] }, "list": ["a,b", "\"\\", null, "NULL"], "encoded": "\\x5c78",
             "parsed": { "a": 1 }, "naive": "2026-03-04T03:06:07",
         });
@@ -44,10 +45,21 @@ pub fn every_type_arrives_unchanged(server: &Postgres) {
     }
 }
 
+pub fn a_timestamp_is_stored_exactly_or_rejected(server: &Postgres) {
+    server.psql("CREATE TABLE eras (seconds bigint, at timestamptz)");
+    // The years 1, 69, 9999, 0, -1 and -1199.
+    let times =
+        [-62_135_596_800_i64, -59_989_334_400, 253_402_000_000, -62_167_219_200, -62_198_755_200, -100_000_000_000];
+    let rows: Vec<_> = times.iter().map(|seconds| json!({ "seconds": seconds, "at": seconds })).collect();
+    let fields = json!({ "seconds": "int", "at": { "type": "timestamp", "unit": "s" } });
+    let mut job = writer(server, "eras", fields, json!({}), &rows);
+    job.run().unwrap();
+    let exact = server.psql("SELECT extract(epoch FROM at) = seconds FROM eras");
+    assert_eq!((exact.as_str(), job.rejected().len()), ("t\nt\nt", 3), "{:?}", reasons(&job));
+}
+
 pub fn names_and_values_are_never_read_as_sql(server: &Postgres) {
-    server.psql(
-        r#"CREATE SCHEMA "My Schema"; CREATE TABLE "My Schema"."a"";--.b" ("select" text UNIQUE, "C1" text)"#,
-    );
+    server.psql(r#"CREATE SCHEMA "My Schema"; CREATE TABLE "My Schema"."a"";--.b" ("select" text UNIQUE, "C1" text)"#);
     let fields = json!({ "select": "text", "C1": { "type": "text", "path": "value" } });
     for (key, value) in [(json!([]), "'); SELECT 1/0; --"), (json!(["select"]), "\\.\n$1")] {
         let rows = [json!({ "select": value, "value": value })];

@@ -1,0 +1,195 @@
+//! Topology files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use squall_test_servers::{Kafka, Postgres, wait_for};
+use squall_tests::whole::{SlotProcess, Whole, kill};
+
+const WINDOWS: &str = r#"
+name = "windows"
+parallelism = 3
+
+[params]
+brokers = ""
+secret = ""
+
+[spout.readings]
+type = "kafka"
+brokers = "${brokers}"
+topic = "readings"
+fields = { device = "text", temp = "float", at = "timestamp" }
+event_time = { field = "at", max_delay = "1s", idle_after = "2s" }
+
+[bolt.per_minute]
+sql = """
+SELECT device, window_start, count(*) AS n, avg(temp) AS temp
+FROM TUMBLE(readings, at, INTERVAL '1 minute')
+GROUP BY device, window_start
+"""
+
+[sink.history]
+type = "postgres"
+input = "per_minute"
+url = { file = "${secret}" }
+table = "temperatures"
+key = ["device", "window_start"]
+"#;
+
+/// The rate makes the input last while processes are killed.
+const STATELESS: &str = r#"
+name = "stateless"
+parallelism = 3
+
+[params]
+brokers = ""
+secret = ""
+
+[spout.events]
+type = "kafka"
+brokers = "${brokers}"
+topic = "events"
+group = "stateless"
+fields = { id = "int" }
+rate = 2000
+
+[bolt.doubled]
+sql = "SELECT id, id * 2 AS twice FROM events"
+
+[sink.archive]
+type = "postgres"
+input = "doubled"
+url = { file = "${secret}" }
+table = "archive"
+"#;
+
+/// The records that are sent before each failure.
+const WAVE: u32 = 10_000;
+
+struct Site {
+    // Declared first, so that the slots stop before their servers.
+    cluster: Whole,
+    kafka: Kafka,
+    postgres: Postgres,
+}
+
+impl Site {
+    /// Submits a topology, and waits until it runs on all three workers.
+    async fn submit(&self, name: &str, text: &str) -> Vec<SlotProcess> {
+        let (file, secret) = (self.cluster.folder().join(format!("{name}.toml")), self.cluster.folder().join("url"));
+        fs::write(&file, text).unwrap();
+        fs::write(&secret, self.postgres.url()).unwrap();
+        let (brokers, secret) = (format!("brokers={}", self.kafka.brokers()), format!("secret={}", secret.display()));
+        self.cluster.json(&["submit", file.to_str().unwrap(), "--param", &brokers, "--param", &secret]).unwrap();
+        let on_three_workers = |slots: &BTreeSet<SlotProcess>| {
+            let workers: BTreeSet<_> = slots.iter().map(|slot| &slot.worker).collect();
+            workers.len() == 3 && slots.iter().all(|slot| slot.state == "running")
+        };
+        self.cluster.slots_that("slots on three workers", name, on_three_workers).await.into_iter().collect()
+    }
+
+    /// Sends `KEY=VALUE` lines with `kcat`.
+    fn produce(&self, topic: &str, lines: &str) {
+        self.kafka.kcat(&["-P", "-t", topic, "-K", "=", "-X", "enable.idempotence=true"], lines);
+    }
+
+    fn send_wave(&self, wave: u32) {
+        let lines: String = (wave * WAVE..(wave + 1) * WAVE).map(|id| format!("{id}={{\"id\":{id}}}\n")).collect();
+        self.produce("events", &lines);
+    }
+
+    #[track_caller]
+    fn wait_for_result(&self, query: &str, expected: &str) {
+        wait_for(&format!("`{query}` to return\n{expected}\n"), || match self.postgres.psql(query) {
+            found if found == expected => Ok(()),
+            found => Err(format!("it returns\n{found}\n{}", self.status())),
+        });
+    }
+
+    fn wait_for_start_of_wave(&self, wave: u32) {
+        self.wait_for_result(&format!("SELECT count(*) > 0 FROM archive WHERE id >= {}", wave * WAVE), "t");
+    }
+
+    fn wait_for_waves(&self, waves: u32) {
+        let query = "SELECT count(DISTINCT id), min(id), max(id), bool_and(twice = 2 * id) FROM archive";
+        self.wait_for_result(query, &format!("{}|0|{}|t", waves * WAVE, waves * WAVE - 1));
+    }
+
+    fn status(&self) -> String {
+        String::from_utf8_lossy(&self.cluster.squall(&["status"]).stdout).into_owned()
+    }
+
+    #[track_caller]
+    fn wait_for_status(&self, condition: &str, test: impl Fn(&str) -> bool) {
+        wait_for(condition, || Some(self.status()).filter(|status| !test(status)).map_or(Ok(()), Err));
+    }
+}
+
+/// The cases share the servers and the cluster, because starting them takes longer than the cases.
+#[tokio::test]
+async fn kafka_to_postgres() {
+    let mut site = Site { kafka: Kafka::start(), postgres: Postgres::start(), cluster: Whole::start(1, 3) };
+    windows_match_a_batch_query(&site).await;
+    no_record_is_lost_with_a_slot_or_a_worker(&site).await;
+    status_names_a_dead_server(&mut site);
+}
+
+async fn windows_match_a_batch_query(site: &Site) {
+    site.kafka.create_topic("readings", 3);
+    site.postgres.psql(
+        "CREATE TABLE readings AS
+         SELECT 'device-' || n % 7 AS device, (n * 37 % 101)::float8 AS temp,
+                timestamptz '2020-01-01 00:00Z' + n * interval '100 ms' AS at
+         FROM generate_series(0, 2999) n",
+    );
+    site.produce("readings", &site.postgres.psql("SELECT device || '=' || to_json(r) FROM readings r ORDER BY at"));
+    site.submit("windows", WINDOWS).await;
+
+    // The table does not exist yet. Creating it is enough for the sink to start.
+    site.wait_for_status("the missing table", |status| status.contains("history") && status.contains("CREATE TABLE"));
+    site.postgres.psql(
+        "CREATE TABLE temperatures (device text, window_start timestamptz, n bigint, temp float8,
+                                    PRIMARY KEY (device, window_start))",
+    );
+    // The last window closes because the source is idle.
+    let expected = site.postgres.psql(
+        "SELECT device, date_trunc('minute', at), count(*), round(avg(temp)::numeric, 6)
+         FROM readings GROUP BY 1, 2 ORDER BY 1, 2",
+    );
+    assert_eq!(expected.lines().count(), 7 * 5);
+    let stored = "SELECT device, window_start, n, round(temp::numeric, 6) FROM temperatures ORDER BY 1, 2";
+    site.wait_for_result(stored, &expected);
+    site.wait_for_status("recovery", |status| !status.contains("CREATE TABLE"));
+    site.cluster.json(&["kill", "windows"]).unwrap();
+}
+
+async fn no_record_is_lost_with_a_slot_or_a_worker(site: &Site) {
+    site.kafka.create_topic("events", 3);
+    site.postgres.psql("CREATE TABLE archive (id bigint, twice bigint)");
+    let slots = site.submit("stateless", STATELESS).await;
+
+    site.send_wave(0);
+    site.wait_for_start_of_wave(0);
+    kill(slots[0].pid);
+    site.wait_for_waves(1);
+
+    let slots: Vec<_> = site.cluster.running("stateless").await.into_iter().collect();
+    site.send_wave(1);
+    site.wait_for_start_of_wave(1);
+    site.cluster.kill_node(&slots[1].worker, &slots);
+    site.wait_for_waves(2);
+}
+
+fn status_names_a_dead_server(site: &mut Site) {
+    let database = format!("PostgreSQL at {}", site.postgres.address());
+    site.postgres.kill();
+    site.send_wave(2);
+    site.wait_for_status("the dead database", |status| status.contains("archive") && status.contains(&database));
+    site.postgres.restart();
+    site.wait_for_waves(3);
+    site.wait_for_status("recovery", |status| !status.contains(&database));
+
+    let broker = format!("Kafka at {}", site.kafka.brokers());
+    site.kafka.kill();
+    site.wait_for_status("the dead broker", |status| status.contains("events") && status.contains(&broker));
+}
