@@ -98,6 +98,14 @@ impl Tracker {
         self.splits[split].touched = true;
     }
 
+    /// Returns the splits that are caught up, but whose own watermark is behind the task's.
+    pub fn overtaken(&self) -> impl Iterator<Item = usize> {
+        let max_delay = self.settings.as_ref().map_or(Duration::ZERO, |settings| settings.max_delay);
+        let is_overtaken =
+            move |split: &SplitTime| split.status == Status::CaughtUp && split.high - max_delay < self.watermark;
+        (0..).zip(&self.splits).filter_map(move |(index, split)| is_overtaken(split).then_some(index))
+    }
+
     pub fn all_finished(&self) -> bool {
         self.finished == self.splits.len()
     }
@@ -106,11 +114,11 @@ impl Tracker {
     pub fn update(&mut self, now_ns: u64, polled: bool) {
         let Some(EventTime { max_delay, idle_after, advance_when_idle, .. }) = self.settings else { return };
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));
-        let elapsed_ns = if polled { elapsed_ns } else { 0 };
+        let elapsed_ns = if polled { elapsed_ns.min(MAX_QUIET_STEP_NS) } else { 0 };
         let (mut lowest, mut highest, mut all_quiet) = (None::<Timestamp>, Timestamp::MIN, true);
         for split in &mut self.splits {
             let touched = std::mem::take(&mut split.touched);
-            split.quiet_ns = if touched { 0 } else { split.quiet_ns + elapsed_ns.min(MAX_QUIET_STEP_NS) };
+            split.quiet_ns = if touched { 0 } else { split.quiet_ns + elapsed_ns };
             let at_end = matches!(split.status, Status::CaughtUp | Status::Finished);
             let quiet = at_end && !touched && split.quiet_ns >= nanos(idle_after);
             if !quiet && split.status != Status::Finished {
@@ -230,6 +238,17 @@ mod tests {
         tracker.set_status(0, Status::Behind);
         run(&mut tracker, 30);
         assert_eq!((tracker.watermark, tracker.idle), (at(108), false));
+    }
+
+    #[test]
+    fn event_time_does_not_follow_the_clock_across_a_pause() {
+        let mut tracker = tracker(1);
+        tracker.read(0, at(100));
+        tracker.set_status(0, Status::CaughtUp);
+        run(&mut tracker, 21);
+        assert_eq!(tracker.watermark, at(96));
+        tracker.update(tracker.updated_ns + 600 * STEP_NS, true);
+        assert!(tracker.watermark < at(97));
     }
 
     #[test]

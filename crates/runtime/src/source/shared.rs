@@ -1,7 +1,7 @@
 //! State that the tasks of one source share within a slot.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use squall_types::ComponentId;
@@ -21,6 +21,8 @@ pub(crate) struct Shared {
     pub(super) unacked_bytes: AtomicUsize,
     /// Becomes `true` when any component of the slot reports a fatal error.
     pub(super) slot_failed: watch::Receiver<bool>,
+    /// Whether a task without replay has crashed, so that its replacement must not read.
+    pub(super) restarted_with_unacked_rows: AtomicBool,
     limiter: Mutex<RateLimiter>,
     alignment: Mutex<Alignment>,
 }
@@ -63,6 +65,7 @@ impl SourceRegistry {
             durable: self.durable,
             unacked_bytes: AtomicUsize::new(0),
             slot_failed: self.slot_failed.clone(),
+            restarted_with_unacked_rows: AtomicBool::new(false),
             limiter: Mutex::default(),
             alignment: Mutex::default(),
         };

@@ -41,6 +41,8 @@ pub(super) struct Splits {
     health: HealthReporter,
     /// The IDs of the assigned splits, by handle.
     pub ids: Vec<String>,
+    /// The acked progress of the assigned splits, by handle.
+    progress: Vec<Saved>,
     /// The IDs of all splits that this task has claimed. `None` before the first listing.
     known: Option<BTreeSet<String>>,
     loading: Option<Loading>,
@@ -59,6 +61,7 @@ impl Splits {
             waker: context.waker(),
             health: context.health(),
             ids: Vec::new(),
+            progress: Vec::new(),
             known: None,
             loading: None,
             unassigned: VecDeque::new(),
@@ -81,6 +84,16 @@ impl Splits {
         self.discover_ns.filter(|_| self.loading.is_none())
     }
 
+    /// Records a split's acked position, if it has changed, and raises its event time. Both are saved later.
+    pub fn record(&mut self, split: usize, position: Option<serde_json::Value>, high: Timestamp) {
+        let saved = &mut self.progress[split];
+        saved.event_time = saved.event_time.max((high > Timestamp::MIN).then(|| high.micros()));
+        if let Some(position) = position {
+            saved.position = position;
+        }
+        self.shared.positions.record(&self.ids[split], saved.clone());
+    }
+
     /// Continues discovery. Calls `assigned` with the saved event time of each split that it assigns.
     pub fn step<S: Source>(
         &mut self,
@@ -99,6 +112,7 @@ impl Splits {
             })?;
             source.assign(SplitHandle(self.ids.len()), id, from).map_err(Stop::Retry)?;
             assigned(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros));
+            self.progress.push(saved.clone());
             self.ids.extend(self.unassigned.pop_front().map(|(id, _)| id));
         }
         let is_first = self.known.is_none();

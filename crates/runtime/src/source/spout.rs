@@ -13,7 +13,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::api::{Reports, SourceEvent, SplitGauges};
 use super::event_time::{Status, Tracker};
 use super::intake::{Cursor, Intake, Times};
-use super::positions::Saved;
 use super::rate::Permit;
 use super::shared::Shared;
 use super::splits::{Splits, Stop, encode};
@@ -36,6 +35,8 @@ const FIRST_DELAY_NS: u64 = 10_000_000;
 const MAX_DELAY_NS: u64 = 5_000_000_000;
 /// A row that has failed alone this often is reported as a problem.
 const REPORT_AFTER: u32 = 3;
+
+const RESTARTED: &str = "the source restarted with unacked rows, and reading them again could count rows twice";
 
 /// The end of a batch.
 struct BatchEnd<P> {
@@ -70,7 +71,10 @@ impl<S: Source> Spout for SourceSpout<S> {
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
         let source = self.source.take().ok_or("the source is already open")?;
-        self.task = Some(Task::open(source, &self.settings, self.shared.clone(), context)?);
+        let task = self.task.insert(Task::open(source, &self.settings, self.shared.clone(), context)?);
+        if self.shared.restarted_with_unacked_rows.load(Relaxed) {
+            task.halt(RESTARTED);
+        }
         Ok(())
     }
 
@@ -440,6 +444,12 @@ impl<S: Source> Task<S> {
         }
         self.mark_ns = now_ns + UPDATE_NS;
         let (watermark, idle) = mark;
+        // After a restart, a row of an idle split must not reopen a window that this watermark closes.
+        if let Some(time) = self.settings.event_time.as_ref().filter(|_| watermark > Timestamp::MIN)
+            && (self.settings.replay || self.window.is_empty())
+        {
+            self.tracker.overtaken().for_each(|split| self.splits.record(split, None, watermark + time.max_delay));
+        }
         if watermark > Timestamp::MIN || !idle {
             out.watermark(watermark);
         }
@@ -463,9 +473,8 @@ impl<S: Source> Task<S> {
         while let Some(BatchEnd { split, position, high, bytes }) = self.window.pop_acked() {
             self.unacked_bytes -= bytes;
             self.shared.unacked_bytes.fetch_sub(bytes, Relaxed);
-            let event_time = (high > Timestamp::MIN).then(|| high.micros());
             match encode(&position) {
-                Ok(position) => self.shared.positions.record(&self.splits.ids[split.0], Saved { position, event_time }),
+                Ok(position) => self.splits.record(split.0, Some(position), high),
                 Err(cause) => self.halt(&cause),
             }
             self.source.commit(split, &position);
@@ -486,9 +495,12 @@ impl<S: Source> Task<S> {
         let (now_ns, slot_failed) = (self.clock.now_ns(), *self.shared.slot_failed.borrow());
         if !self.settings.replay {
             self.replay_ns = u64::MAX;
-            // If the slot has failed already, that error is the cause.
-            self.halted |= slot_failed;
-            self.halt(&format!("a row {cause}, and replaying it could count rows twice"));
+            let cause = format!("a row {cause}, and replaying it could count rows twice");
+            // If the slot has failed already, that error is the cause and must stay the first.
+            if slot_failed && !std::mem::replace(&mut self.halted, true) {
+                self.replay_health.problem(&cause);
+            }
+            self.halt(&cause);
         } else if kind != FailureKind::Lost && (root.rows == 1 || slot_failed) {
             let delay_ns = if slot_failed { MAX_DELAY_NS } else { FIRST_DELAY_NS << self.failures.min(16) };
             self.replay_ns = now_ns + delay_ns.min(MAX_DELAY_NS);
@@ -506,7 +518,8 @@ impl<S: Source> Drop for Task<S> {
         self.shared.limiter().local_tasks.remove(&self.index);
         let would_repeat = !self.window.is_empty() || self.current.is_some();
         if !self.closed && !self.settings.replay && would_repeat {
-            self.halt("the source restarted with unacked rows, and reading them again could count rows twice");
+            self.shared.restarted_with_unacked_rows.store(true, Relaxed);
+            self.halt(RESTARTED);
         }
     }
 }

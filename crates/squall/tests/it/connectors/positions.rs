@@ -60,6 +60,21 @@ fn a_run_with_other_tasks_resumes_with_the_saved_positions_and_event_times() {
     assert_eq!([counter(&outcome.last, "in", "records"), counter(&outcome.last, "in", "late")], [2, 1]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn event_time_that_followed_the_clock_does_not_go_back_in_a_restart() {
+    let (store, topic, table) = (Arc::new(Unreliable::default()), Topic::live([100..101, 0..0]), Table::default());
+    let settings = SourceSettings::default().event_time(EventTime::new("at", Duration::from_secs(5)));
+    let slot = store.start(copying(&topic, settings.clone(), &table)).await;
+    pass_seconds(90).await;
+    drain(slot).await;
+    topic.append(0, [row(101), row(200)]);
+    topic.append(1, [row(102)]);
+    let slot = store.start(copying(&topic, settings, &table)).await;
+    pass_seconds(5).await;
+    let (_, metrics) = drain(slot).await;
+    assert_eq!((table.sorted(), counter(&metrics, "in", "late")), (vec![100, 200], 2));
+}
+
 #[test]
 fn a_locked_or_damaged_state_directory_stops_the_run_before_any_row() {
     let (directory, topic, table) = (tempfile::tempdir().unwrap(), Topic::of([row(0)]), Table::default());

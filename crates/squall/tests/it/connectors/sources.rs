@@ -114,6 +114,17 @@ fn a_source_that_panics_resumes_from_its_acked_position() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn without_replay_a_source_that_panics_with_unacked_rows_reads_nothing_more() {
+    let (topic, table) = (Topic::of((0..20_000).map(row)), Table::default());
+    (topic.state().panic_at, table.state().latency) = (Some(1_000), Duration::from_secs(1));
+    let slot = start(copying(&topic, SourceSettings::default().replay(false), &table), &simulated()).await;
+    pass_seconds(60).await;
+    drain(slot).await;
+    let written = table.sorted();
+    assert!(written.len() < 20_000 && written == up_to(written.len() as i64), "{} rows", written.len());
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_rate_applies_to_all_tasks_together_however_the_splits_are_spread() {
     let (topic, table) = (Topic::live([0..10_000, 10_000..10_010]), Table::default());
     let mut topology = copying(&topic, SourceSettings::default().rate(50.0), &table);
