@@ -30,7 +30,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if demo::is_slot() {
-        return squall_demo::slot();
+        // A worker started this process to run a topology file or the demo.
+        return squall::slot_main(|config| {
+            squall_pipeline::rebuild(config).unwrap_or_else(|| squall_demo::slot_topology(config))
+        });
     }
     let matches = help::grouped(Cli::command()).get_matches();
     let Cli { settings, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -1,5 +1,7 @@
 //! Counts each hashtag over a sliding window, and over the whole input.
 
+use std::collections::BTreeMap;
+
 use squall::metrics::Counter;
 use squall::{
     Bolt, BoltContext, Collector, Declarer, Result, Rolling, StateHandle, Timestamp, TopK, Tuple, WindowSpec,
@@ -39,29 +41,32 @@ impl Count {
         self.prepared.as_ref().expect("`prepare` comes first")
     }
 
-    /// The end of the first window from `open` on that counts something.
-    fn next_window(&self, out: &mut Collector<'_>) -> Option<Timestamp> {
-        let Prepared { window, recent, .. } = self.prepared();
-        let groups = out.state_groups(recent);
-        groups.flat_map(|group| group.iter()).filter_map(|(_, recent)| recent.next_end(self.open, window)).min()
-    }
-
-    /// Emits the window's top, and forgets the tags that no later window counts.
-    fn close(&mut self, end: Timestamp, out: &mut Collector<'_>) {
+    /// Emits the ranking of each window that ends before `watermark` and has a count, and removes expired hashtags.
+    ///
+    /// One watermark can close many windows, so the state is scanned once for all of them.
+    fn close_windows(&mut self, watermark: Timestamp, out: &mut Collector<'_>) {
         let Prepared { window, top, recent, .. } = self.prepared();
-        let (open, mut top) = (end + window.slide(), TopK::new(*top));
+        // A post at the watermark itself may still follow, so a window that ends there stays open.
+        let open = window.end_of(watermark);
+        if open <= self.open {
+            return;
+        }
+        let mut rankings = BTreeMap::new();
         for group in out.state_groups(recent) {
             group.retain(|tag, recent| {
-                match recent.total(end, window) {
-                    0 => {}
-                    count => top.offer(tag, count),
+                let mut from = self.open;
+                while let Some(end) = recent.next_end(from, window).filter(|end| *end < open) {
+                    rankings.entry(end).or_insert_with(|| TopK::new(*top)).offer(tag, recent.total(end, window));
+                    from = end + window.slide();
+                    recent.advance_to(from, window);
                 }
-                recent.advance_to(open, window);
                 !recent.is_empty_at(open, window)
             });
         }
         self.open = open;
-        out.emit(partial(end, &top, self.emitted.take()));
+        for (end, ranking) in rankings {
+            out.emit(partial(end, &ranking, self.emitted.take()));
+        }
     }
 
     fn close_input(&self, out: &mut Collector<'_>) {
@@ -112,13 +117,9 @@ impl Bolt for Count {
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
         if watermark == Timestamp::MAX {
             self.close_input(out);
-            return Ok(());
+        } else {
+            self.close_windows(watermark, out);
         }
-        // A post at the watermark itself may still follow, so a window that ends there stays open.
-        while let Some(end) = self.next_window(out).filter(|end| *end < watermark) {
-            self.close(end, out);
-        }
-        self.open = self.open.max(self.prepared().window.end_of(watermark));
         Ok(())
     }
 }

@@ -1,8 +1,7 @@
 //! The trending-hashtags topology that `squall demo` runs.
 //!
-//! It extracts hashtags from posts, counts them over a sliding window and merges the most frequent. It uses only the
-//! public SDK, so it can serve as a template. Results are published as metrics, which works both locally and on a
-//! cluster.
+//! It extracts hashtags from posts, counts them over a sliding window and merges the most frequent. It uses only public
+//! APIs, so it can serve as a template. Results are published as metrics, which works both locally and on a cluster.
 
 mod count;
 mod hashtags;
@@ -21,5 +20,5 @@ pub use metrics::Metrics;
 pub use results::Results;
 pub use settings::{End, Posts, Settings};
 pub use show::Trend;
-pub use source::{Input, OpenError};
-pub use topology::{NAME, Shape, slot, trending};
+pub use source::{OpenError, check_input, is_piped};
+pub use topology::{NAME, Shape, slot_topology, trending};

@@ -4,7 +4,7 @@ use squall::metrics::{LatencySnapshot, Snapshot};
 
 use super::count::LATE;
 use super::merge::Merge;
-use super::source::BAD_LINES;
+use super::source::{BAD_LINES, DISTINCT_POSTS, POSTS};
 
 /// The topology's cumulative metrics.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,7 +19,7 @@ pub struct Metrics {
     pub acked: u64,
     /// Posts that failed, for whatever reason.
     pub failed: u64,
-    /// Those of them that were emitted again.
+    /// Emissions that repeated an earlier one.
     pub again: u64,
     /// Posts that are neither acked nor failed yet.
     pub pending: u64,
@@ -40,16 +40,21 @@ impl Metrics {
         };
         let merge = snapshot.component("merge").and_then(|merge| merge.user.histograms.get(Merge::LATENCY));
         let failed = spouts.failed + spouts.timed_out + spouts.lost;
+        // The source also replays acked posts that follow a failed one, so it counts the distinct posts itself.
+        let again = match counter(POSTS, DISTINCT_POSTS) {
+            0 => failed.saturating_sub(spouts.given_up),
+            distinct => spouts.emitted.saturating_sub(distinct),
+        };
         Self {
             at_ns: snapshot.at_ns,
             posts: spouts.emitted,
             hashtags: snapshot.component("count").map_or(0, |count| count.total.executed),
             acked: spouts.acked,
             failed,
-            again: failed.saturating_sub(spouts.given_up),
+            again,
             pending: spouts.pending,
             late: counter("count", LATE),
-            bad_lines: counter("posts", BAD_LINES),
+            bad_lines: counter(POSTS, BAD_LINES),
             latency: merge.copied().unwrap_or_default(),
         }
     }

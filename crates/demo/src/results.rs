@@ -3,7 +3,7 @@
 use squall::metrics::Snapshot;
 
 use super::show::{Show, Trend};
-use super::source::{NEXT_POST, NOTES, READ_FAILED};
+use super::source::{NEXT_POST, NOTES, POSTS};
 
 /// The demo's results so far.
 #[derive(Clone, Debug, Default)]
@@ -16,8 +16,6 @@ pub struct Results {
     pub notes: Vec<String>,
     /// How long the next post is away, where one has to wait for it.
     pub next_post: Option<String>,
-    /// Why the input couldn't be read to its end, if so.
-    pub read_failed: Option<String>,
 }
 
 impl Results {
@@ -25,8 +23,8 @@ impl Results {
     pub fn of(snapshot: &Snapshot) -> Self {
         let texts = |component| snapshot.component(component).map(|it| &it.user.texts);
         let (window, overall) = texts(Show::NAME).map(Show::shown).unwrap_or_default();
-        let said = |name| texts("posts").and_then(|texts| texts.get(name));
+        let said = |name| texts(POSTS).and_then(|texts| texts.get(name));
         let notes = said(NOTES).and_then(|notes| serde_json::from_str(notes).ok()).unwrap_or_default();
-        Self { window, overall, notes, next_post: said(NEXT_POST).cloned(), read_failed: said(READ_FAILED).cloned() }
+        Self { window, overall, notes, next_post: said(NEXT_POST).cloned() }
     }
 }

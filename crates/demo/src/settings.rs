@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall::{BoltContext, ContextError, SpoutContext, Timestamp, WindowError, WindowSpec};
+use squall::{BoltContext, Config, ContextError, SpoutContext, Timestamp, WindowError, WindowSpec};
 
 /// The topology's setting that holds all of them.
 const KEY: &str = "demo";
@@ -16,9 +16,9 @@ pub struct Settings {
     /// Where posts come from.
     pub posts: Posts,
     /// How much time the window covers.
-    window: Duration,
+    pub(crate) window: Duration,
     /// By how much it moves.
-    slide: Duration,
+    pub(crate) slide: Duration,
     /// How many hashtags are shown.
     pub top: usize,
     /// When the input ends, if it is to end before its own end.
@@ -37,7 +37,7 @@ pub enum Posts {
         /// Posts a second over all tasks; `None`: as many as the topology takes.
         rate: Option<f64>,
     },
-    /// Read, one JSON object a line.
+    /// Read from a JSON file or a pipe.
     Read {
         /// On the machine where the spout runs.
         path: PathBuf,
@@ -95,7 +95,13 @@ impl Settings {
         WindowSpec::new(self.window, self.slide)
     }
 
-    /// As the topology carries them.
+    /// Reads the settings from a topology's configuration.
+    pub(crate) fn of(config: &Config) -> Result<Self, String> {
+        let value = config.get(KEY).ok_or_else(|| format!("the topology has no setting `{KEY}`"))?;
+        Self::deserialize(value).map_err(|error| format!("invalid setting `{KEY}`: {error}"))
+    }
+
+    /// Returns the key and value for the topology's configuration.
     pub(crate) fn entry(&self) -> (&'static str, serde_json::Value) {
         (KEY, serde_json::to_value(self).expect("numbers, texts and paths of the command line are JSON"))
     }

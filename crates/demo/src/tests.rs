@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::Cursor;
 use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall::testing::BoltHarness;
 use squall::{Bolt, Collector, Delivery, Outcome, Runner, Timestamp, Tuple};
+use squall_sql::hashtags;
 
-use super::hashtags::hashtags;
+use super::count::Count;
 use super::merge::Merge;
 use super::metrics::Metrics;
-use super::rows::Partial;
+use super::results::Results;
+use super::rows::{Partial, Tagged};
 use super::settings::{Posts, Settings};
 use super::show::{Show, Trend};
-use super::source::{Input, Ready};
 use super::topology::{Shape, trending};
 
+const SECOND: Duration = Duration::from_secs(1);
 const TOP: usize = 3;
 const WINDOW_SECONDS: i64 = 60;
 const SLIDE_SECONDS: i64 = 1;
@@ -41,13 +42,19 @@ fn run_breaking(
         let at = Timestamp::from_millis(second * 1_000);
         writeln!(lines, "{}", serde_json::json!({"created_at": at.to_string(), "text": text})).unwrap();
     }
+    run_input(&lines, Shape { parallelism, delivery }, panic_every)
+}
+
+fn run_input(input: &str, shape: Shape, panic_every: Option<NonZeroU64>) -> (Vec<Trend>, Outcome) {
+    // The name is also a valid glob pattern and implies another format.
+    let file = tempfile::Builder::new().suffix("[1].csv").tempfile().unwrap();
+    std::fs::write(file.path(), input).unwrap();
     let (window, slide) = (Duration::from_secs(WINDOW_SECONDS as u64), Duration::from_secs(SLIDE_SECONDS as u64));
-    let posts = Posts::Read { path: "-".into(), speed: None };
+    let posts = Posts::Read { path: file.path().into(), speed: None };
     let mut settings = Settings::new(posts, window, slide, TOP).unwrap();
     settings.panic_every = panic_every;
-    let input = Input::new(Cursor::new(lines), Ready::default());
     let found = Arc::new(Mutex::new(Vec::new()));
-    let mut topology = trending(&settings, Shape { parallelism, delivery }, Some(input));
+    let mut topology = trending(&settings, shape);
     let into = found.clone();
     topology.bolt("collect", move || Collect(into.clone())).shuffle("merge");
     let runner = Runner::new(topology.build().unwrap()).without_signals();
@@ -130,21 +137,22 @@ fn at_most_once_finds_the_same_and_tracks_nothing() {
 }
 
 #[test]
-fn a_bolt_that_panics_over_and_over_loses_no_post_and_counts_none_twice() {
+fn a_bolt_that_panics_over_and_over_loses_no_post() {
     let posts: Vec<_> = (0..300).map(|second| (second, ["#a", "#b #a", "#c"][second as usize % 3])).collect();
     let (trends, outcome) = run_breaking(&posts, 2, Delivery::AtLeastOnce, NonZeroU64::new(40));
-    assert_eq!(trends.last(), naive(&posts).last(), "over all");
+    // A source replays every post after a failed one, so counts may be too high.
+    let counts: BTreeMap<_, _> = trends.last().unwrap().ranked.iter().cloned().collect();
+    assert!(counted(&posts).iter().all(|(tag, count)| counts[tag] >= *count), "{counts:?}");
     let books = outcome.books;
-    assert_eq!((books.acked, books.given_up, books.left), (300, 0, 0));
-    assert!(books.failed >= 3, "{books:?}");
-    assert_eq!(books.emitted, 300 + books.failed, "each that failed was emitted again");
+    assert!(books.failed >= 3 && books.emitted == books.acked + books.failed, "{books:?}");
+    assert_eq!((books.given_up, books.left), (0, 0));
     let Metrics { posts, again, .. } = Metrics::of(&outcome.last);
-    assert_eq!((posts - again, again), (300, books.failed));
+    assert_eq!(posts - again, 300);
 }
 
 #[test]
 fn posts_centuries_apart_have_no_empty_windows_between_them() {
-    let posts = [(-62_000_000_000, "#a"), (0, "#b"), (250_000_000_000, "#c")];
+    let posts = [(-62_000_000_000, "#a"), (0, "#b"), (1_500_000_000, "#c")];
     let (trends, _) = run(&posts, 2, Delivery::AtLeastOnce);
     let ends: Vec<_> = trends.iter().map(|trend| trend.end.millis() / 1_000).collect();
     let windows = |from: i64| from..from + WINDOW_SECONDS;
@@ -154,14 +162,78 @@ fn posts_centuries_apart_have_no_empty_windows_between_them() {
 }
 
 #[test]
-fn a_post_that_comes_late_counts_where_a_window_is_open_and_always_over_all() {
+fn a_post_out_of_order_counts_in_its_open_windows_and_overall() {
+    let settings = Settings::new(Posts::MadeUp { seed: 1, rate: None }, 60 * SECOND, SECOND, TOP).unwrap();
+    let (key, value) = settings.entry();
+    let mut count = BoltHarness::new(Count::new).input(["tag", "at", "emitted"]).keyed(["tag"]).config(key, value);
+    count.prepare().unwrap();
+    let at = |second: i64| Timestamp::from_millis(second * 1_000);
+    count.watermark(at(1_100));
+    count.execute(Tagged { tag: "within", at: at(1_050), emitted: at(0) });
+    count.execute(Tagged { tag: "too_late", at: at(1_000), emitted: at(0) });
+    assert_eq!(count.metrics().counters["late"], 1);
+
     let posts = [(1_000, "#a"), (1_100, "#a"), (1_050, "#within"), (1_000, "#too_late"), (1_101, "#a")];
-    // Where posts are tracked, or go through several tasks, the watermark may wait for others, and late ones make it or don't.
-    let (trends, outcome) = run(&posts, 1, Delivery::AtMostOnce);
-    let has = |tag: &str| trends.iter().filter(|trend| trend.ranked.iter().any(|(known, _)| known == tag)).count();
-    // Windows that end at 1,100 and 1,101 for the one, none for the other; and the whole input for both.
-    assert_eq!((has("within"), has("too_late")), (3, 1));
-    assert_eq!(outcome.last.component("count").unwrap().user.counters["late"], 1);
+    let (trends, _) = run(&posts, 1, Delivery::AtMostOnce);
+    assert_eq!(trends[trends.len() - 2].ranked, [("a".into(), 2), ("within".into(), 1)]);
+    assert_eq!(trends[trends.len() - 1].ranked, counted(&posts));
+}
+
+/// Returns the overall ranking as text, with the metrics and the notes.
+fn overall(input: &str) -> (String, Metrics, Vec<String>) {
+    let (trends, outcome) = run_input(input, Shape { parallelism: 2, delivery: Delivery::AtLeastOnce }, None);
+    let ranked: Vec<_> = trends.last().unwrap().ranked.iter().map(|(tag, count)| format!("{tag}={count}")).collect();
+    (ranked.join(" "), Metrics::of(&outcome.last), Results::of(&outcome.last).notes)
+}
+
+#[test]
+fn files_are_read_as_people_save_them() {
+    let first = r##"{"created_at": "2024-05-06T07:08:09Z", "text": "#tea #scone"}"##;
+    let second = r##"{"created_at": "2024-05-06 09:08:10+0200", "text": "more #Tea"}"##;
+    for input in [
+        format!("{first}\r{second}\r"),
+        format!("\u{FEFF}{first}\r\n\r\n{second}"),
+        format!("[\n  {},\n  {second}\n]\n", first.replace(", ", ",\n    ")),
+    ] {
+        let (ranking, metrics, notes) = overall(&input);
+        assert_eq!((ranking.as_str(), metrics.posts, notes), ("tea=2 scone=1", 2, vec![]), "{input:?}");
+    }
+}
+
+#[test]
+fn twitter_mastodon_and_jetstream_files_are_read_and_their_other_events_ignored() {
+    let twitter = r##"
+        {"created_at": "Mon May 06 07:08:09 +0000 2024", "text": "#te…", "extended_tweet": {"full_text": "#tea #scone"}}
+        {"delete": {"status": {"id": 1}}}
+        {"limit": {"track": 12}}
+        {"created_at": "Mon May 06 07:08:10 +0000 2024", "full_text": "RT #t…", "retweeted_status": {"full_text": "#Tea"}}"##;
+    let mastodon = r##"
+        {"created_at": "2024-05-06T07:08:09.000Z", "reblog": null, "content": "<p>it&#39;s<br><a href=\"/tags/#x\">#<span>tea</span></a></p><p>#scone <a><span>https://</span><span>x/#no</span></a></p>"}
+        {"created_at": "2024-05-06T07:08:10.000Z", "content": "", "reblog": {"content": "<a>#<span>Tea</span></a>"}}"##;
+    let jetstream = r##"
+        {"time_us": 1714979289000000, "kind": "commit", "commit": {"operation": "create", "collection": "app.bsky.feed.post", "record": {"createdAt": "soon", "text": "#tea #scone"}}}
+        {"time_us": 1714979289000001, "kind": "commit", "commit": {"operation": "delete", "collection": "app.bsky.feed.post"}}
+        {"time_us": 1714979289000002, "kind": "commit", "commit": {"operation": "create", "collection": "org.example.chat", "record": {"text": "#no"}}}
+        {"time_us": 1714979289000003, "kind": "identity", "identity": {}}
+        {"payload": {"seq": 5, "time": "2024-05-06T07:08:10Z", "operation": "create", "collection": "app.bsky.feed.post", "record": {"text": "#Tea"}}}"##;
+    for input in [twitter, mastodon, jetstream] {
+        let (ranking, metrics, notes) = overall(input);
+        assert_eq!((ranking.as_str(), metrics.posts, notes), ("tea=2 scone=1", 2, vec![]), "{input}");
+    }
+}
+
+#[test]
+fn a_post_from_the_future_makes_no_other_post_late() {
+    let post = |at: &str, tag: &str| format!("{}\n", serde_json::json!({"created_at": at, "text": tag}));
+    let posts = |seconds: std::ops::Range<i64>| -> String {
+        seconds
+            .map(|second| post(&Timestamp::from_millis(1_700_000_000_000 + second * 10).to_string(), "#now"))
+            .collect()
+    };
+    let (ranking, metrics, notes) =
+        overall(&(posts(0..1_000) + &post("2126-01-01T00:00:00Z", "#then") + &posts(1_000..20_000)));
+    assert_eq!((ranking.as_str(), metrics.late, metrics.bad_lines), ("now=20000", 0, 1));
+    assert_eq!(notes, ["a post dated 2126-01-01T00:00:00Z was skipped: it is in the future"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Parses the arguments of `squall demo` into topology settings.
 
 use std::num::NonZeroU64;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -84,11 +84,6 @@ impl FromStr for Rate {
 fn speed(text: &str) -> Result<f64, &'static str> {
     let speed = text.parse().ok().filter(|speed| (1e-3..=1e9).contains(speed));
     speed.ok_or("expected a speed factor, such as 100")
-}
-
-/// Returns `true` if other processes cannot open the input by its path.
-pub fn is_piped(path: &Path) -> bool {
-    path == Path::new("-") || std::fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir())
 }
 
 impl Args {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use squall::{Outcome, Runner};
-use squall_demo::{Input, Results, trending};
+use squall_demo::{Metrics, check_input, trending};
 
 use super::args::Args;
 use super::display::{Display, REFRESH};
@@ -17,9 +17,10 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Runs the demo to its end.
 pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
     let settings = args.settings()?.ending(args.end());
-    // What can't be read is known before anything starts.
-    let input = args.path().map(|path| Input::open(path)).transpose()?;
-    let program = trending(&settings, args.shape(), input).build()?;
+    if let Some(path) = args.path() {
+        check_input(path)?;
+    }
+    let program = trending(&settings, args.shape()).build()?;
     let mut display = Display::new(stdout(), args.title());
     let mut shown = display.start();
     let runner = Runner::new(program);
@@ -42,13 +43,16 @@ pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         shown => shown.map_err(DemoError::Output)?,
     }
-    ended(&outcome)
+    ended(&outcome, outcome.fatal())
 }
 
-/// How it went, as an exit code.
-pub fn ended(outcome: &Outcome) -> Result<ExitCode, DemoError> {
-    match Results::of(&outcome.last).read_failed {
-        Some(failure) => Err(DemoError::Read(std::io::Error::other(failure))),
-        None => Ok(ExitCode::from(u8::from(!outcome.is_success()))),
+/// Returns the exit code, or an error if the input could not be read or had only bad lines.
+pub fn ended(outcome: &Outcome, fatal: Option<String>) -> Result<ExitCode, DemoError> {
+    if let Some(cause) = fatal {
+        return Err(DemoError::Read(std::io::Error::other(cause)));
+    }
+    match Metrics::of(&outcome.last) {
+        Metrics { posts: 0, bad_lines: 1.., .. } => Err(DemoError::NoPosts),
+        _ => Ok(ExitCode::from(u8::from(!outcome.is_success()))),
     }
 }

@@ -10,7 +10,7 @@ mod local;
 use std::process::ExitCode;
 
 pub use args::Args;
-use args::is_piped;
+use squall_demo::is_piped;
 
 use crate::client::{self, SettingsFlags};
 use crate::error::CliError;

@@ -21,6 +21,9 @@ pub enum DemoError {
     /// The input couldn't be read to its end.
     #[error("cannot read the rest of the input")]
     Read(#[source] io::Error),
+    /// The input has bad lines and no post.
+    #[error("no line of the input is a valid post")]
+    NoPosts,
     /// The window can't be cut into slides.
     #[error(transparent)]
     Window(#[from] WindowError),
@@ -42,6 +45,7 @@ impl DemoError {
             Self::Input(error) => error.code(),
             Self::Pipe { .. } => Code::new(3105),
             Self::Read(_) => Code::new(3103),
+            Self::NoPosts => Code::new(3106),
             Self::Window(error) => error.code(),
             Self::Topology(error) => error.code(),
             Self::Run(error) => error.code(),
@@ -53,6 +57,9 @@ impl DemoError {
     pub fn next_step(&self) -> String {
         match self {
             Self::Pipe { .. } => "pass a regular file, or add --local to run without a cluster".to_owned(),
+            Self::NoPosts => {
+                "pass JSON objects with `created_at` and `text`, or a Twitter, Mastodon or Jetstream file".to_owned()
+            }
             _ => format!("run `squall explain {}` for details", self.code()),
         }
     }

@@ -122,15 +122,35 @@ fn an_empty_input_ends_at_once() {
 }
 
 #[test]
-fn garbage_is_counted_and_only_its_first_lines_are_shown() {
+fn an_input_with_only_bad_lines_fails_and_shows_the_first_five() {
     let garbage: Vec<u8> = (0..100_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-    let lines = garbage.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).count();
+    let lines = garbage.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.trim_ascii().is_empty()).count();
     let dir = TempDir::new().unwrap();
     let (code, stdout, stderr) = ran(demo().arg(file(&dir, &garbage)));
     assert!(stdout.contains(&format!("bad lines skipped {lines}\n")), "{lines} lines\n{stdout}");
-    assert_eq!(stderr.lines().count(), 5, "{stderr}");
-    assert!(stderr.ends_with("; further bad lines are counted but not shown\n"), "{stderr}");
-    assert_eq!(code, Some(0));
+    assert_eq!(stderr.lines().filter(|line| line.starts_with("line ")).count(), 5, "{stderr}");
+    assert!(stderr.contains("; further bad lines are counted but not shown\nerror[SQ3106]: "), "{stderr}");
+    assert_eq!(code, Some(1));
+}
+
+#[test]
+fn a_pipe_is_read_by_its_path() {
+    let mut command = demo();
+    let mut child = command.arg("/dev/stdin").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(POSTS).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(stable(text(&output.stdout), Path::new("/dev/stdin")), include_str!("../golden/demo.txt"));
+}
+
+#[test]
+fn a_damaged_archive_is_a_read_error_locally_and_on_a_cluster() {
+    let dir = TempDir::new().unwrap();
+    let path = file(&dir, b"\x1f\x8b\x08\0\0\0\0\0\0\x03 this is not deflate data");
+    for mut command in [demo(), on_its_cluster()] {
+        let (code, _, stderr) = ran(command.arg(&path).args(["--for", "60s"]));
+        assert!(stderr.contains("error[SQ3103]: "), "{stderr}");
+        assert_eq!(code, Some(1));
+    }
 }
 
 #[test]

@@ -1,19 +1,27 @@
-//! Emits generated posts at a configured rate.
+//! A spout that emits generated posts at a configured rate.
 
 use std::time::Duration;
 
-use squall::{Next, SpoutCollector, SpoutContext, Timestamp};
+use squall::{Declarer, Next, Result, Spout, SpoutCollector, SpoutContext, Timestamp, WindowSpec};
 
 use super::generator::Generator;
-use super::{LOOK, Slides};
+use super::{MAX_WAIT, last_watermark};
 use crate::rows::Post;
-use crate::settings::End;
+use crate::settings::{End, Posts, SettingsContext as _};
 
-/// Emits posts of now, evenly over time.
-pub struct Generated {
-    /// Posts a second of this task.
+/// The shortest wait, so that posts are emitted in batches.
+const MIN_WAIT: Duration = Duration::from_millis(1);
+
+/// Emits posts with the current time, evenly spaced.
+#[derive(Default)]
+pub struct Generated(Option<Running>);
+
+struct Running {
+    /// Posts per second for this task.
     rate: Option<f64>,
-    slides: Slides,
+    window: WindowSpec,
+    /// The end of the current slide. A watermark is sent only when it changes.
+    slide_end: Option<Timestamp>,
     end: Option<End>,
     generator: Generator,
     start: Timestamp,
@@ -21,43 +29,66 @@ pub struct Generated {
     emitted: u64,
 }
 
-impl Generated {
-    /// Waits are at least so long, so that posts go in batches.
-    const PAUSE: Duration = Duration::from_millis(1);
+impl Spout for Generated {
+    /// [`squall::Replay`] assigns the IDs.
+    type Id = ();
 
-    /// `rate` is in posts a second, over all tasks.
-    pub fn new(seed: u64, rate: Option<f64>, end: Option<End>, slides: Slides, context: &SpoutContext<'_>) -> Self {
-        let rate = rate.map(|rate| rate / context.tasks() as f64);
-        let generator = Generator::new(seed, context.task_index() as u64);
-        Self { rate, slides, end, generator, start: context.now(), text: String::new(), emitted: 0 }
+    fn declare(&self, streams: &mut Declarer) {
+        streams.emits::<Post>();
     }
 
-    /// How many posts are due after so many seconds, and how long the next one is away.
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        let settings = context.settings()?;
+        let Posts::MadeUp { seed, rate } = settings.posts else {
+            return Err("the settings name an input file, but the topology generates posts".into());
+        };
+        self.0 = Some(Running {
+            rate: rate.map(|rate| rate / context.tasks() as f64),
+            window: settings.window()?,
+            slide_end: None,
+            end: settings.end,
+            generator: Generator::new(seed, context.task_index() as u64),
+            start: context.now(),
+            text: String::new(),
+            emitted: 0,
+        });
+        Ok(())
+    }
+
+    fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Result<Next> {
+        Ok(self.0.as_mut().expect("`open` is called first").next(out))
+    }
+}
+
+impl Running {
+    /// Returns the number of posts that are due after `seconds`, and the wait until the next one.
     fn due(&self, seconds: f64, room: usize) -> (u64, Duration) {
-        let Some(rate) = self.rate else { return (room as u64, Duration::ZERO) };
+        let Some(rate) = self.rate else {
+            return (room as u64, Duration::ZERO);
+        };
         let due = ((seconds * rate) as u64).saturating_sub(self.emitted);
-        let away = ((self.emitted + due + 1) as f64 / rate - seconds).clamp(0.0, LOOK.as_secs_f64());
-        (due, Duration::from_secs_f64(away).max(Self::PAUSE))
+        let wait = ((self.emitted + due + 1) as f64 / rate - seconds).clamp(0.0, MAX_WAIT.as_secs_f64());
+        (due, Duration::from_secs_f64(wait).max(MIN_WAIT))
     }
 
-    /// Emits what is due. Posts need no names: who keeps them until they are acked tells them apart.
-    pub fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Next {
+    fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Next {
         let now = out.now();
         if self.end.is_some_and(|end| end.has_come(self.start, now)) {
-            self.slides.last().into_iter().for_each(|last| out.watermark(last));
+            self.slide_end.into_iter().for_each(|end| out.watermark(last_watermark(end)));
             return Next::Done;
         }
         let seconds = now.since(self.start).as_secs_f64();
-        let (due, away) = self.due(seconds, out.capacity());
+        let (due, wait) = self.due(seconds, out.capacity());
         let posts = due.min(out.capacity() as u64);
         for _ in 0..posts {
             self.generator.write(seconds, &mut self.text);
             out.emit_with((), Post { text: &self.text, at: now, emitted: now });
         }
         self.emitted += posts;
-        if self.slides.crosses(now) {
+        let slide_end = Some(self.window.end_of(now));
+        if self.slide_end < slide_end && std::mem::replace(&mut self.slide_end, slide_end).is_some() {
             out.watermark(now);
         }
-        if posts < due || away.is_zero() { Next::More } else { Next::WaitFor(away) }
+        if posts < due || wait.is_zero() { Next::More } else { Next::WaitFor(wait) }
     }
 }

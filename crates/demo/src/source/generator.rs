@@ -165,7 +165,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::hashtags::hashtags;
+    use squall_sql::hashtags;
 
     fn posts(seed: u64, stream: u64, from: f64, count: usize) -> Vec<String> {
         let (mut generator, mut text) = (Generator::new(seed, stream), String::new());

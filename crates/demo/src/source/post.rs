@@ -1,105 +1,84 @@
-//! Parses a post from a line of JSON.
+//! Declares where the supported JSON layouts keep a post's time and text.
 
-use std::borrow::Cow;
+use std::sync::Arc;
 
-use serde::Deserialize;
-use squall::Timestamp;
+use squall::{Str, Timestamp, Value};
+use squall_formats::{DecodeOptions, Field, FieldType, Fields, Format, Pushdown, TimeUnit};
 
-/// A post.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The first path that a record has wins. Jetstream's own time is used, because clients can set `createdAt` freely.
+const TIME_PATHS: [&str; 4] = ["created_at", "tweet.created_at", "time_us", "payload.time"];
+/// Twitter truncates `text` in long tweets and retweets, so the full forms come first.
+const TEXT_PATHS: [&str; 11] = [
+    "retweeted_status.extended_tweet.full_text",
+    "retweeted_status.full_text",
+    "retweeted_status.text",
+    "extended_tweet.full_text",
+    "full_text",
+    "text",
+    "tweet.full_text",
+    "commit.record.text",
+    "payload.record.text",
+    "reblog.content",
+    "content",
+];
+/// Mastodon's text is HTML.
+const HTML_PATHS: [&str; 2] = ["reblog.content", "content"];
+/// These paths mark Jetstream events and the control messages of Twitter's stream.
+const EVENT_PATHS: [&str; 5] = ["time_us", "payload.seq", "delete.status", "limit.track", "scrub_geo"];
+
+/// The positions of the fields that tell posts from other events.
+const EVENT_COLUMNS: [usize; 3] = [3, 4, 5];
+
+/// Returns the decoder's options. A record without a time or a text is rejected.
+pub fn decode_options() -> DecodeOptions {
+    let optional = |paths: &[&str]| Field::new(FieldType::Json).paths(paths.iter().copied()).optional();
+    let fields = Fields::new()
+        .with("created_at", Field::new(FieldType::Timestamp).paths(TIME_PATHS).unit(TimeUnit::Micros).required())
+        .with("text", Field::new(FieldType::Text).paths(TEXT_PATHS).required())
+        .with("html", optional(&HTML_PATHS))
+        .with("event", optional(&EVENT_PATHS))
+        .with("collection", optional(&["commit.collection", "payload.collection"]))
+        .with("operation", optional(&["commit.operation", "payload.operation"]));
+    DecodeOptions::new(Format::Json, fields)
+}
+
+/// Returns a filter that drops events other than new posts, such as likes and deletions. They are not bad lines.
+pub fn only_posts() -> Pushdown {
+    let is_post = |row: &[Value]| {
+        let [event, collection, operation] = EVENT_COLUMNS.map(|column| &row[column]);
+        event.is_null() || collection.as_str() == Some("app.bsky.feed.post") && operation.as_str() == Some("create")
+    };
+    Pushdown { filter: Some((EVENT_COLUMNS.into(), Arc::new(is_post))), ..Pushdown::default() }
+}
+
+/// A decoded post.
 pub struct Post {
     pub at: Timestamp,
-    pub text: String,
+    pub text: Str,
 }
 
-/// Why a line is no post.
-#[derive(Debug, thiserror::Error)]
-pub enum BadLine {
-    #[error("longer than {0} bytes")]
-    TooLong(usize),
-    #[error("invalid UTF-8 at byte {}", .0.valid_up_to() + 1)]
-    NotUtf8(#[source] std::str::Utf8Error),
-    #[error("expected a JSON object")]
-    NotAnObject,
-    #[error("not a post: {}", brief(&.0.to_string().replace(" at line 1 column ", ", column ")))]
-    NotAPost(#[source] serde_json::Error),
-    #[error("invalid created_at {:?}: {source}", brief(at))]
-    BadTime { at: String, source: <Timestamp as std::str::FromStr>::Err },
-}
-
-/// As much of a text as is worth showing.
-fn brief(text: &str) -> Cow<'_, str> {
-    const SHOWN: usize = 120;
-    match text.char_indices().nth(SHOWN) {
-        Some((end, _)) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
+impl Post {
+    /// Reads a row that was decoded with [`decode_options`].
+    pub fn of(row: &[Value]) -> Option<Self> {
+        let [Value::Timestamp(at), Value::Str(text), html, ..] = row else {
+            return None;
+        };
+        let text = if html.as_str() == Some(text) { strip_tags(text).into() } else { text.clone() };
+        Some(Self { at: *at, text })
     }
 }
 
-/// What is read of a line; it may hold more.
-#[derive(Deserialize)]
-#[serde(expecting = "an object with created_at and text")]
-struct Line<'a> {
-    #[serde(borrow)]
-    created_at: Cow<'a, str>,
-    #[serde(borrow)]
-    text: Cow<'a, str>,
-}
-
-/// Reads a line. `None` if it is blank.
-pub fn parse(line: &[u8]) -> Result<Option<Post>, BadLine> {
-    let line = std::str::from_utf8(line).map_err(BadLine::NotUtf8)?;
-    let line = line.trim_start_matches('\u{FEFF}').trim_ascii();
-    if line.is_empty() {
-        return Ok(None);
-    }
-    if !line.starts_with('{') {
-        return Err(BadLine::NotAnObject);
-    }
-    let Line { created_at, text } = serde_json::from_str(line).map_err(BadLine::NotAPost)?;
-    match created_at.parse() {
-        Ok(at) => Ok(Some(Post { at, text: text.into_owned() })),
-        Err(source) => Err(BadLine::BadTime { at: created_at.into_owned(), source }),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_post_has_a_time_and_a_text_and_whatever_else() {
-        let line = br##"{"id": 7, "created_at": "2014-08-14T18:50:00+02:00", "text": "\u0023a \"b\"", "tags": ["x"]}"##;
-        let at = "2014-08-14T16:50:00Z".parse().unwrap();
-        assert_eq!(parse(line).unwrap(), Some(Post { at, text: "#a \"b\"".to_owned() }));
-    }
-
-    #[test]
-    fn blank_lines_carriage_returns_and_a_byte_order_mark_are_skipped() {
-        assert_eq!(parse(b" \r").unwrap(), None);
-        let line = "\u{FEFF}{\"created_at\":\"2014-08-14T16:50:00Z\",\"text\":\"\"}\r";
-        assert!(parse(line.as_bytes()).unwrap().is_some());
-    }
-
-    #[test]
-    fn a_bad_line_says_what_is_wrong() {
-        let cases: [(&[u8], &str); 7] = [
-            (b"{", "not a post: EOF while parsing an object, column 1"),
-            (b"17", "expected a JSON object"),
-            (b"{\"created_at\": \"2014-08-14T16:50:00Z\"}", "not a post: missing field `text`, column 38"),
-            (b"{\"text\": \"\"}", "not a post: missing field `created_at`, column 12"),
-            (
-                b"{\"created_at\": \"2014-02-30T16:50:00Z\", \"text\": \"\"}",
-                "invalid created_at \"2014-02-30T16:50:00Z\": no such date or time",
-            ),
-            (
-                b"{\"created_at\": 5, \"text\": \"\"}",
-                "not a post: invalid type: integer `5`, expected a string, column 16",
-            ),
-            (b"{\"text\": \"\xFF\"}", "invalid UTF-8 at byte 11"),
-        ];
-        for (line, why) in cases {
-            assert_eq!(parse(line).unwrap_err().to_string(), why);
+/// Replaces HTML tags with spaces. Mastodon puts `span` tags inside hashtags and URLs, so those are only removed.
+fn strip_tags(html: &str) -> String {
+    let (mut text, mut rest) = (String::with_capacity(html.len()), html);
+    while let Some((before, tag)) = rest.split_once('<')
+        && let Some((tag, after)) = tag.split_once('>')
+    {
+        text.push_str(before);
+        if !tag.trim_start_matches('/').starts_with("span") {
+            text.push(' ');
         }
+        rest = after;
     }
+    text + rest
 }

@@ -11,14 +11,14 @@ use std::io::{ErrorKind, stdout};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use squall_demo::{Input, NAME, Posts, Settings, trending};
+use squall_demo::{NAME, Posts, Settings, check_input, is_piped, trending};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 
 use self::temporary::TemporaryCluster;
 use self::watch::Watch;
-use super::args::{Args, is_piped};
+use super::args::Args;
 use super::display::Display;
 use crate::client::package::{Package, forget_machine};
 use crate::client::wait::{self, WaitArgs};
@@ -58,7 +58,7 @@ pub fn describe(args: &Args) -> Result<ExitCode, CliError> {
 fn description(args: &Args, settings: &Settings) -> Result<String, CliError> {
     let shape = args.shape();
     let settings = settings.clone().ending(args.end());
-    let program = trending(&settings, shape, None).build().map_err(DemoError::Topology)?;
+    let program = trending(&settings, shape).build().map_err(DemoError::Topology)?;
     let mut description = squall::describe(&program, shape.parallelism as usize);
     forget_machine(&mut description);
     Ok(description.to_string())
@@ -70,9 +70,9 @@ fn reachable(posts: Posts, elsewhere: bool) -> Result<Posts, DemoError> {
     if is_piped(&path) {
         return Err(DemoError::Pipe { path });
     }
-    if !elsewhere {
-        // What can't be read is known before anything starts.
-        Input::open(&path)?;
+    // A name that is not UTF-8 cannot be sent to any cluster.
+    if !elsewhere || path.to_str().is_none() {
+        check_input(&path)?;
     }
     Ok(Posts::Read { path: std::path::absolute(&path).unwrap_or(path), speed })
 }
@@ -92,7 +92,10 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
         return placed.unwrap_or(Ok(())).map(|()| ended_early());
     }
     let watched = match placed {
-        Some(Ok(())) => Watch::new(&mut session, args).run(&mut display, &mut shown, stop).await,
+        Some(Ok(())) => {
+            let mut watch = Watch::new(&mut session, args);
+            watch.run(&mut display, &mut shown, stop).await.map(|outcome| (outcome, watch.fatal))
+        }
         Some(Err(error)) => Err(error),
         None => {
             let _ = kill(&mut session).await;
@@ -100,14 +103,14 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
         }
     };
     let killed = kill(&mut session).await;
-    let outcome = watched?;
+    let (outcome, fatal) = watched?;
     match shown.and_then(|()| display.end(&outcome)) {
         // Who read the output has seen enough.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         shown => shown.map_err(DemoError::Output)?,
     }
     killed?;
-    Ok(super::local::ended(&outcome)?)
+    Ok(super::local::ended(&outcome, fatal)?)
 }
 
 /// Says that there is nothing to be said.

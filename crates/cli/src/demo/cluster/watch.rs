@@ -41,6 +41,8 @@ pub(super) struct Watch<'a> {
     ending: Option<(ReportTimes, Snapshot)>,
     incarnations: Incarnations,
     last: Snapshot,
+    /// The fatal error that a component has reported. Only the source has any.
+    pub(super) fatal: Option<String>,
 }
 
 /// What the watcher does next.
@@ -54,7 +56,17 @@ impl<'a> Watch<'a> {
     pub(super) fn new(session: &'a mut Session, args: &Args) -> Self {
         let (end_after, delivery) = (args.end_after, args.shape().delivery);
         let (incarnations, last) = Default::default();
-        Self { session, end_after, delivery, began: None, draining: None, ending: None, incarnations, last }
+        Self {
+            session,
+            end_after,
+            delivery,
+            began: None,
+            draining: None,
+            ending: None,
+            incarnations,
+            last,
+            fatal: None,
+        }
     }
 
     /// Shows it until its end.
@@ -129,7 +141,11 @@ impl<'a> Watch<'a> {
         self.last = self.incarnations.sum(&slots);
         let is_over = Results::of(&self.last).overall.is_some();
         let late = self.end_after.is_some_and(|end| began.elapsed() > end + LATE);
-        if !is_over && late && self.draining.is_none() {
+        let mut problems = slots.iter().flat_map(|slot| &slot.components).filter_map(|part| part.problem.as_ref());
+        if let Some(problem) = problems.find(|problem| problem.fatal) {
+            self.fatal = Some(problem.cause.clone());
+        }
+        if !is_over && (late || self.fatal.is_some()) && self.draining.is_none() {
             self.drain().await?;
         }
         if !is_over && self.draining.is_none() {
