@@ -16,7 +16,10 @@ pub fn schema() -> Value {
     let mut sql = section("sql", vec![schema_of::<SqlKeys>(), common()]);
     sql["required"] = json!(["sql"]);
     let dedupe = section("dedupe", vec![schema_of::<DedupeOptions>(), schema_of::<InputKey>(), common()]);
-    let named = |description: &str, kinds: Vec<Value>| json!({ "description": description, "type": "object", "additionalProperties": { "anyOf": kinds } });
+    let named = |description: &str, kinds: Vec<Value>| {
+        let kinds = json!({ "anyOf": kinds });
+        json!({ "description": description, "type": "object", "additionalProperties": kinds })
+    };
     let rows = json!({ "type": "array", "items": { "type": ["object", "string"] } });
     let rows =
         |description: &str| json!({ "description": description, "type": "object", "additionalProperties": rows });

@@ -210,7 +210,7 @@ edition = "2024"
 [dependencies]
 squall = {sdk}
 mimalloc = {{ version = "0.1", default-features = false, features = ["v2"] }}
-# Uncomment these for Squall's formats, connectors and SQL. The feature "kafka" adds Kafka, which takes minutes to build.
+# Uncomment these for formats, connectors and SQL. The feature "kafka" adds Kafka, which takes minutes to build.
 # squall-formats = {{ {formats} }}
 # squall-connectors = {{ {connectors}, default-features = false, features = ["postgres"] }}
 # squall-sql = {{ {sql} }}

@@ -31,6 +31,9 @@ input = "inverse"
 path = "${output}"
 "#;
 
+/// Makes records long enough for a file to be decoded in many chunks.
+const PADDING: &str = ", \"unused\": \"................................................................\"}";
+
 struct Folder(TempDir);
 
 impl Folder {
@@ -147,11 +150,11 @@ fn the_live_examples_print_results_and_report_open_windows_on_ctrl_c() {
 
 #[test]
 fn a_file_keeps_its_order_on_several_cores() {
-    let folder = Folder::with(&[("copy.toml", COPY), ("in.jsonl", &numbers(1..=200_000))]);
+    let folder = Folder::with(&[("copy.toml", COPY), ("in.jsonl", &numbers(1..=60_000).replace('}', PADDING))]);
     let (_, stderr) = folder.run("-o json run copy.toml --cores 3", 0);
-    assert!(column(&folder.read("out.jsonl"), "n").into_iter().eq(1..=200_000));
-    let summary: Value = serde_json::from_str(&stderr).unwrap();
-    assert_eq!(summary["summary"]["components"]["out"]["written"], 200_000);
+    assert!(column(&folder.read("out.jsonl"), "n").into_iter().eq(1..=60_000));
+    let summary: Value = serde_json::from_str(stderr.lines().last().unwrap()).unwrap();
+    assert_eq!(summary["summary"]["components"]["out"]["written"], 60_000);
 }
 
 #[test]
@@ -220,12 +223,13 @@ fn new_reads_awkward_names_and_refuses_an_empty_sample() {
 }
 
 #[tokio::test]
-async fn a_file_is_submitted_updated_rebalanced_and_rolled_back() {
+async fn a_file_is_submitted_rebalanced_updated_and_rolled_back() {
     let cluster = Whole::start_with(Path::new(SQUALL), 1, 2);
     let file = COPY.replace("\nfields", "\nfollow = true\nfields");
     let file = file.replace("FROM numbers", "FROM numbers LEFT JOIN names ON n = id").replace(" AS x", " AS x, code");
     let table = "[table.names]\ntype = 'file'\npath = 'names.csv'\nfields = { id = 'int', code = 'int' }\n";
-    let file = format!("parallelism = 1\n{file}{table}").replace("$scale / n", "$scale / n + length($token) - 7");
+    let file = format!("parallelism = 1\n{file}{table}").replace("\nsql", "\ntasks = 2\nsql");
+    let file = file.replace("$scale / n", "$scale / n + length($token) - 7");
     let file = file.replace("scale = 60", "scale = 60\ntoken = 'hunter2'");
     let folder = Folder::with(&[("copy.toml", &file), ("in.jsonl", &numbers([1])), ("names.csv", "id,code\n1,7\n")]);
     let master = cluster.members().iter().find(|member| member.role == "master").unwrap();
@@ -233,7 +237,7 @@ async fn a_file_is_submitted_updated_rebalanced_and_rolled_back() {
     let reaches = async |n: i64, x: i64| {
         folder.append("in.jsonl", &numbers([n]));
         let look = async || {
-            let output = folder.read("out.jsonl");
+            let output = folder.read("out.jsonl") + &folder.read("v2.jsonl");
             column(&output, "n").into_iter().zip(column(&output, "x")).find(|row| *row == (n, x)).ok_or(output)
         };
         until("the row is written", Duration::from_secs(120), look).await;
@@ -245,10 +249,10 @@ async fn a_file_is_submitted_updated_rebalanced_and_rolled_back() {
     assert_eq!(column(&folder.read("out.jsonl"), "code"), [7]);
     assert!(!run("-o json describe copy").0.contains("hunter2"));
     folder.write("names.csv", "id,code\n1,7\n");
-    run("submit copy.toml --max-slots 1 --param scale=600 --update --keep-old 0s --wait");
-    reaches(3, 200).await;
-    run("rollback copy@1 --wait");
-    reaches(4, 15).await;
     run("rebalance copy --parallelism inverse=2 --wait");
+    reaches(3, 20).await;
+    run("submit copy.toml --max-slots 1 --param scale=600 --param output=v2.jsonl --update --wait");
+    reaches(4, 150).await;
+    run("rollback copy --wait");
     reaches(5, 12).await;
 }

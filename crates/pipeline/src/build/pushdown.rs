@@ -7,6 +7,7 @@ use squall::{DataType, Value};
 use squall_formats::Pushdown;
 use squall_sql::Expr;
 
+use crate::document::{Item, Node};
 use crate::keys::ErrorPolicy;
 use crate::model::{Component, Kind, Pipeline};
 
@@ -14,8 +15,7 @@ use crate::model::{Component, Kind, Pipeline};
 pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     let schema = pipeline.schema_of(source);
     let is_read = |id: &str, stream: &str| !pipeline.readers(&format!("{id}.{stream}")).is_empty();
-    let mut pushdown = Pushdown::default();
-    pushdown.event_time = schema.event_time;
+    let mut pushdown = Pushdown { event_time: schema.event_time, ..Pushdown::default() };
     // Late rows are passed on whole, and a skipped field could hide a bad record.
     if is_read(&source.id, "late") || is_read(&source.id, "rejected") || source.common.on_error == ErrorPolicy::Fail {
         return pushdown;
@@ -26,8 +26,13 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
         _ => None,
     });
     let Some(queries) = queries.collect::<Option<Vec<_>>>() else { return pushdown };
-    // An invalid value rejects its record, so fields other than text are decoded even if nothing uses them.
-    let can_fail = |index: &usize| schema.columns[*index].data_type != DataType::Text;
+    // An invalid or missing value can reject its record, so such fields are decoded even if nothing uses them.
+    let can_fail = |index: &usize| {
+        let column = &schema.columns[*index];
+        let path = ["spout", &source.id, "fields", &column.name, "required"];
+        let required = path.into_iter().try_fold(&pipeline.root, Node::get);
+        column.data_type != DataType::Text || required.is_some_and(|node| node.item == Item::Bool(true))
+    };
     let validated: BTreeSet<usize> = (0..schema.columns.len()).filter(can_fail).collect();
     // A bolt's rejected stream shows the whole input row.
     if !readers.iter().any(|reader| is_read(&reader.id, "rejected")) {
@@ -48,11 +53,12 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
 mod tests {
     use super::*;
 
-    /// Returns the used columns and the filter's columns for a source with the fields a, b, c (text) and n (int).
+    /// Returns the used columns and the filter's columns for a source with the fields a, b, c (text), n (int) and r
+    /// (required text).
     fn planned(rest: &str) -> (Option<Vec<usize>>, Option<Vec<usize>>) {
         let file = format!(
             "name = 't'\n[spout.s]\ntype = 'stdin'\nformat = 'json'\n\
-             fields = {{ a = 'text', b = 'text', c = 'text', n = 'int' }}\n\
+             fields = {{ a = 'text', b = 'text', c = 'text', n = 'int', r = {{ type = 'text', required = true }} }}\n\
              [bolt.q]\nsql = \"SELECT a FROM s WHERE b = 'x'\"\n[sink.out]\ntype = 'stdout'\ninput = 'q'\n{rest}"
         );
         let pipeline = Pipeline::parse("t.toml", file.as_bytes(), &[]).unwrap_or_else(|error| panic!("{error}"));
@@ -62,19 +68,19 @@ mod tests {
 
     #[test]
     fn unused_text_is_skipped_and_typed_fields_are_still_validated() {
-        assert_eq!(planned(""), (Some(vec![0, 1, 3]), Some(vec![1, 3])));
+        assert_eq!(planned(""), (Some(vec![0, 1, 3, 4]), Some(vec![1, 3, 4])));
     }
 
     #[test]
     fn every_reader_is_taken_into_account() {
-        assert_eq!(planned("[bolt.r]\nsql = 'SELECT c FROM s'"), (Some(vec![0, 1, 2, 3]), None));
-        assert_eq!(planned("[bolt.r]\nsql = \"SELECT a FROM s WHERE a = 'y'\"").1, Some(vec![0, 1, 3]));
+        assert_eq!(planned("[bolt.r]\nsql = 'SELECT c FROM s'"), (Some(vec![0, 1, 2, 3, 4]), None));
+        assert_eq!(planned("[bolt.r]\nsql = \"SELECT a FROM s WHERE a = 'y'\"").1, Some(vec![0, 1, 3, 4]));
         assert_eq!(planned("[sink.all]\ntype = 'stdout'\ninput = 's'"), (None, None));
     }
 
     #[test]
     fn rejected_streams_that_are_read_limit_the_pushdown() {
         assert_eq!(planned("[sink.bad]\ntype = 'stdout'\ninput = 's.rejected'"), (None, None));
-        assert_eq!(planned("[sink.bad]\ntype = 'stdout'\ninput = 'q.rejected'"), (None, Some(vec![1, 3])));
+        assert_eq!(planned("[sink.bad]\ntype = 'stdout'\ninput = 'q.rejected'"), (None, Some(vec![1, 3, 4])));
     }
 }

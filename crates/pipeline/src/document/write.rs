@@ -60,7 +60,10 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn any_text_survives_writing_parsing_and_substitution(name in "(?s).{0,6}", text in "(?s)([${}\"\\\\]|.){0,12}") {
+        fn any_text_survives_writing_parsing_and_substitution(
+            name in "(?s).{0,6}",
+            text in "(?s)([${}\"\\\\]|.){0,12}",
+        ) {
             let file = format!("a = {{ {} = {} }}", key(&name), string(&escape_placeholders(&text)));
             let mut problems = Problems::default();
             let mut root = super::super::parse(&file, &mut problems).unwrap();

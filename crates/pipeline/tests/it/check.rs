@@ -156,7 +156,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_damaged_file_is_accepted_or_explained(at in 0..2_000_usize, cut in 0..12_usize, add in "[\\[\\]{}=.,\"'$é\n1a-]{0,3}") {
+    fn a_damaged_file_is_accepted_or_explained(
+        at in 0..2_000_usize,
+        cut in 0..12_usize,
+        add in "[\\[\\]{}=.,\"'$é\n1a-]{0,3}",
+    ) {
         let text = include_str!("../../../../examples/kafka-to-postgres.toml");
         let at = at % text.len();
         let damaged = format!("{}{add}{}", &text[..at], &text[(at + cut).min(text.len())..]);
@@ -164,4 +168,12 @@ proptest! {
             prop_assert!(invalid.to_string().starts_with("error[SQ"));
         }
     }
+}
+
+#[test]
+fn the_pipeline_in_the_readme_is_valid() {
+    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md")).unwrap();
+    let (_, rest) = readme.split_once("```toml\n").unwrap();
+    let (file, _) = rest.split_once("```").unwrap();
+    assert!(parse(file, &[]).is_ok(), "{:#?}", listed(&invalid(file, &[])));
 }

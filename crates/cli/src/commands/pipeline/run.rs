@@ -43,6 +43,8 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     let outline = pipeline.outline();
     let mut options = Options::default();
     options.cores = args.cores.map_or(options.cores, NonZeroUsize::get);
+    // The warning about a busy component is advice for Rust code. A short stall here means a loaded machine.
+    options.stuck_after = Duration::from_secs(10);
     let program = pipeline.local(options.cores, args.state.is_some())?.build().map_err(PipelineError::Topology)?;
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);

@@ -46,7 +46,11 @@ impl View for Results {
     }
 
     fn json(&self) -> Value {
-        let test = |it: &TestResult| json!({ "name": it.name, "passed": it.passed(), "mismatches": it.mismatches, "errors": it.errors });
+        let test = |it: &TestResult| {
+            let mut test = json!(it);
+            test["passed"] = it.passed().into();
+            test
+        };
         json!({
             "passed": self.0.len() - self.failed(), "failed": self.failed(),
             "tests": self.0.iter().map(test).collect::<Vec<_>>(),
