@@ -1,5 +1,7 @@
 //! Word count: sentences, split, counted by word in keyed state.
 
+use std::sync::Arc;
+
 use squall::{
     Bolt, BoltContext, Collector, Declarer, Delivery, Next, Result, Spout, SpoutCollector, StateHandle, Timestamp,
     TopologyBuilder, Tuple,
@@ -30,8 +32,26 @@ struct Word<'a> {
     word: &'a str,
 }
 
+/// The sentences that a spout repeats.
+type Text = Arc<[Box<str>]>;
+
+fn five_sentences() -> Text {
+    SENTENCES.map(Box::from).into()
+}
+
+/// Returns sentences of five words that use each of 100,000 keys once. Every key has `bytes` bytes.
+fn many_keys(bytes: usize) -> Text {
+    let key = |number: u128| {
+        let scattered = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+        format!("{scattered:036x}")[36 - bytes..].to_owned()
+    };
+    (0..20_000).map(|sentence| [0, 1, 2, 3, 4].map(|word| key(5 * sentence + word)).join(" ").into()).collect()
+}
+
 struct Sentences {
     tally: Tally,
+    text: Text,
+    next: usize,
     sent: usize,
 }
 
@@ -44,11 +64,12 @@ impl Spout for Sentences {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, u64>) -> Result<Next> {
         if self.tally.stopped() {
-            self.tally.sent(words_in(std::mem::take(&mut self.sent)) as u64);
+            self.tally.sent(words_in(&self.text, std::mem::take(&mut self.sent)) as u64);
             return Ok(Next::Done);
         }
         for _ in 0..out.capacity() {
-            out.emit_with(self.sent as u64, Sentence { text: SENTENCES[self.sent % SENTENCES.len()] });
+            out.emit_with(self.sent as u64, Sentence { text: &self.text[self.next] });
+            self.next = if self.next + 1 == self.text.len() { 0 } else { self.next + 1 };
             self.sent += 1;
         }
         Ok(Next::More)
@@ -56,8 +77,8 @@ impl Spout for Sentences {
 }
 
 /// Words in so many sentences, said over and over in their order.
-fn words_in(sentences: usize) -> usize {
-    let words = SENTENCES.map(|sentence| sentence.split(' ').count());
+fn words_in(text: &Text, sentences: usize) -> usize {
+    let words: Vec<_> = text.iter().map(|sentence| sentence.split(' ').count()).collect();
     let (rounds, rest) = (sentences / words.len(), sentences % words.len());
     rounds * words.iter().sum::<usize>() + words[..rest].iter().sum::<usize>()
 }
@@ -106,11 +127,12 @@ impl Bolt for Count {
     }
 }
 
-fn topology(delivery: Delivery, chained: bool, tally: &Tally) -> TopologyBuilder {
+fn topology(text: Text, delivery: Delivery, chained: bool, tally: &Tally) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("word-count");
     topology.delivery(delivery);
     let of = tally.clone();
-    topology.spout("sentences", move || Sentences { tally: of.clone(), sent: 0 }).parallelism(PARALLELISM);
+    let sentences = move || Sentences { tally: of.clone(), text: text.clone(), next: 0, sent: 0 };
+    topology.spout("sentences", sentences).parallelism(PARALLELISM);
     let split = topology.bolt("split", || Split).parallelism(PARALLELISM).shuffle("sentences");
     if !chained {
         split.unchained();
@@ -126,9 +148,24 @@ fn topology(delivery: Delivery, chained: bool, tally: &Tally) -> TopologyBuilder
 /// # Errors
 /// The words counted aren't those sent, or the books don't balance.
 pub fn run(delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
+    measure(five_sentences(), delivery, chained, seconds)
+}
+
+/// Compares 100,000 keys of 36 bytes, which are allocated, with as many of 16 bytes, which are stored inline.
+///
+/// # Errors
+/// Fails if the counts differ from the words sent.
+pub fn run_long_keys(seconds: f64) -> Result<Figures, Error> {
+    let mut figures = measure(many_keys(36), Delivery::AtLeastOnce, true, seconds / 2.0)?;
+    let inline = measure(many_keys(16), Delivery::AtLeastOnce, true, seconds / 2.0)?;
+    figures.extend(inline.into_iter().map(|(name, value)| (format!("{name}_base"), value)));
+    Ok(figures)
+}
+
+fn measure(text: Text, delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
     block_on(async {
         let tally = Tally::default();
-        let bench = Bench::start(topology(delivery, chained, &tally), tally).await?;
+        let bench = Bench::start(topology(text, delivery, chained, &tally), tally).await?;
         let window = bench.measure(seconds).await?;
         bench.finish("words").await?;
         let mut figures = figures([
@@ -152,7 +189,7 @@ pub fn run_remote(seconds: f64) -> Result<Figures, Error> {
     let tally = Tally::default();
     // Of sentences, split and count one each.
     let tasks: [&[u16]; 2] = [&[1, 3, 5], &[2, 4, 6]];
-    let program = || Ok(topology(Delivery::AtLeastOnce, true, &tally).build()?);
+    let program = || Ok(topology(five_sentences(), Delivery::AtLeastOnce, true, &tally).build()?);
     let pair = Pair::start(program, tasks, &tally)?;
     let window = pair.measure("count", seconds / 2.0)?;
     pair.finish("words")?;
@@ -173,7 +210,17 @@ mod tests {
     fn words_sent_are_those_of_every_sentence_also_of_a_round_that_is_not_whole() {
         for sentences in 0..12 {
             let said = (0..sentences).map(|at| SENTENCES[at % SENTENCES.len()].split(' ').count());
-            assert_eq!(words_in(sentences), said.sum::<usize>());
+            assert_eq!(words_in(&five_sentences(), sentences), said.sum::<usize>());
+        }
+    }
+
+    #[test]
+    fn the_many_keys_are_distinct_and_equally_long() {
+        for bytes in [16, 36] {
+            let text = many_keys(bytes);
+            let keys: std::collections::BTreeSet<_> = text.iter().flat_map(|sentence| sentence.split(' ')).collect();
+            assert_eq!(keys.len(), 100_000);
+            assert!(keys.iter().all(|key| key.len() == bytes));
         }
     }
 }
