@@ -24,7 +24,7 @@ use crate::{Added, QueryOptions};
 pub struct DedupeOptions {
     /// The columns that identify a duplicate. Nulls equal each other.
     pub key: Vec<String>,
-    /// The period after a passed row in which rows with its key are dropped, such as `"10m"`.
+    /// Rows with a passed row's key are dropped if they are closer to it in time than this, such as `"10m"`.
     #[serde(with = "squall::duration")]
     #[schemars(with = "String")]
     pub within: Duration,
@@ -154,8 +154,8 @@ struct Plan {
 
 struct DedupeBolt {
     plan: Arc<Plan>,
-    /// For each key, the time from which a row passes again.
-    keyed: Keyed<i64>,
+    /// For each key, the times of the passed rows that a later row can still duplicate, in ascending order.
+    keyed: Keyed<Vec<i64>>,
     duplicates: Counter,
     /// The time of the first row since the last flush, which saves a clock read per row.
     now: Option<Timestamp>,
@@ -185,22 +185,26 @@ impl Bolt for DedupeBolt {
         };
         self.key.clear();
         self.key.extend(self.plan.key.iter().map(|column| row[*column].clone()));
-        let until = self.keyed.state(out).get_or_insert_with(self.key.as_slice(), || i64::MIN);
-        if time.micros() < *until {
+        let passed = self.keyed.state(out).get_or_insert_with(self.key.as_slice(), Vec::new);
+        let next = passed.partition_point(|at| *at <= (time - self.plan.within).micros());
+        let expires = (time + self.plan.within).micros();
+        if passed.get(next).is_some_and(|at| *at < expires) {
             self.duplicates.increment();
             return Ok(());
         }
-        let expires = (time + self.plan.within).micros();
-        *until = expires;
+        passed.insert(next, time.micros());
         self.keyed.set_timer(out, &self.key, expires);
         out.emit(row);
         Ok(())
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let (key, at) = self.keyed.fired(timer)?;
+        let (key, _) = self.keyed.fired(timer)?;
         let state = self.keyed.state(out);
-        if state.get(key).is_some_and(|until| *until <= at) {
+        let Some(passed) = state.get_mut(key) else { return Ok(()) };
+        // An update may have changed `within` since the timer was set, so each timer removes exactly one time.
+        passed.drain(..passed.len().min(1));
+        if passed.is_empty() {
             state.remove(key);
         }
         Ok(())

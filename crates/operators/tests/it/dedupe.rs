@@ -36,6 +36,13 @@ fn event_time_results_do_not_depend_on_watermarks() {
 }
 
 #[test]
+fn an_earlier_row_is_a_duplicate_only_if_it_is_close_to_a_passed_one() {
+    let input = [(1, 3_600), (2, 0), (3, 1_800), (4, 1_741), (5, 1_740), (6, 59), (7, 3_659)];
+    let mock = input.iter().fold(Mock::new(), |mock, (n, at)| mock.row(event("x", *n, *at)));
+    assert_eq!(passed(&DedupeOptions::new(["k"], MINUTE), mock).0, [1, 2, 3, 5]);
+}
+
+#[test]
 fn processing_time_runs_from_the_row_that_passed() {
     let mut options = DedupeOptions::new(["k", "at"], MINUTE);
     options.time = Some(DedupeTime::Processing);
