@@ -115,7 +115,7 @@ impl RunProblem {
             Self::Fatal(_) => report(Code::new(2702), self, "fix the cause and run the topology again"),
             Self::InFlight { .. } => {
                 let next = format!(
-                    "increase the drain timeout (default {:?}) with --drain-timeout, if available; a replayable \
+                    "increase the drain timeout (default {:?}) with --drain-timeout, and press Ctrl-C only once; a replayable \
                      source emits the dropped rows on the next run",
                     Runner::DRAIN_TIMEOUT
                 );

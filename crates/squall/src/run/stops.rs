@@ -2,8 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Signals this close together are one request. `timeout` signals both its child and the child's process group.
+const SAME_REQUEST: Duration = Duration::from_millis(100);
 
 /// A handle that stops a run from any thread. As with Ctrl-C, the first request drains the topology and the second ends
 /// it immediately.
@@ -22,22 +27,25 @@ impl Stopper {
 /// The sources of stop requests.
 pub(super) struct Stops {
     signals: Option<Signals>,
+    signalled_at: Option<Instant>,
     stopper: Stopper,
 }
 
 impl Stops {
     /// Starts listening. If `signals` is set, Ctrl-C and SIGTERM no longer terminate the process.
     pub fn listen(signals: bool, stopper: Stopper) -> io::Result<Self> {
-        Ok(Self { signals: signals.then(Signals::listen).transpose()?, stopper })
+        Ok(Self { signals: signals.then(Signals::listen).transpose()?, signalled_at: None, stopper })
     }
 
     /// Waits for the next stop request.
     pub async fn next(&mut self) {
         let signal = async {
-            match &mut self.signals {
-                Some(signals) => signals.next().await,
-                None => std::future::pending().await,
+            let Some(signals) = &mut self.signals else { return std::future::pending().await };
+            signals.next().await;
+            while self.signalled_at.is_some_and(|at| at.elapsed() < SAME_REQUEST) {
+                signals.next().await;
             }
+            self.signalled_at = Some(Instant::now());
         };
         tokio::select! {
             () = signal => {}

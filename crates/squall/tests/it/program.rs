@@ -246,6 +246,8 @@ fn a_second_signal_ends_at_once() {
     running.until("holds its core");
     running.signal("INT");
     running.until("draining");
+    // An earlier signal would count as part of the first request.
+    std::thread::sleep(std::time::Duration::from_millis(100));
     running.signal("INT");
     let (code, said) = running.end();
     assert_eq!(code, Some(1), "{said}");
