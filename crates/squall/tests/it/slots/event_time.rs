@@ -16,6 +16,8 @@ use crate::slots::cluster::*;
 const KEYS: i64 = 8;
 /// Rows per key and window. Event time advances by 1 µs per row.
 const WIDTH: i64 = 10;
+/// The rows of this time are kept as tokens, so a migration releases their tasks only a second after its switch.
+const KEPT: i64 = 24;
 const POLL: Next = Next::WaitFor(Duration::from_millis(10));
 
 fn at(micros: i64) -> Timestamp {
@@ -24,7 +26,10 @@ fn at(micros: i64) -> Timestamp {
 
 /// Counts each key's rows in tumbling windows.
 #[derive(Default)]
-struct Windows(Option<(StateHandle<(i64, i64), i64>, TimerHandle<i64>)>);
+struct Windows(Option<(Counts, TimerHandle<i64>)>, Vec<squall::Token>);
+
+/// Row counts by key and window end.
+type Counts = StateHandle<(i64, i64), i64>;
 
 impl Bolt for Windows {
     fn declare(&self, streams: &mut Declarer) {
@@ -42,6 +47,9 @@ impl Bolt for Windows {
         let end = (time / WIDTH + 1) * WIDTH;
         *out.state(&counts).get_or_default(&(key, end)) += 1;
         out.set_timer(&ends, &key, at(end));
+        if time == KEPT {
+            self.1.push(out.keep());
+        }
         Ok(())
     }
 
@@ -68,7 +76,7 @@ impl Job {
         let next = move |out: &mut SpoutCollector<'_, i64>| {
             if time.load(SeqCst) < limit.load(SeqCst) {
                 let now = time.fetch_add(1, SeqCst);
-                (0..KEYS).for_each(|key| out.emit((key, now)));
+                (0..KEYS).for_each(|key| out.emit_with(now, (key, now)));
                 out.watermark(at(now + 1));
             }
             Ok(POLL)
@@ -107,28 +115,16 @@ fn one_moved() -> Place {
 }
 
 #[tokio::test(start_paused = true)]
-async fn windows_stay_exact_whichever_slot_switches_first() {
-    for first in 0..3 {
-        let job = Job::default();
-        let mut cluster = job.start().await;
-        job.run_until(25).await;
-        cluster.begin_change(&one_moved(), None);
-        cluster.start_missing().await;
-        cluster.apply_all().await;
-        cluster.all_done().await;
-        cluster.switch_change();
-        cluster.slots.get_mut(&first).unwrap().apply(cluster.placement.clone()).await.unwrap();
-        job.run_until(55).await;
-        for (_, slot) in cluster.slots.iter_mut().filter(|(number, _)| **number != first) {
-            slot.apply(cluster.placement.clone()).await.unwrap();
-        }
-        cluster.all_done().await;
-        cluster.end_change().await;
-        pass_seconds(1).await;
-        job.assert_exact(5);
-        job.run_until(80).await;
-        job.assert_exact(8);
-    }
+async fn windows_stay_exact_while_their_task_waits_to_move() {
+    let job = Job::default();
+    let mut cluster = job.start().await;
+    job.run_until(KEPT + 1).await;
+    job.limit.store(55, SeqCst);
+    cluster.change(&one_moved(), None).await;
+    job.run_until(55).await;
+    job.assert_exact(5);
+    job.run_until(80).await;
+    job.assert_exact(8);
 }
 
 #[tokio::test(start_paused = true)]
