@@ -13,8 +13,8 @@ use super::settings::SettingsContext as _;
 /// The counter of hashtags that came when the last window that could count them was closed.
 pub const LATE: &str = "late";
 
-/// Counts the hashtags that fields grouping gives this task. When the watermark passes the end of a window, emits the most
-/// frequent of them; at the end of the input, the most frequent over all of it.
+/// Counts the hashtags that fields grouping gives this task. When the watermark passes the end of a window, emits the
+/// most frequent of them; at the end of the input, the most frequent over all of it.
 pub struct Count {
     /// The end of the first window that is still open.
     open: Timestamp,

@@ -8,7 +8,7 @@ use squall::{Bolt, BoltContext, Collector, Declarer, Result, Timestamp, TopK, Tu
 use super::rows::{Partial, Trending};
 use super::settings::SettingsContext as _;
 
-/// Merges partial tops by window. A window is complete when the watermark has passed it: then every counting task has spoken.
+/// Merges partial tops by window. A window is complete when the watermark has passed it.
 #[derive(Default)]
 pub struct Merge {
     top: usize,

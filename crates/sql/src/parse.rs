@@ -13,8 +13,9 @@ use crate::SqlError;
 const MAX_BYTES: usize = 256 << 10;
 /// The deepest syntax tree. Each operator in a chain such as `a + b + c` is one level.
 const MAX_DEPTH: usize = 100;
-/// The parser builds chains in a loop, so its recursion limit does not bound their depth. Each level needs a token other
-/// than a literal or a comma, so this limit keeps a tree shallow enough to be dropped after it fails the depth check.
+/// The parser builds chains in a loop, so its recursion limit does not bound their depth. Each level needs a token
+/// other than a literal or a comma, so this limit keeps a tree shallow enough to be dropped after it fails the depth
+/// check.
 const MAX_TOKENS: usize = 5_000;
 
 /// Parses statements in PostgreSQL's dialect.

@@ -55,6 +55,13 @@ fn load(postgres: &Postgres, names: &[String], random: &mut Random) -> Vec<Vec<V
     rows
 }
 
+/// A float with 16 or 17 digits can have several text forms, so those are compared by value.
+fn same(a: &Value, b: &Value) -> bool {
+    let float =
+        |value: &Value| value.as_str().filter(|text| text.len() > 16 && text.contains('.'))?.parse::<f64>().ok();
+    a == b || float(a).is_some_and(|a| Some(a) == float(b))
+}
+
 /// Returns a description of the first row for which Squall's outcome is not the expected one.
 fn difference(sql: &str, columns: &[(&str, DataType)], rows: &[Vec<Value>], expected: &[Value]) -> Option<String> {
     let expr = match compile(&format!("({sql})::text"), columns, &Environment::default()) {
@@ -64,7 +71,7 @@ fn difference(sql: &str, columns: &[(&str, DataType)], rows: &[Vec<Value>], expe
     rows.iter().zip(expected).find_map(|(row, expected)| {
         let actual = expr.eval(row);
         let inputs: Vec<_> = expr.columns().iter().map(|&index| (columns[index].0, &row[index])).collect();
-        (actual.as_ref().unwrap_or(&Value::Bool(false)) != expected)
+        (!same(actual.as_ref().unwrap_or(&Value::Bool(false)), expected))
             .then(|| format!("{sql}\n  with {inputs:?}\n  Squall: {actual:?}\n  PostgreSQL: {expected:?}"))
     })
 }
