@@ -137,17 +137,16 @@ fn at_most_once_finds_the_same_and_tracks_nothing() {
 }
 
 #[test]
-fn a_bolt_that_panics_over_and_over_loses_no_post() {
+fn a_bolt_that_panics_over_and_over_loses_no_post_and_counts_none_twice() {
     let posts: Vec<_> = (0..300).map(|second| (second, ["#a", "#b #a", "#c"][second as usize % 3])).collect();
     let (trends, outcome) = run_breaking(&posts, 2, Delivery::AtLeastOnce, NonZeroU64::new(40));
-    // A source replays every post after a failed one, so counts may be too high.
-    let counts: BTreeMap<_, _> = trends.last().unwrap().ranked.iter().cloned().collect();
-    assert!(counted(&posts).iter().all(|(tag, count)| counts[tag] >= *count), "{counts:?}");
+    assert_eq!(trends.last(), naive(&posts).last(), "over all");
     let books = outcome.books;
-    assert!(books.failed >= 3 && books.emitted == books.acked + books.failed, "{books:?}");
-    assert_eq!((books.given_up, books.left), (0, 0));
+    assert_eq!((books.acked, books.given_up, books.left), (300, 0, 0));
+    assert!(books.failed >= 3, "{books:?}");
+    assert_eq!(books.emitted, 300 + books.failed, "each that failed was emitted again");
     let Metrics { posts, again, .. } = Metrics::of(&outcome.last);
-    assert_eq!(posts - again, 300);
+    assert_eq!((posts - again, again), (300, books.failed));
 }
 
 #[test]

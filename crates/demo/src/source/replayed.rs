@@ -33,9 +33,11 @@ const MAX_WINDOWS: u32 = 100_000;
 ///
 /// The watermark follows the field `newest`, which never decreases. So the runtime diverts no post as late, and a post
 /// that is out of order still counts in its open windows and in the overall ranking.
-pub fn source_settings() -> SourceSettings {
+pub fn source_settings(settings: &Settings) -> SourceSettings {
     // `Replayed` checks the times itself, and ends with a watermark up to one slide after the newest post.
-    SourceSettings::default().event_time(EventTime::new("newest", Duration::ZERO).max_future(Duration::MAX))
+    let event_time = EventTime::new("newest", Duration::ZERO).max_future(Duration::MAX);
+    // Replaying the posts after a failed one would count them twice.
+    SourceSettings::default().event_time(event_time).replay_in_order(settings.panic_every.is_none())
 }
 
 /// Emits the posts of `inner`, which must have one split, in their order.

@@ -66,6 +66,13 @@ impl HealthBoard {
         self.lock().reports.values().flatten().min_by_key(|report| !report.fatal).cloned()
     }
 
+    /// Returns the current fatal errors of a lane's tasks.
+    pub fn fatal_errors(&self, lane: u16) -> Vec<(TaskId, String)> {
+        let state = self.lock();
+        let reports = state.reports.iter().filter(|(id, _)| id.0 == lane).filter_map(|(_, report)| report.as_ref());
+        reports.filter(|report| report.fatal).map(|report| (report.task, report.cause.clone())).collect()
+    }
+
     /// Returns the first fatal error, even if it was cleared since.
     pub fn first_fatal(&self) -> Option<String> {
         self.lock().first_fatal.clone()

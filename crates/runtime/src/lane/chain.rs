@@ -4,7 +4,7 @@
 //! only when everyone in the chain is done with what it appended before. Between steps full batches can leave. A chain is
 //! synchronous and takes its time as an argument: whoever drives it awaits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use squall_engine::state::TimeDomain;
@@ -23,6 +23,7 @@ use crate::output::run::Run;
 use crate::output::senders::Senders;
 use crate::output::target::{Blocked, FlushPolicy};
 use crate::token::Returns;
+use crate::transport::LaneNumber;
 
 /// One of the head's inputs.
 pub struct Intake {
@@ -70,6 +71,8 @@ pub struct Chain {
     routing: Option<RouteSubscriber>,
     /// Tasks that a change has moved, by the ways that were taken last; `None` once that was asked for.
     moving: Option<Arc<Moving>>,
+    /// The tasks that the routing table has switched away from each of the slot's lanes.
+    switched: Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>>,
     /// When the step before ended: the next one's beginning.
     last_ns: u64,
     sent_ns: u64,
@@ -99,6 +102,7 @@ impl Chain {
             batch: None,
             routing: None,
             moving: None,
+            switched: Arc::default(),
             last_ns: 0,
             sent_ns: 0,
             spent_ns: 0,
@@ -114,7 +118,13 @@ impl Chain {
         self
     }
 
+    /// Returns the tasks of a bolt's lane whose new rows go to another location, including those already released.
+    pub fn switched(&self, lane: LaneNumber) -> Option<&BTreeSet<TaskId>> {
+        self.switched.get(&lane).filter(|_| !self.intakes.is_empty())
+    }
+
     fn learn_moving(&mut self, routing: &RoutingTable) {
+        self.switched = routing.gone.clone();
         // That a change is over is heard from who sends.
         if !routing.moving.tasks.is_empty() {
             self.moving = Some(routing.moving.clone());

@@ -135,7 +135,7 @@ impl<H: Head> Lane<H> {
             if self.is_stopping() || self.transfer.is_cancelled() || self.release().await {
                 break;
             }
-            if let Some(mark) = self.transfer.take_deferred() {
+            if let Some(mark) = self.transfer.take_deferred(&self.chain) {
                 self.pass_mark(mark).await;
             }
             self.chain.follow_kills(&self.control);
@@ -393,9 +393,8 @@ impl<H: Head> Lane<H> {
     pub(super) async fn pass_mark(&mut self, mark: Mark) {
         let is_event_time = matches!(mark, Mark::Watermark(_) | Mark::Idle(_));
         if is_event_time {
-            // A command to defer watermarks may have arrived during the batch.
-            self.service(0);
-            if self.transfer.defer(mark) {
+            self.chain.refresh_routes();
+            if self.transfer.defer(&self.chain, mark) {
                 return;
             }
         }
@@ -438,9 +437,7 @@ impl<H: Head> Lane<H> {
         let call = self.control.health.enter(&self.chain.nodes[0].component, Stage::Cleanup);
         let head_is_gone = H::release(self, &tasks).await;
         drop(call);
-        for node in &self.chain.nodes {
-            tasks.iter().for_each(|task| node.user_metrics.retire(*task));
-        }
+        self.transfer.retire(&self.chain, &tasks);
         // The tasks' last acks must leave before their release is announced.
         self.chain.take_returns();
         self.send(FlushPolicy::All).await;

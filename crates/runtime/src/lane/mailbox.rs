@@ -17,8 +17,6 @@ use crate::transport::{Copied, LaneNumber};
 pub enum LaneCommand {
     /// Check that these tasks' state can be moved by the migration that this version prepares.
     Verify(BTreeSet<TaskId>, AssignmentVersion),
-    /// Start or stop deferring watermarks. A release also stops it.
-    DeferWatermarks(bool),
     /// Send these tasks' state and close them. All their input has been processed.
     Release(BTreeSet<TaskId>),
     /// Send snapshots of a task's key groups, and keep the groups.

@@ -23,12 +23,16 @@ use crate::transport::Copied;
 pub const STATE_NOT_MOVABLE: Code = Code::new(2312);
 /// A key group could not be restored after its task had moved.
 const STATE_NOT_RESTORED: Code = Code::new(2313);
+/// A task reported a fatal error while it was being released.
+const FAILED_WHILE_LEAVING: Code = Code::new(2703);
 /// A leaving task has this long to return its tokens. The remaining tuples then fail.
 const TOKENS_NS: u64 = 1_000_000_000;
 /// Verification alternates with rows in slices of this length.
 const SLICE_NS: u64 = 5_000_000;
 /// Prefixes the error message that is sent in place of a snapshot.
 const FAILED_SNAPSHOT: &[u8] = b"SQER";
+/// Prefixes a fatal error that is sent like a key group, for the destination to report.
+const FAILED_RELEASE: &[u8] = b"SQFR";
 
 /// A verification in progress.
 struct Verification {
@@ -47,9 +51,9 @@ pub struct Transfer {
     tokens_by_ns: Option<u64>,
     verification: Option<Verification>,
     cancelled: bool,
-    /// Tasks are about to leave. A sender that has already switched sends their rows to the new location, but still
-    /// sends its watermarks here, where they would fire timers before those rows are counted.
-    defers: bool,
+    released: BTreeSet<TaskId>,
+    /// The fatal errors that leaving tasks had already reported when their release began.
+    known_errors: BTreeSet<(TaskId, String)>,
     /// The latest watermark or idle mark that was deferred.
     deferred: Option<Mark>,
 }
@@ -64,20 +68,29 @@ impl Transfer {
             tokens_by_ns: None,
             verification: None,
             cancelled: false,
-            defers: false,
+            released: BTreeSet::new(),
+            known_errors: BTreeSet::new(),
             deferred: None,
         }
     }
 
+    /// Returns `true` between the switch of a task and its release.
+    ///
+    /// Senders then send the task's rows to its new location, but their watermarks also come here, where they would
+    /// fire timers without those rows. The slot learns of the switch before any such watermark arrives.
+    fn defers(&self, chain: &Chain) -> bool {
+        chain.switched(self.mailbox.lane).is_some_and(|tasks| !tasks.is_subset(&self.released))
+    }
+
     /// Returns `true` and keeps an event-time mark if it must wait until tasks have left.
-    pub fn defer(&mut self, mark: Mark) -> bool {
-        self.deferred = self.defers.then_some(mark);
-        self.defers
+    pub fn defer(&mut self, chain: &Chain, mark: Mark) -> bool {
+        self.deferred = self.defers(chain).then_some(mark);
+        self.deferred.is_some()
     }
 
     /// Takes the deferred mark once it no longer has to wait.
-    pub fn take_deferred(&mut self) -> Option<Mark> {
-        self.deferred.take_if(|_| !self.defers)
+    pub fn take_deferred(&mut self, chain: &Chain) -> Option<Mark> {
+        if self.deferred.is_none() || self.defers(chain) { None } else { self.deferred.take() }
     }
 
     /// Returns `true` while an incoming task waits for its state.
@@ -124,8 +137,8 @@ impl Transfer {
                 let groups = tasks.into_iter().flat_map(groups).collect();
                 self.verification = Some(Verification { version, groups, next_ns: 0 });
             }
-            LaneCommand::DeferWatermarks(defers) => self.defers = defers,
             LaneCommand::Release(tasks) => {
+                self.known_errors.extend(fatal_errors(chain, &tasks));
                 self.leaving.extend(tasks);
                 self.tokens_by_ns = Some(chain.now_ns().saturating_add(TOKENS_NS));
             }
@@ -139,6 +152,9 @@ impl Transfer {
             }
             LaneCommand::Restore(task, group, bytes, Some(reply)) => {
                 _ = reply.send(restore(chain, task, group, &bytes));
+            }
+            LaneCommand::Restore(task, _, bytes, None) if bytes.starts_with(FAILED_RELEASE) => {
+                report_failed_release(chain, health, task, &String::from_utf8_lossy(&bytes[FAILED_RELEASE.len()..]));
             }
             LaneCommand::Restore(task, group, bytes, None) => {
                 if let Err(error) = restore(chain, task, group, &bytes) {
@@ -184,8 +200,22 @@ impl Transfer {
         if !quiesce(&self.leaving) || self.tokens_by_ns.is_some() && chain.keeps(&self.leaving) {
             return None;
         }
-        (self.tokens_by_ns, self.defers) = (None, false);
+        self.tokens_by_ns = None;
+        self.released.extend(&self.leaving);
         Some(std::mem::take(&mut self.leaving))
+    }
+
+    /// Withdraws the gauges and health reports of released tasks. A fatal error from the release itself may mean lost
+    /// rows, so it is sent to the task's destination, which outlives this slot.
+    pub fn retire(&mut self, chain: &Chain, tasks: &BTreeSet<TaskId>) {
+        let known = std::mem::take(&mut self.known_errors);
+        for (task, cause) in fatal_errors(chain, tasks).into_iter().filter(|error| !known.contains(error)) {
+            let bytes = [FAILED_RELEASE, cause.as_bytes()].concat();
+            self.mailbox.report(LaneEvent::Group(task, KeyGroup::NONE, bytes.into()));
+        }
+        for node in &chain.nodes {
+            tasks.iter().for_each(|task| node.user_metrics.retire(*task));
+        }
     }
 
     /// Sends a key group of a leaving task to its destination and drops it here.
@@ -195,6 +225,20 @@ impl Transfer {
             node.tasks[index].state_mut().drop_group(group);
         }
     }
+}
+
+/// Returns the fatal errors that these tasks currently report.
+fn fatal_errors(chain: &Chain, tasks: &BTreeSet<TaskId>) -> Vec<(TaskId, String)> {
+    let errors = chain.nodes.iter().flat_map(|node| node.user_metrics.fatal_errors());
+    errors.filter(|(task, _)| tasks.contains(task)).collect()
+}
+
+/// Reports a fatal error from an incoming task's previous location.
+fn report_failed_release(chain: &Chain, health: &Health, task: TaskId, cause: &str) {
+    let Some(node) = chain.nodes.iter().find(|node| node.outputs.task_ids.contains(&task)) else { return };
+    let cause = format!("task {task} of component {} failed while it moved: {cause}", node.component);
+    let next_step = "check whether rows are missing downstream, and replay them from their source";
+    health.report(&node.component, Issue { code: FAILED_WHILE_LEAVING, cause, next_step });
 }
 
 /// Returns the snapshot of a key group, or its error in a form that makes [`restore`] fail.

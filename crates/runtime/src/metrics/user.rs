@@ -156,6 +156,11 @@ impl UserMetrics {
         self.health.reporter(info.component.clone(), self.lane, info.task)
     }
 
+    /// Returns the current fatal errors of this lane's tasks.
+    pub(crate) fn fatal_errors(&self) -> Vec<(TaskId, String)> {
+        self.health.fatal_errors(self.lane)
+    }
+
     /// Returns the most severe current health report.
     pub(crate) fn report(&self) -> Option<Report> {
         self.health.worst()

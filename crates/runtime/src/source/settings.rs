@@ -66,11 +66,16 @@ pub struct SourceSettings {
     /// With `false`, rows never time out, and a failed or lost row is a fatal error. Use it where a replay would count
     /// rows twice.
     pub replay: bool,
+    /// Whether a replay includes all rows after the failed one, so that their last copies arrive in order. Defaults to
+    /// `true`.
+    ///
+    /// With `false`, only the failed row is emitted again. Each row is then tracked separately, which is slower.
+    pub replay_in_order: bool,
 }
 
 impl Default for SourceSettings {
     fn default() -> Self {
-        Self { event_time: None, rate: None, on_error: OnError::default(), replay: true }
+        Self { event_time: None, rate: None, on_error: OnError::default(), replay: true, replay_in_order: true }
     }
 }
 
@@ -97,5 +102,11 @@ impl SourceSettings {
     #[must_use]
     pub fn replay(self, replay: bool) -> Self {
         Self { replay, ..self }
+    }
+
+    /// Sets whether a replay includes all rows after the failed one.
+    #[must_use]
+    pub fn replay_in_order(self, replay_in_order: bool) -> Self {
+        Self { replay_in_order, ..self }
     }
 }

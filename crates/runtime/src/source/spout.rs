@@ -200,7 +200,7 @@ impl<S: Source> Task<S> {
             current: None,
             intake,
             tracker: Tracker::new(settings.event_time.clone()),
-            window: Window::default(),
+            window: Window::new(settings.replay_in_order),
             unacked_bytes: 0,
             permit: Permit::default(),
             polled: false,

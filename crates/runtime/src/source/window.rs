@@ -4,6 +4,8 @@
 //! Receivers therefore see the newest value of a key last. A root that fails or times out also shrinks the number of
 //! rows in flight, down to one, so that a bad row neither floods the sinks with duplicates nor blocks the rows before
 //! it. Acks grow the number again.
+//!
+//! An unordered window gives each row its own root instead, and emits only failed rows again.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -50,15 +52,17 @@ pub(super) struct Window<T> {
     /// The rows in pending roots, including those of earlier attempts.
     in_flight: usize,
     max_in_flight: usize,
-}
-
-impl<T> Default for Window<T> {
-    fn default() -> Self {
-        Self { entries: VecDeque::new(), sent: 0, next_root: 1, in_flight: 0, max_in_flight: usize::MAX }
-    }
+    ordered: bool,
+    /// The failed roots of an unordered window. They keep their numbers when they are emitted again.
+    retries: VecDeque<Root>,
 }
 
 impl<T> Window<T> {
+    pub fn new(ordered: bool) -> Self {
+        let (entries, retries) = Default::default();
+        Self { entries, sent: 0, next_root: 1, in_flight: 0, max_in_flight: usize::MAX, ordered, retries }
+    }
+
     /// Appends a run, which may be empty.
     pub fn push(&mut self, run: Run, watermark: Timestamp, end: Option<T>) {
         self.entries.push_back(Entry { run, watermark, root: 0, acked: false, end });
@@ -69,7 +73,7 @@ impl<T> Window<T> {
     }
 
     pub fn has_unsent(&self) -> bool {
-        self.sent < self.entries.len()
+        self.sent < self.entries.len() || !self.retries.is_empty()
     }
 
     pub fn in_flight(&self) -> usize {
@@ -83,6 +87,11 @@ impl<T> Window<T> {
 
     /// Opens a root for the next unsent rows, at most `max_rows` of them.
     pub fn send(&mut self, max_rows: usize) -> Option<(Root, &Run)> {
+        if let Some(root) = self.retries.pop_front() {
+            self.in_flight += root.rows;
+            return self.find(root).map(|index| (root, &self.entries[index].run));
+        }
+        let max_rows = if self.ordered { max_rows } else { 1 };
         let max_rows = max_rows.min(self.max_in_flight.saturating_sub(self.in_flight));
         loop {
             let entry = self.entries.get_mut(self.sent)?;
@@ -112,6 +121,10 @@ impl<T> Window<T> {
     /// Closes a root and returns its entry, unless the window was rewound past it.
     fn settle(&mut self, root: Root) -> Option<usize> {
         self.in_flight -= root.rows;
+        self.find(root)
+    }
+
+    fn find(&self, root: Root) -> Option<usize> {
         let (mut low, mut high) = (0, self.sent);
         while low < high {
             let middle = low.midpoint(high);
@@ -132,6 +145,10 @@ impl<T> Window<T> {
     /// an earlier attempt.
     pub fn fail(&mut self, root: Root, narrow: bool) -> bool {
         let Some(index) = self.settle(root) else { return false };
+        if !self.ordered {
+            self.retries.push_back(root);
+            return true;
+        }
         self.sent = index;
         if narrow {
             self.max_in_flight = (self.max_in_flight.min(root.rows) / 2).max(1);
@@ -164,7 +181,7 @@ mod tests {
             sizes in prop::collection::vec(0..20usize, 1..8),
             steps in prop::collection::vec((1..12usize, 0..6u8, any::<prop::sample::Index>()), 0..200),
         ) {
-            let (mut window, mut total) = (Window::default(), 0);
+            let (mut window, mut total) = (Window::new(true), 0);
             for size in &sizes {
                 let run = Run { stream: StreamHandle::DEFAULT, batch: Arc::default(), rows: total..total + size };
                 total += size;

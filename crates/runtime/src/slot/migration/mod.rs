@@ -183,16 +183,12 @@ impl Migration {
             (Some(Step::Prepare), Progress::Preparing { version, .. }) if *version == placement.version => {}
             (Some(Step::Prepare), _) => {
                 let moves = Box::new(self.moves.clone());
-                self.defer_watermarks(Some(placement.version));
                 let unverified = self.verify_state(placement.version);
                 self.progress = Progress::Preparing { version: placement.version, ready: false, moves, unverified };
             }
             (Some(Step::Switch), Progress::Switching(_)) => self.resend_to_new_owners(peers),
             (Some(Step::Switch), _) => self.switch(peers, placement),
-            (None, _) => {
-                self.defer_watermarks(None);
-                self.progress = Progress::None;
-            }
+            (None, _) => self.progress = Progress::None,
         }
         if placement.step() == Some(Step::Switch) {
             self.common.carries_out(self.since(placement), placement.version);

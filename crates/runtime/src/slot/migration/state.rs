@@ -8,23 +8,10 @@ use squall_types::{KeyGroup, TaskId};
 
 use super::{Migration, Progress, tasks};
 use crate::lane::LaneCommand;
-use crate::slot::lanes::Inlet;
 use crate::slot::peers::state::PeerMap;
 use crate::transport::{Handed, LaneNumber, Part};
 
 impl Migration {
-    /// Makes the bolt lanes that will release tasks in the migration being prepared defer their watermarks. All other
-    /// lanes stop deferring.
-    pub(super) fn defer_watermarks(&self, preparing: Option<AssignmentVersion>) {
-        let leaving: BTreeSet<TaskId> = tasks(&self.moves.leaving(&self.own())).collect();
-        for lane in self.common.lanes().iter().filter(|lane| matches!(lane.inlet, Inlet::Batches(_))) {
-            let has_left = |task: &TaskId| self.left.get(&lane.number).is_some_and(|left| left.contains(task));
-            let releases = preparing.is_some_and(|version| lane.prepared < version)
-                && lane.tasks().any(|task| leaving.contains(&task) && !has_left(&task));
-            lane.mailbox.send(LaneCommand::DeferWatermarks(releases));
-        }
-    }
-
     /// Asks the lanes to verify the state of the tasks that will leave. Returns the lanes that must confirm.
     pub(super) fn verify_state(&self, version: AssignmentVersion) -> BTreeSet<LaneNumber> {
         let topology = &self.common.topology;

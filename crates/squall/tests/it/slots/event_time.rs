@@ -128,17 +128,13 @@ async fn windows_stay_exact_while_their_task_waits_to_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn event_time_continues_after_a_migration_is_undone() {
+async fn event_time_continues_while_a_migration_is_prepared() {
     let job = Job::default();
     let mut cluster = job.start().await;
     cluster.begin_change(&one_moved(), None);
     cluster.start_missing().await;
     cluster.apply_all().await;
     job.run_until(25).await;
-    cluster.undo_change();
-    cluster.slots.remove(&2);
-    cluster.apply_all().await;
-    pass_seconds(1).await;
     job.assert_exact(2);
 }
 

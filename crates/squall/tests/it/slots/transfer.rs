@@ -169,3 +169,37 @@ async fn a_gauge_is_counted_once_after_its_task_moves() {
     let level = |slot| cluster.slots[&slot].metrics().component("b").unwrap().user.gauges["level"];
     assert_eq!([level(0), level(1)], [0, 7]);
 }
+
+/// Reports one fatal error from the start, and another when it is cleaned up.
+#[derive(Default)]
+struct Lossy(Option<squall::HealthReporter>);
+
+impl Bolt for Lossy {
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.0 = Some(context.health());
+        context.health().fatal("wrong password");
+        Ok(())
+    }
+
+    fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
+        Ok(())
+    }
+
+    fn cleanup(&mut self) {
+        self.0.iter().for_each(|health| health.fatal("3 rows were not written"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_fatal_error_from_the_release_is_reported_by_the_destination() {
+    let mut topology = TopologyBuilder::new("t");
+    topology.spout("s", count(&Fates::new(), 1));
+    topology.bolt("b", Lossy::default).fields("s", ["n"]);
+    let mut cluster = Cluster::start(topology, &simulated(), 2, &by_component(&[("s", 0), ("b", 1)])).await;
+    cluster.change(&spread(1), None).await;
+    pass_seconds(1).await;
+    let issues: Vec<_> =
+        cluster.slots[&0].issues().into_iter().map(|it| format!("{}: {}", it.code, it.cause)).collect();
+    assert_eq!(issues, ["SQ2703: task 2 of component b failed while it moved: 3 rows were not written"]);
+    assert!(!cluster.slots.contains_key(&1), "the source slot has exited");
+}
