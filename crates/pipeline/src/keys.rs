@@ -80,7 +80,8 @@ pub(crate) struct SpoutKeys {
 pub(crate) struct EventTimeKeys {
     /// A field of type `timestamp`.
     pub field: String,
-    /// A row is late if it is further than this behind the newest row of its file or partition, such as `"5s"`.
+    /// A row is late if it is further than this behind the newest row of its file or partition, such as `"5s"`. A file
+    /// that appears later starts at the spout's current event time, so its first rows can be late too.
     pub max_delay: Period,
     /// A file or partition without new rows for this long no longer holds back event time. Defaults to `"30s"`.
     pub idle_after: Option<Period>,

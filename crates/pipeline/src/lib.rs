@@ -1,6 +1,6 @@
 //! Checks topology files and builds topologies from them.
 //!
-//! [`Pipeline::parse`] checks a file without any I/O, and reports all of its errors at once. A checked pipeline can
+//! [`Pipeline::parse`] checks a file without opening a connector, and reports all of its errors at once. A checked pipeline can
 //! then be [built](Pipeline::local) for a local run, [deployed](Pipeline::deploy) to a cluster,
 //! [tested](Pipeline::test) against its fixtures, or [outlined](Pipeline::outline).
 
@@ -28,3 +28,6 @@ pub use outline::{ComponentOutline, Guarantee, Outline, Role};
 pub use problem::{InvalidFile, Problem};
 pub use scaffold::scaffold;
 pub use schema::{option_schemas, schema};
+
+/// The text metric in which the runtime records a component's fatal error.
+pub const FATAL_METRIC: &str = "squall.fatal";

@@ -16,7 +16,7 @@ use crate::fixtures::Fixture;
 use crate::keys::{CommonKeys, SpoutKeys, TableKeys, TopKeys};
 use crate::problem::{Quotable, Span};
 
-/// A topology file that has passed all checks that need no I/O.
+/// A topology file that has passed all checks that need no data or server.
 pub struct Pipeline {
     pub(crate) top: TopKeys,
     /// The components, each after those that it reads.

@@ -3,64 +3,50 @@
 use crate::problem::Span;
 
 /// A key whose name contains one of these words has a secret value.
-const SECRET_WORDS: [&str; 7] = ["password", "passphrase", "secret", "token", "credential", "key.pem", "jaas"];
+const SECRET_WORDS: [&str; 8] = ["passw", "passphrase", "pwd", "secret", "token", "credential", "key.pem", "jaas"];
 
-/// Returns `true` if an option with this name probably holds a secret.
+/// Returns `true` if an option or parameter with this name probably holds a secret.
 pub(crate) fn is_secret_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    SECRET_WORDS.iter().any(|word| name.contains(word))
+    SECRET_WORDS.iter().any(|word| name.contains(word)) || name.split('_').any(|word| matches!(word, "pw" | "pass"))
 }
 
 /// Finds likely secrets without parsing, so that they are also masked in a file with syntax errors.
+///
+/// Quotes in such a file cannot be trusted, so a span can cover more than the secret.
 pub(crate) fn likely_secrets(text: &str) -> Vec<Span> {
     let mut spans = Vec::new();
     let mut offset = 0;
-    for line in text.split_inclusive('\n') {
-        let found = url_passwords(line).chain(secret_values(line));
-        spans.extend(found.map(|span| offset + span.start..offset + span.end));
-        offset += line.len();
+    while let Some(line) = text[offset..].split_inclusive('\n').next() {
+        spans.extend(url_password(line).map(|span| offset + span.start..offset + span.end));
+        let mut end = offset + line.len();
+        if let Some(start) = secret_value(line).map(|start| offset + start) {
+            if let Some(quotes) = ["\"\"\"", "'''"].into_iter().find(|quotes| text[start..].starts_with(quotes)) {
+                let body = start + quotes.len();
+                end = end.max(text[body..].find(quotes).map_or(text.len(), |close| body + close + quotes.len()));
+            }
+            spans.push(start..start + text[start..end].trim_end().len());
+        }
+        offset = end;
     }
     spans
 }
 
-/// Finds the password in each `scheme://user:password@host`.
-fn url_passwords(line: &str) -> impl Iterator<Item = Span> {
-    let mut offset = 0;
-    line.split("://").enumerate().filter_map(move |(index, part)| {
-        let start = offset;
-        offset += part.len() + "://".len();
-        let user = &part[..part.split(['"', '\'']).next()?.rfind('@')?];
-        Some(start + user.find(':')? + 1..start + user.len()).filter(|_| index > 0)
-    })
+/// Finds the password in `scheme://user:password@host`, up to the line's last `@`.
+fn url_password(line: &str) -> Option<Span> {
+    let (user, end) = (line.find("://")? + "://".len(), line.rfind('@')?);
+    Some(user + line.get(user..end)?.find(':')? + 1..end)
 }
 
-/// Finds the value in each `password = "value"` or `password=value`. References such as `{ env = "NAME" }` stay.
-fn secret_values(line: &str) -> impl Iterator<Item = Span> {
+/// Returns the start of the value in `password = value`. References such as `{ env = "NAME" }` are not secret.
+fn secret_value(line: &str) -> Option<usize> {
     let mut offset = 0;
-    let mut masked_to = 0;
-    line.split('=').filter_map(move |before| {
+    line.split('=').find_map(|before| {
         offset += before.len() + 1;
         let name = before.trim_end().rsplit([' ', ',', '{', '&', '?']).next()?;
-        let rest = line.get(offset..).filter(|_| offset > masked_to && is_secret_name(name))?;
-        let start = line.len() - rest.trim_start().len();
-        let span = match rest.trim_start().chars().next()? {
-            '{' => return None,
-            quote @ ('"' | '\'') => start + 1..closing_quote(line, start + 1, quote),
-            _ => start..line[start..].find([' ', '"', '&', '\n']).map_or(line.len(), |end| start + end),
-        };
-        masked_to = span.end;
-        Some(span)
+        let value = line.get(offset..).filter(|_| is_secret_name(name))?.trim_start();
+        (!value.is_empty() && !value.starts_with('{')).then(|| line.len() - value.len())
     })
-}
-
-fn closing_quote(line: &str, start: usize, quote: char) -> usize {
-    let mut escaped = false;
-    let end = line[start..].find(|letter| {
-        let closes = letter == quote && !escaped;
-        escaped = quote == '"' && letter == '\\' && !escaped;
-        closes
-    });
-    end.map_or(line.len(), |end| start + end)
 }
 
 #[cfg(test)]
@@ -69,9 +55,9 @@ mod tests {
 
     #[test]
     fn finds_passwords_in_urls_and_options() {
-        let text = "url = \"postgres://me:p@ss@db/x\"\npassword = \"a \\\" b\"\nother = \"host=db password=pw x=1\"\n\
-                    token = { env = \"T\" }\nc = { \"sasl.password\" = 'q', user = \"me\" }\nsecret = \"open";
+        let text = "url = \"postgres://me:it's@x@db/x\"\ndb_pw = \"a\"b\" c\nother = \"host=db password=x y\"\n\
+                    token = { env = \"T\" }\npassword = \"\"\"\nq\n\"\"\"\nuser = \"me\"\nsecret = '''open\nend";
         let found: Vec<_> = likely_secrets(text).into_iter().map(|span| &text[span]).collect();
-        assert_eq!(found, ["p@ss", "a \\\" b", "pw", "q", "open"]);
+        assert_eq!(found, ["it's@x", "\"a\"b\" c", "x y\"", "\"\"\"\nq\n\"\"\"", "'''open\nend"]);
     }
 }

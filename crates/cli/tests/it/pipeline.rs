@@ -158,15 +158,32 @@ fn a_file_keeps_its_order_on_several_cores() {
 }
 
 #[test]
-fn a_closed_pipe_ends_the_run_quietly() {
-    let file = "name = 'endless'\n[spout.s]\ntype = 'generator'\nfields = { n = { type = 'sequence' } }\n\
-                [sink.out]\ntype = 'stdout'\ninput = 's'";
-    let folder = Folder::with(&[("t.toml", file)]);
-    let mut running =
-        Running(folder.command("run t.toml").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
-    BufReader::new(running.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-    let stderr = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
-    assert!(running.0.wait().unwrap().success() && !stderr.contains("pipe"), "{stderr}");
+fn a_closed_pipe_ends_the_run_quietly_unless_other_output_is_lost() {
+    let head = |file: &str| {
+        let folder = Folder::with(&[("t.toml", file)]);
+        let mut command = folder.command("run t.toml");
+        let mut running = Running(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+        BufReader::new(running.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let stderr = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
+        (running.0.wait().unwrap().code(), stderr)
+    };
+    let file = "name = 't'\nparallelism = 1\n\
+                [spout.s]\ntype = 'generator'\nfields = { n = { type = 'sequence', start = 1 } }\n\
+                [bolt.q]\nsql = 'SELECT 9 / n AS x FROM s'\n[sink.out]\ntype = 'stdout'\ninput = 'q'\n";
+    assert_eq!(head(file), (Some(0), String::new()));
+    let (code, stderr) = head(&format!("{file}[sink.copy]\ntype = 'file'\npath = 'copy.jsonl'\ninput = 's'"));
+    assert!(code == Some(1) && stderr.contains("standard output") && stderr.contains("t: failed"), "{stderr}");
+    let (code, stderr) = head(&file.replace("start = 1", "start = 0"));
+    assert!(code == Some(1) && stderr.contains("error[SQ9005]"), "{stderr}");
+}
+
+#[test]
+fn a_sink_cannot_overwrite_the_input() {
+    let file = format!("{}if_exists = 'overwrite'", COPY.replace("in.jsonl", "*.jsonl"));
+    let folder = Folder::with(&[("copy.toml", &file), ("in.jsonl", &numbers(1..=3))]);
+    let line = format!("run copy.toml --param output={}", folder.0.path().join("in.jsonl").display());
+    assert!(folder.run(&line, 2).1.contains("a path that `numbers` also reads"));
+    assert_eq!(folder.read("in.jsonl"), numbers(1..=3));
 }
 
 #[test]

@@ -5,9 +5,9 @@
 
 mod components;
 mod graph;
+mod paths;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Component as PathPart, PathBuf};
+use std::collections::BTreeSet;
 
 use squall_sql::Catalog;
 
@@ -18,7 +18,7 @@ use crate::document::params::Params;
 use crate::document::{self, Entry, Item, Node};
 use crate::fixtures;
 use crate::keys::TopKeys;
-use crate::model::{Component, Kind, Pipeline, Table};
+use crate::model::{Component, Pipeline, Table};
 use crate::options::Reader;
 use crate::problem::{InvalidFile, Problems, Quotable};
 
@@ -72,6 +72,12 @@ impl Pipeline {
         let fixtures = fixtures::read(&scope, &mut reader.problems);
         let Reader { problems, secrets, coerced } = reader;
         secrets.iter().for_each(|span| quotable.mask(span));
+        for param in root.section("params") {
+            let placeholder = format!("${{{}}}", param.key);
+            if secrets.iter().any(|span| text.get(span.clone()).is_some_and(|it| it.contains(&placeholder))) {
+                quotable.mask(&param.node.span);
+            }
+        }
         match top.filter(|_| problems.is_empty()) {
             Some(top) => {
                 let streams = catalog.streams;
@@ -157,7 +163,7 @@ impl Checker<'_> {
                 _ => components.extend(self.component(it)),
             }
         }
-        self.refuse_shared_files(&components, &tables, root);
+        paths::refuse_overlaps(&components, &tables, root, &mut self.reader.problems);
         (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
     }
 
@@ -182,21 +188,5 @@ impl Checker<'_> {
             }
         }
         declared
-    }
-
-    /// Refuses a sink whose path is also read, or is written by another sink.
-    fn refuse_shared_files(&mut self, components: &[Component], tables: &[Table], root: &Node) {
-        let plain = |path: &std::path::Path| path.components().filter(|it| *it != PathPart::CurDir).collect();
-        let mut users: BTreeMap<PathBuf, &str> = BTreeMap::new();
-        users.extend(tables.iter().filter_map(|it| Some((plain(it.connector.local_path()?), it.id.as_str()))));
-        let (sinks, others): (Vec<_>, Vec<_>) = components.iter().partition(|it| matches!(it.kind, Kind::Sink { .. }));
-        users.extend(others.iter().filter_map(|it| Some((plain(it.local_path()?.0), it.id.as_str()))));
-        for sink in sinks {
-            if let Some(other) = sink.local_path().and_then(|(path, _)| users.insert(plain(path), &sink.id)) {
-                let message = format!("sink `{}` writes to a path that `{other}` also uses", sink.id);
-                let problem = self.reader.problems.at(&root.span_of(["sink", &sink.id, "path"]), message);
-                problem.help("choose another path");
-            }
-        }
     }
 }

@@ -71,7 +71,7 @@ fn invalid_graphs_are_refused() {
     assert_only(&with_query("SELECT n FROM s", "[sink.x]\ntype = 'stdout'\ninput = ['q', 's']"), "other columns");
     assert_only(
         &with_query("SELECT n FROM s", "[sink.x]\ntype = 'file'\ninput = 'q'\npath = './in.jsonl'"),
-        "also uses",
+        "also reads",
     );
     assert_only(&with_query("SELECT n FROM s", "[bolt.'a.b']\nsql = 'SELECT n FROM s'"), "invalid name");
 }
@@ -123,8 +123,8 @@ fn parameters_keep_their_types_and_cannot_add_keys() {
 
 #[test]
 fn messages_show_no_secrets_or_control_characters() {
-    let sink = "[params]\nx = 'postgres://me:hunter2@db'\ny = [] # \u{9b}\n\
-                [sink.db]\ntype = 'postgres'\nurl = 'hunter2'\n\"tabel\\u001b\" = 't'\ninput = 'q'";
+    let sink = "[params]\nx = 'postgres://me:hunter2@db'\np = 'hunter2'\ny = [] # \u{9b}\n\
+                [sink.db]\ntype = 'postgres'\nurl = 'hunter2${p}'\n\"tabel\\u001b\" = 't'\ninput = 'q'";
     for text in [with_query("SELECT n FROM s", sink), "password = \"hunter2\nname = 1".to_owned()] {
         let shown = invalid(&text, &[]).to_string();
         assert!(

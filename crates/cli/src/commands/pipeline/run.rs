@@ -60,11 +60,11 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     let outcome = runner.run();
     progress.finish();
     let outcome = outcome.map_err(PipelineError::Run)?;
-    // The reader of the output has seen enough, as after `| head`.
-    if squall_connectors::stdio::pipe_closed() {
-        return Ok(ExitCode::SUCCESS);
-    }
     let summary = Summary::new(&outline, &outcome);
+    // The reader of the only output has seen enough, as after `| head`.
+    if squall_connectors::stdio::pipe_closed() && summary.only_the_sink_failed() {
+        return summary.lost_rejects().map_or(Ok(ExitCode::SUCCESS), |error| Err(error.into()));
+    }
     match output {
         Output::Json => write_stderr(&format!("{}\n", summary.json())),
         Output::Table | Output::Wide => write_stderr(&summary.text(false)),

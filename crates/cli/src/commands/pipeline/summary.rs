@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 use squall::{Cause, Outcome};
-use squall_pipeline::{ComponentOutline, Outline, Role};
+use squall_pipeline::{ComponentOutline, FATAL_METRIC, Outline, Role};
 
 use crate::error::PipelineError;
 use crate::output::{Grouped, View};
@@ -51,6 +51,14 @@ impl<'a> Summary<'a> {
         let count = lost.iter().map(|(_, counts)| counts.rejected).sum();
         let components: Vec<_> = lost.iter().map(|(it, _)| it.name.clone()).collect();
         (count > 0).then_some(PipelineError::Rejected { count, components })
+    }
+
+    /// Returns `true` if the topology has one sink, and no other component had an error.
+    pub fn only_the_sink_failed(&self) -> bool {
+        let sinks: Vec<_> = self.outline.components.iter().filter(|it| it.role == Role::Sink).collect();
+        let [sink] = sinks.as_slice() else { return false };
+        let mut others = self.outcome.last.components.iter().filter(|part| !sink.includes(part.id.as_str()));
+        others.all(|part| part.total.errors.last.is_none() && !part.user.texts.contains_key(FATAL_METRIC))
     }
 
     fn ending(&self) -> &'static str {
