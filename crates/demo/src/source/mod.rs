@@ -26,9 +26,8 @@ const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// Adds the component that `settings` ask for.
 pub fn add(topology: &mut TopologyBuilder, settings: &Settings, parallelism: u32) {
-    let options = source_settings(settings);
     const VALID: &str = "the options are constant, and the path is UTF-8";
-    let settings = settings.clone();
+    let (source, settings) = (source_settings(settings), settings.clone());
     match &settings.posts {
         Posts::MadeUp { .. } => {
             topology.spout(POSTS, || Replay::new(Generated::default, ReplayPolicy::default())).parallelism(parallelism);
@@ -37,12 +36,12 @@ pub fn add(topology: &mut TopologyBuilder, settings: &Settings, parallelism: u32
             let mut options = StdinOptions::new(post::decode_options());
             options.pipe = (path != Path::new("-")).then(|| path.clone());
             let make = move || Replayed::new(options.source(&post::only_posts()).expect(VALID), settings.clone());
-            topology.source(POSTS, options, make).tasks(1);
+            topology.source(POSTS, source, make).tasks(1);
         }
         Posts::Read { path, .. } => {
             let options = FileSourceOptions::new(path, post::decode_options());
             let make = move || Replayed::new(options.source(&post::only_posts()).expect(VALID), settings.clone());
-            topology.source(POSTS, options, make).tasks(1);
+            topology.source(POSTS, source, make).tasks(1);
         }
     }
 }
