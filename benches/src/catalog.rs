@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::harness::Figures;
 use crate::plans::{self, Size};
 use crate::{
-    allocations, awaiting, carriage, cluster, derive, frames, idle, latency, line, masters, memory, null, rare, remote,
-    words,
+    allocations, awaiting, carriage, cluster, connectors, derive, frames, idle, latency, line, masters, memory, null,
+    rare, remote, words,
 };
 
 /// A bench: how it is called, what it is compared with, and what is asked of its figures.
@@ -76,6 +76,8 @@ pub fn benches() -> Vec<Bench> {
     benches.extend(between_slots());
     benches.push(plan(Size { workers: 100, topologies: 10, executors: 500 }, 20.0, 5.0));
     benches.push(plan(Size { workers: 5_000, topologies: 100, executors: 1_000 }, 2_000.0, 500.0));
+    benches.push(Bench::new("connector-kafka", 0.0, connectors::kafka_source).told("mrows_s", "M rows/s"));
+    benches.push(Bench::new("connector-postgres", 0.0, connectors::postgres_append).told("mrows_s", "M rows/s"));
     benches.extend(masters());
     benches.extend(clusters());
     benches.extend([10.0, 100.0, 1_000.0, 10_000.0].map(hops));

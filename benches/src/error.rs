@@ -13,6 +13,9 @@ pub enum Error {
     /// The topology doesn't start.
     #[error("the topology doesn't start")]
     Start(#[from] squall::StartError),
+    /// A pipeline or the client that it is compared with failed.
+    #[error("{0}")]
+    Connector(String),
     /// No runtime or thread can be had.
     #[error("the system refuses a thread")]
     Thread(#[source] std::io::Error),

@@ -9,6 +9,7 @@ mod bare_grpc;
 mod carriage;
 mod catalog;
 mod cluster;
+mod connectors;
 mod derive;
 mod error;
 mod frames;

@@ -41,7 +41,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE", requires = "markdown", conflicts_with_all = ["probes", "only", "rounds", "seconds"])]
     from: Vec<PathBuf>,
     /// Run this bench alone, or with a hyphen at its end all whose names begin so; may be given several times. Without it all run but
-    /// `cluster-` and `masters-`, which take long, and the first root too.
+    /// `cluster-`, `connector-` and `masters-`, which take long, and the first root too.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
     /// How often each bench runs; the median counts.
@@ -81,7 +81,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
 }
 
 /// What these benches begin with runs only when it is named.
-const APART: [&str; 2] = ["cluster-", "masters-"];
+const APART: [&str; 3] = ["cluster-", "connector-", "masters-"];
 
 /// Whether a bench is called so, or is one of a group that is.
 fn is_named(bench: &Bench, name: &str) -> bool {
