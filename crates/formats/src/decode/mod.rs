@@ -180,8 +180,8 @@ impl Decoder {
                 Err(self.plan.too_large())
             } else if self.plan.format == Format::Bytes {
                 emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
-            } else if record.unclosed_quote {
-                Err("a quoted value has no closing quote".to_owned())
+            } else if let Some(unclosed) = record.unclosed {
+                Err(unclosed.reason().to_owned())
             } else {
                 let line = text.and_then(|text| text.get(record.range.clone())).or_else(|| str::from_utf8(bytes).ok());
                 // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.

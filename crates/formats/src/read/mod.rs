@@ -31,12 +31,16 @@ pub struct Cursor {
     pub offset: u64,
     /// The number of line breaks before the position.
     pub lines: u64,
+    /// Whether the position is inside a top-level JSON array.
+    #[serde(default)]
+    in_array: bool,
 }
 
 /// Consecutive whole records of one input. [`Decoder::chunk`] decodes them.
 pub struct Chunk {
     buffer: Buffer,
     end: Cursor,
+    unterminated: Option<Cursor>,
     width: usize,
     pub(crate) name: Arc<str>,
     pub(crate) records: Vec<Record>,
@@ -49,6 +53,13 @@ impl Chunk {
     /// Returns the position after the last record.
     pub fn end(&self) -> Cursor {
         self.end
+    }
+
+    /// Returns the start of the last record if the input ends with it, without a line ending.
+    ///
+    /// The record may be half written. If the input grows, resume from here instead of [`end`](Self::end).
+    pub fn unterminated(&self) -> Option<Cursor> {
+        self.unterminated
     }
 
     /// Returns the number of records, including blank ones.
@@ -173,6 +184,7 @@ impl Reader {
         }
         let scanner = self.scanner.insert(Scanner::new(layout.framing, (start - self.offset) as usize, line));
         scanner.padded = layout.header.as_ref().is_some_and(|header| header.padded);
+        scanner.in_array = self.resume.in_array;
         self.header = layout.header;
         Ok(())
     }
@@ -193,15 +205,23 @@ impl Reader {
             // The scanner looks back two bytes.
             count = scanner.at.saturating_sub(2);
         }
-        if count == 0 {
+        if count == 0 && records.is_empty() {
             return None;
         }
+        // The start of an oversized record is no longer known.
+        let last = records[usize::from(self.oversized.is_some()).min(records.len())..].last();
+        let unterminated = last.filter(|it| self.ended && it.range.end == data.len()).map(|it| Cursor {
+            offset: self.offset + it.range.start as u64,
+            lines: it.line - 1,
+            in_array: false,
+        });
         scanner.shift(count);
         self.offset += count as u64;
         let buffer = self.buffer.take(count);
         (!records.is_empty()).then(|| Chunk {
             buffer,
-            end: Cursor { offset: self.offset, lines: scanner.start_line - 1 },
+            end: Cursor { offset: self.offset, lines: scanner.start_line - 1, in_array: scanner.in_array },
+            unterminated,
             width: self.plan.names.len(),
             name: self.name.clone(),
             records,

@@ -1,4 +1,4 @@
-//! Finds record boundaries in a growing buffer. No byte is examined twice.
+//! Finds record boundaries in a growing buffer. Only the lines after a stray CSV quote are scanned twice.
 
 use std::ops::Range;
 
@@ -22,7 +22,24 @@ pub(crate) enum Framing {
 pub(crate) struct Record {
     pub range: Range<usize>,
     pub line: u64,
-    pub unclosed_quote: bool,
+    pub unclosed: Option<Unclosed>,
+}
+
+/// A construct that a record opens and does not close.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Unclosed {
+    Quote,
+    /// The top-level JSON array. The record is empty and marks the end of the input.
+    Array,
+}
+
+impl Unclosed {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Quote => "a quoted value has no closing quote",
+            Self::Array => "the JSON array has no closing `]`; the input may be incomplete",
+        }
+    }
 }
 
 /// An incremental scanner.
@@ -40,6 +57,12 @@ pub(crate) struct Scanner {
     quoted: bool,
     /// The index after the last closing quote in CSV.
     after_quote: usize,
+    /// The line on which the current quoted CSV cell starts.
+    quote_line: u64,
+    /// The first line of the last record whose start was removed from the buffer.
+    discarded_line: u64,
+    /// Whether `start` is inside a top-level JSON array.
+    pub in_array: bool,
     json: JsonState,
 }
 
@@ -60,11 +83,27 @@ struct JsonState {
 impl Scanner {
     pub fn new(framing: Framing, start: usize, line: u64) -> Self {
         let json = JsonState { indent: Some(0), ..JsonState::default() };
-        Self { framing, start, start_line: line, at: start, line, padded: false, quoted: false, after_quote: 0, json }
+        Self {
+            framing,
+            start,
+            start_line: line,
+            at: start,
+            line,
+            padded: false,
+            quoted: false,
+            after_quote: 0,
+            quote_line: 0,
+            discarded_line: 0,
+            in_array: false,
+            json,
+        }
     }
 
     /// Adjusts the indexes after `count` bytes were removed from the front of the buffer.
     pub fn shift(&mut self, count: usize) {
+        if count > self.start {
+            self.discarded_line = self.start_line;
+        }
         self.at -= count;
         self.start = self.start.saturating_sub(count);
         self.after_quote = self.after_quote.saturating_sub(count);
@@ -74,26 +113,35 @@ impl Scanner {
     #[inline]
     pub fn next(&mut self, data: &[u8], end: bool) -> Option<Record> {
         let found = if self.framing == Framing::Json { self.json(data, end) } else { self.line(data, end) };
-        if found.is_some() || !end || self.start == data.len() {
-            return found;
+        if found.is_some() || !end { found } else { self.last(data) }
+    }
+
+    /// Returns the record that the end of the input completes.
+    #[cold]
+    fn last(&mut self, data: &[u8]) -> Option<Record> {
+        let in_array = std::mem::take(&mut self.in_array);
+        if self.start == data.len() {
+            return in_array.then(|| Record { unclosed: Some(Unclosed::Array), ..self.finish(data.len()) });
         }
         let unclosed_quote = self.quoted && self.framing != Framing::Json;
         self.quoted = false;
         self.json = JsonState::default();
-        if unclosed_quote {
-            // Give up only the line with the stray quote, and scan the rest again.
-            let (framing, mut lines) = (self.framing, Self::new(Framing::Lines, self.start, self.start_line));
-            let record = lines.next(data, true)?;
-            *self = Self { framing, padded: self.padded, ..lines };
-            return Some(Record { unclosed_quote, ..record });
-        }
-        Some(self.finish(data.len()))
+        if unclosed_quote { self.stray_quote(data) } else { Some(self.finish(data.len())) }
+    }
+
+    /// Returns the first line of a record with a stray quote, and continues at the second line.
+    #[cold]
+    fn stray_quote(&mut self, data: &[u8]) -> Option<Record> {
+        let (framing, mut lines) = (self.framing, Self::new(Framing::Lines, self.start, self.start_line));
+        let record = lines.next(data, true)?;
+        *self = Self { framing, padded: self.padded, ..lines };
+        Some(Record { unclosed: Some(Unclosed::Quote), ..record })
     }
 
     /// Ends the current record at `end`, and starts the next at `self.at`.
     #[inline]
     fn finish(&mut self, end: usize) -> Record {
-        let record = Record { range: self.start..end, line: self.start_line, unclosed_quote: false };
+        let record = Record { range: self.start..end, line: self.start_line, unclosed: None };
         (self.start, self.start_line) = (self.at, self.line);
         record
     }
@@ -113,6 +161,17 @@ impl Scanner {
             };
             self.at = at + 1;
             match (data[at], data.get(at + 1)) {
+                // After a stray quote, the opening quote of a later cell looks like a closing quote with text after it.
+                (b'"', next) if self.quoted && self.line != self.quote_line => match next {
+                    None if !end => {
+                        self.at = at;
+                        return None;
+                    }
+                    Some(&next) if !self.may_follow_quote(next) && self.discarded_line != self.start_line => {
+                        return self.stray_quote(data);
+                    }
+                    _ => self.quote(data, at),
+                },
                 (b'"', _) => self.quote(data, at),
                 (b'\r', None) if !end => {
                     // An LF may follow.
@@ -130,16 +189,21 @@ impl Scanner {
         }
     }
 
+    fn may_follow_quote(&self, byte: u8) -> bool {
+        matches!(byte, b'"' | b'\n' | b'\r') || Framing::Csv(byte) == self.framing
+    }
+
     /// Handles a CSV quote. It opens a quoted cell only at the cell's start, or as the second of a pair.
     fn quote(&mut self, data: &[u8], at: usize) {
         if self.quoted {
             (self.quoted, self.after_quote) = (false, at + 1);
+        } else if at == self.after_quote && at != self.start {
+            self.quoted = true;
         } else {
+            self.quote_line = self.line;
             let before = &data[self.start..at];
             let before = before.strip_suffix(b" ").filter(|_| self.padded).unwrap_or(before);
-            self.quoted = at == self.start
-                || at == self.after_quote
-                || before.last().is_some_and(|&byte| Framing::Csv(byte) == self.framing);
+            self.quoted = at == self.start || before.last().is_some_and(|&byte| Framing::Csv(byte) == self.framing);
         }
     }
 
@@ -172,6 +236,8 @@ impl Scanner {
                 if state.token(byte) {
                     return Some(self.finish(at + 1));
                 }
+            } else if byte != b',' {
+                self.in_array = byte == b'[';
             }
             if !self.json.in_record {
                 (self.start, self.start_line) = (self.at, self.line);

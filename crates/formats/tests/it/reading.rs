@@ -132,15 +132,13 @@ fn a_bad_record_costs_only_itself() {
         ("json", "{\"id\":1,\n{\"id\":2}\r\n\r\n7\n{\"id\":3} x\n{\"id\":4}", vec!["in:1", "in:4", "in:5"]),
         ("json", "[\n {\"id\":2},\n 7,\n {\"id\":\"x},\n {\"id\":4},\n {\"id\":", vec!["in:3", "in:4", "in:6"]),
         ("json", "{\n \"id\": 2\n}\n{\n \"id\": 3\n{\n \"id\": 4\n}", vec!["in:4"]),
-        ("csv", "id,user_name,x\n2,,\"a\nb\"\n3\n3,a,b,c\n3,,\"open\n4,,5\" nail\n", vec!["in:4", "in:5"]),
+        ("csv", "id,user_name,x\n2,,\"a\nb\"\n3\n3,a,b,c\n3,,\"open\n4,,5\" nail\n", vec!["in:4", "in:5", "in:6"]),
         ("csv", "id,user_name\n2,\n3,\"open\n4,\n", vec!["in:3"]),
     ];
-    for (index, (format, input, expected)) in cases.into_iter().enumerate() {
+    for (format, input, expected) in cases {
         let batch = read(people(format), input);
-        // In the fourth case a later quote closes the open one, which is valid CSV.
-        let last = if index == 3 { "3,null" } else { "4,null" };
         assert_eq!(positions(&batch), expected, "{input}");
-        assert_eq!(rows(&batch), ["2,null", last], "{input}");
+        assert_eq!(rows(&batch), ["2,null", "4,null"], "{input}");
     }
 }
 
@@ -244,4 +242,40 @@ fn a_table_is_read_whole_or_not_at_all() {
     assert_eq!(read_all(&path, &options).unwrap(), [[squall::Value::Int(1)], [squall::Value::Int(2)]]);
     fs::write(&path, "id\n1\nx\n").unwrap();
     assert!(read_all(&path, &options).unwrap_err().to_string().contains("t.csv:3: field `id`"));
+}
+
+#[test]
+fn a_stray_quote_does_not_swallow_the_rows_before_the_next_quote() {
+    for middle in ["plain", "\"\""] {
+        let lines: String = (1..500).map(|id| format!("{id},{middle}\n")).collect();
+        let batch = read(people("csv"), format!("id,user_name\n0,\"stray\n{lines}500,\"quoted text\"\n501,\"a\nb\""));
+        assert!(batch.rows().map(|row| row[0].as_i64().unwrap()).eq(1..502));
+        assert_eq!(positions(&batch), ["in:2"]);
+        assert_eq!(batch.rejected()[0].record, b"0,\"stray");
+    }
+}
+
+#[test]
+fn an_array_without_its_closing_bracket_is_reported() {
+    for input in ["[{\"id\":1},{\"id\":2},", "[{\"id\":1},{\"id\":2}", "[{\"id\":1}] [{\"id\":2} "] {
+        let batch = read(people("json"), input);
+        assert_eq!((batch.len(), positions(&batch)), (2, vec!["in:1"]), "{input}");
+        assert!(batch.rejected()[0].reason.contains("closing `]`"));
+    }
+}
+
+#[test]
+fn a_missing_bracket_is_reported_after_a_resume() {
+    let (file, mut decoder) = (tempfile::NamedTempFile::new().unwrap(), decoder(people("json")));
+    fs::write(&file, "[{\"id\":1},").unwrap();
+    let open = |cursor| Reader::resume(Arc::new(file.reopen().unwrap()), "in", &decoder, cursor);
+    let Step::Chunk(chunk) = open(Default::default()).next(true).unwrap() else { panic!("no chunk") };
+    let batch = drain(open(chunk.end()), &mut decoder).unwrap();
+    assert_eq!((batch.len(), positions(&batch)), (0, vec!["in:1"]));
+}
+
+#[test]
+fn a_wrapped_array_is_one_record() {
+    let batch = read(json!({ "fields": { "data": "json" } }), "{\"data\":[{\"id\":1},{\"id\":2}]}");
+    assert_eq!(rows(&batch), ["[{\"id\":1},{\"id\":2}]"]);
 }
