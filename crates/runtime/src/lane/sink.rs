@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use squall_types::{Anchor, Batch, EdgeId, Mark, Schema, TaskId, Timestamp, Value};
 use tokio::time::sleep_until;
@@ -196,7 +197,10 @@ impl Head for SinkHead {
             lane.head.distribute(&mut batch, &lane.chain);
         }
         match lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox) {
-            Some(mark @ Mark::Watermark(Timestamp::MAX)) => lane.head.final_mark = Some(mark),
+            Some(mark @ Mark::Watermark(Timestamp::MAX)) => {
+                lane.head.tasks.iter().for_each(|task| task.link.input_ended.store(true, Ordering::Release));
+                lane.head.final_mark = Some(mark);
+            }
             Some(mark) => lane.pass_mark(mark).await,
             None => {}
         }
@@ -254,6 +258,7 @@ impl Lane<SinkHead> {
             rejecter,
             written: metrics.counter("written"),
             progress: Default::default(),
+            input_ended: Default::default(),
         });
         let (writer, health) = (Writer::new(sink, link.clone()), metrics.health(info));
         Ok(SinkTask { writer, link, limits, held: VecDeque::new(), committed_ns: 0, failed: false, health })

@@ -53,6 +53,12 @@ pub trait Sink: Send + 'static {
         rejects: &mut Rejects,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
+    /// Called before `close` if all input has ended and all rows are committed. It is not called if the run is stopped
+    /// or a source fails first, so it can tell an empty result from a missing one.
+    fn finish(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send {
+        ready(Ok(()))
+    }
+
     /// Called when the task stops or migrates, if all rows are committed. Otherwise the sink is only dropped.
     fn close(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send {
         ready(Ok(()))

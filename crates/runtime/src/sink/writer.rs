@@ -1,6 +1,7 @@
 //! Runs one sink task: writes queued rows, decides when to commit, and retries failed calls in place.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -82,6 +83,8 @@ pub(crate) struct Link {
     pub rejecter: Rejecter,
     pub written: Counter,
     pub progress: Mutex<Progress>,
+    /// Whether the lane has received the final watermark.
+    pub input_ended: AtomicBool,
 }
 
 impl Link {
@@ -229,11 +232,12 @@ impl Driver {
             self.write_batch(&mut sink, first, linger).await?;
             linger = LINGER;
         }
+        let mut must_finish = self.link.input_ended.load(Ordering::Acquire);
         loop {
-            let result = sink.close().await;
+            let result = if must_finish { sink.finish().await } else { sink.close().await };
             let is_last = self.failures + 1 >= CLOSE_ATTEMPTS;
             let result = result.map_err(|error| if is_last { SinkError::fatal(error) } else { error });
-            if self.check(result).await?.is_some() {
+            if self.check(result).await?.is_some() && !std::mem::take(&mut must_finish) {
                 return Ok(());
             }
         }
