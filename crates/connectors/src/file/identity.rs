@@ -28,6 +28,9 @@ pub(super) struct Position {
     /// The number of bytes that were read from the disk. A shorter file has been truncated.
     pub size: u64,
     pub cursor: Cursor,
+    /// The start of the last record, if a bounded read found no line ending after it.
+    #[serde(default)]
+    pub unterminated: Option<Cursor>,
 }
 
 impl Position {

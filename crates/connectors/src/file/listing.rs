@@ -11,9 +11,11 @@ pub(super) fn is_pattern(path: &str) -> bool {
 }
 
 /// Returns the matching files in name order. Wildcards do not match names that start with a dot.
+///
+/// The names are normalized, because they are the keys of saved positions.
 pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
     let pattern = match fs::metadata(path) {
-        Ok(found) if found.is_file() => return Ok(vec![path.to_owned()]),
+        Ok(found) if found.is_file() => return Ok(vec![normalize(path)]),
         Ok(found) if found.is_dir() => format!("{}/*", Pattern::escape(path.trim_end_matches('/'))),
         Ok(_) => return Err(format!("{path} is not a regular file; to read a pipe, use `type = \"stdin\"`")),
         Err(_) if is_pattern(path) => path.to_owned(),
@@ -31,7 +33,7 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
         let is_hidden = matcher.matches(&normalize(&name)) && !matcher.matches_with(&normalize(&name), visible);
         if found.is_file() && !is_hidden {
             let name = found.to_str().ok_or_else(|| format!("the file name {name:?} is not UTF-8; rename it"))?;
-            files.push(name.to_owned());
+            files.push(normalize(name));
         }
     }
     files.sort_unstable();
@@ -42,7 +44,7 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
 /// Removes `.` components and repeated slashes.
 fn normalize(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    parts.join("/")
+    format!("{}{}", if path.starts_with('/') { "/" } else { "" }, parts.join("/"))
 }
 
 /// Explains that `path` names no file, and suggests a similar name.

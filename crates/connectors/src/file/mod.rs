@@ -1,6 +1,6 @@
 //! Reads and writes local files.
 //!
-//! The source has one thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
+//! The source has one reading thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
 //! Each path is a split.
 
 pub(crate) mod feed;
@@ -9,6 +9,7 @@ mod identity;
 mod listing;
 mod output;
 mod reading;
+mod rotation;
 mod single;
 mod sink;
 mod source;

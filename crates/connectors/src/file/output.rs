@@ -24,13 +24,26 @@ impl Output {
     /// Wraps a file that was opened in append mode. A regular file is locked against other sinks.
     pub fn new(file: File) -> io::Result<Self> {
         let is_regular = file.metadata()?.is_file();
-        match if is_regular { file.try_lock() } else { Ok(()) } {
+        let mut output = Self { file, length: 0, is_regular, dirty: false };
+        output.lock()?;
+        output.length = output.file.metadata()?.len();
+        Ok(output)
+    }
+
+    /// Locks a regular file against other sinks. Succeeds if this output already holds the lock.
+    pub fn lock(&self) -> io::Result<()> {
+        match if self.is_regular { self.file.try_lock() } else { Ok(()) } {
             Err(TryLockError::WouldBlock) => {
                 Err(io::Error::new(io::ErrorKind::WouldBlock, "another sink is writing this file"))
             }
             Err(TryLockError::Error(error)) if error.kind() != io::ErrorKind::Unsupported => Err(error),
-            _ => Ok(Self { length: file.metadata()?.len(), file, is_regular, dirty: false }),
+            _ => Ok(()),
         }
+    }
+
+    pub fn unlock(&self) {
+        // This fails only where locks are not supported. Closing the file also releases the lock.
+        let _ = self.file.unlock();
     }
 
     /// Appends and syncs `bytes`, after `header` if the file is empty. A failed call can be repeated.

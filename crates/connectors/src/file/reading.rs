@@ -9,6 +9,7 @@ use squall::{HealthReporter, RecordBatch, SplitHandle, SpoutWaker};
 use super::feed::{Event, Sender};
 use super::identity::Position;
 use super::listing;
+use super::rotation::Watcher;
 use super::tail::{Outcome, Shared, Tail};
 
 const MAX_OPEN_FILES: usize = 128;
@@ -43,6 +44,8 @@ struct Stop;
 pub(super) struct Reading {
     pub path: String,
     pub shared: Shared,
+    /// `None` for a bounded read.
+    pub watcher: Option<Watcher>,
     pub sender: Sender<Position>,
     pub commands: Receiver<Command>,
     pub listing: Listing,
@@ -123,7 +126,8 @@ impl Reading {
             match command {
                 Ok(Command::Assign(assigned)) => {
                     for (handle, path, sent) in assigned {
-                        let tail = Tail::new(path, sent);
+                        let backlog = self.watcher.as_ref().map(|it| it.watch(&path)).unwrap_or_default();
+                        let tail = Tail::new(path, sent, backlog);
                         self.send(Event::Progress(handle, sent.size, tail.length))?;
                         let (paused, caught_up, finished) = (false, false, false);
                         splits.push(Split { handle, tail, sent, paused, caught_up, finished, failure: None });

@@ -55,9 +55,40 @@ impl Claims {
     }
 }
 
+/// The open file of a single-file sink.
+///
+/// It is locked only during a write. After an update, the standby version keeps its sink open, and the active version
+/// must be able to write.
+pub(super) struct OpenFile {
+    output: Output,
+    /// The offset at which the sink's own records start.
+    start: u64,
+    is_csv: bool,
+}
+
+impl OpenFile {
+    /// Appends and syncs `bytes`. A failed call keeps the lock, because its repetition removes the partial write.
+    pub fn append(&mut self, header: &[u8], bytes: &[u8]) -> io::Result<()> {
+        let output = &mut self.output;
+        output.lock()?;
+        output.discard_failed()?;
+        let length = output.file.metadata()?.len();
+        if output.is_regular && length > output.length {
+            // Another version of the topology has written to the file, and may have crashed during a write.
+            output.length = length;
+            output.cut_torn_tail(self.start.min(length), self.is_csv)?;
+        }
+        output.append(header, bytes)?;
+        output.unlock();
+        Ok(())
+    }
+}
+
 pub(super) struct SingleFile<'a> {
     pub path: &'a Path,
     pub if_exists: IfExists,
+    /// Whether [`IfExists::Overwrite`] may empty the file now.
+    pub may_truncate: bool,
     pub is_csv: bool,
     /// The header line with its line feed, or nothing.
     pub header: &'a [u8],
@@ -65,30 +96,38 @@ pub(super) struct SingleFile<'a> {
 
 impl SingleFile<'_> {
     /// Opens the file, ready for the next record. A failed call can be repeated.
-    pub async fn open(&self, claims: &Claims, logger: &Logger) -> Result<Output, SinkError> {
+    ///
+    /// Returns `None`, and leaves the file unchanged, if it must be overwritten and `may_truncate` is not set.
+    pub async fn open(&self, claims: &Claims, logger: &Logger) -> Result<Option<OpenFile>, SinkError> {
         let (path, io) = (self.path, |error| io_error(self.path, &error));
         let (claim, version) = claims.load().await?;
         fs::create_dir_all(parent(path)).map_err(io)?;
         let is_special = fs::metadata(path).is_ok_and(|metadata| !metadata.is_file());
         let file = File::options().read(!is_special).append(true).create(true).open(path);
         let mut output = file.and_then(Output::new).map_err(io)?;
+        let mut start = 0;
         if output.is_regular {
             let metadata = output.file.metadata().map_err(io)?;
             let (inode, created) = (metadata.ino(), metadata.created().ok());
             if let Some(own) = claim.filter(|it| it.path == path && it.inode == inode && it.created == created) {
-                let torn = output.cut_torn_tail(own.start.min(output.length), self.is_csv).map_err(io)?;
+                start = own.start.min(output.length);
+                let torn = output.cut_torn_tail(start, self.is_csv).map_err(io)?;
                 if torn > 0 {
                     logger.warn(&format!("removed {torn} bytes of an incomplete record from {}", path.display()));
                 }
                 self.check_header(&output)?;
+            } else if self.if_exists == IfExists::Overwrite && output.length > 0 && !self.may_truncate {
+                return Ok(None);
             } else {
                 self.take_over(&mut output)?;
+                start = output.length;
                 sync_parent(path).map_err(io)?;
-                claims.save(Claim { path: path.to_owned(), inode, created, start: output.length }, version).await?;
+                claims.save(Claim { path: path.to_owned(), inode, created, start }, version).await?;
             }
         }
         output.append(self.header, &[]).map_err(io)?;
-        Ok(output)
+        output.unlock();
+        Ok(Some(OpenFile { output, start, is_csv: self.is_csv }))
     }
 
     /// Applies `if_exists` to a file that this sink has not written.

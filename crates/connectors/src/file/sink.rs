@@ -13,8 +13,7 @@ use squall_formats::{EncodeOptions, Encoder, Format, Size};
 
 use super::folder::{Folder, FolderSettings};
 use super::option_error;
-use super::output::Output;
-use super::single::{Claims, SingleFile};
+use super::single::{Claims, OpenFile, SingleFile};
 use crate::registry::{OptionError, SinkConnector};
 
 const ROLL_SIZE: Size = Size(128 << 20);
@@ -140,7 +139,9 @@ pub(super) fn io_error(path: &Path, error: &io::Error) -> SinkError {
 }
 
 enum Target {
-    File(Output),
+    File(OpenFile),
+    /// A file that keeps its old content until there is a result to replace it with.
+    Deferred,
     Folder(Folder),
 }
 
@@ -153,6 +154,26 @@ struct FileSink {
     /// The encoded rows since the last commit.
     buffer: Vec<u8>,
     target: Option<Target>,
+}
+
+impl FileSink {
+    async fn open_file(&mut self, may_truncate: bool) -> Result<(), SinkError> {
+        let (_, logger) = self.task()?;
+        let (path, if_exists) = (&self.options.path, self.options.if_exists);
+        let is_csv = self.encoder.format() == Format::Csv;
+        let file = SingleFile { path, if_exists, may_truncate, is_csv, header: &self.header };
+        self.target = Some(file.open(&self.claims, &logger).await?.map_or(Target::Deferred, Target::File));
+        Ok(())
+    }
+
+    /// Empties the file if `open` has deferred that.
+    async fn overwrite(&mut self) -> Result<(), SinkError> {
+        if matches!(self.target, Some(Target::Deferred)) { self.open_file(true).await } else { Ok(()) }
+    }
+
+    fn task(&self) -> Result<(u32, Logger), SinkError> {
+        self.task.clone().ok_or_else(|| SinkError::fatal(io::Error::other("the sink was not prepared")))
+    }
 }
 
 impl Sink for FileSink {
@@ -170,26 +191,20 @@ impl Sink for FileSink {
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
-        let (options, format) = (&self.options, self.encoder.format());
-        let Some((task, logger)) = self.task.clone() else {
-            return Err(SinkError::fatal(io::Error::other("the sink was not prepared")));
-        };
         // An earlier target would still hold its lock.
         self.target = None;
-        self.target = Some(if options.is_folder() {
-            let settings = FolderSettings {
-                path: options.path.clone(),
-                format,
-                roll_size: options.roll_size.unwrap_or(ROLL_SIZE).0,
-                roll_interval: options.roll_interval.unwrap_or(ROLL_INTERVAL),
-            };
-            Target::Folder(Folder::open(settings, task, logger).map_err(|error| io_error(&options.path, &error))?)
-        } else {
-            let (path, if_exists, is_csv) = (&options.path, options.if_exists, format == Format::Csv);
-            Target::File(
-                SingleFile { path, if_exists, is_csv, header: &self.header }.open(&self.claims, &logger).await?,
-            )
-        });
+        if !self.options.is_folder() {
+            return self.open_file(false).await;
+        }
+        let (options, format, (task, logger)) = (&self.options, self.encoder.format(), self.task()?);
+        let settings = FolderSettings {
+            path: options.path.clone(),
+            format,
+            roll_size: options.roll_size.unwrap_or(ROLL_SIZE).0,
+            roll_interval: options.roll_interval.unwrap_or(ROLL_INTERVAL),
+        };
+        let folder = Folder::open(settings, task, logger).map_err(|error| io_error(&options.path, &error))?;
+        self.target = Some(Target::Folder(folder));
         Ok(())
     }
 
@@ -207,15 +222,22 @@ impl Sink for FileSink {
     }
 
     async fn commit(&mut self, _: Option<CommitId>, (): &(), _: &mut Rejects) -> Result<(), SinkError> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        self.overwrite().await?;
         let written = match &mut self.target {
-            _ if self.buffer.is_empty() => Ok(()),
             Some(Target::File(output)) => output.append(&self.header, &self.buffer),
             Some(Target::Folder(folder)) => folder.append(&self.header, &self.buffer),
-            None => Err(io::Error::other("the sink is not open")),
+            Some(Target::Deferred) | None => Err(io::Error::other("the sink is not open")),
         };
         written.map_err(|error| io_error(&self.options.path, &error))?;
         self.buffer.clear();
         Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<(), SinkError> {
+        self.overwrite().await
     }
 
     async fn close(&mut self) -> Result<(), SinkError> {

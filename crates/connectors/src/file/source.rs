@@ -16,6 +16,7 @@ use squall_formats::{DecodeOptions, Decoder, Pushdown};
 use super::feed::Feed;
 use super::identity::Position;
 use super::reading::{Command, Listing, Reading};
+use super::rotation::Watcher;
 use super::tail::Shared;
 use super::{listing, option_error};
 use crate::registry::{OptionError, SourceConnector};
@@ -146,6 +147,7 @@ impl Source for FileSource {
         let reading = Reading {
             path: self.path.clone(),
             shared: Shared { decoder, logger, follow: self.follow, drained: VecDeque::new() },
+            watcher: self.follow.then(Watcher::start).transpose()?,
             sender,
             commands: receiver,
             listing: self.listing.clone(),

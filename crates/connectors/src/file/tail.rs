@@ -11,6 +11,7 @@ use squall::Logger;
 use squall_formats::{Chunk, Decoder, ReadError, Reader, Step};
 
 use super::identity::{Inode, Position, inode, locate};
+use super::rotation::{Backlog, Waiting};
 
 /// The time for which a renamed or deleted file is still watched, if no new file with data replaces it.
 const LINGER: Duration = Duration::from_secs(30);
@@ -48,6 +49,7 @@ pub(super) struct Tail {
     /// The size of the current file.
     pub length: u64,
     open: Option<(Arc<File>, Reader)>,
+    backlog: Arc<Backlog>,
     /// Whether the file of `position` needs no further reading.
     released: bool,
     /// Whether the current file has left the path, and is being read for the last time.
@@ -58,7 +60,7 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub fn new(path: String, position: Position) -> Self {
+    pub fn new(path: String, position: Position, backlog: Arc<Backlog>) -> Self {
         let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         let released = position.inode.is_none();
         Self {
@@ -66,6 +68,7 @@ impl Tail {
             position,
             length,
             open: None,
+            backlog,
             released,
             draining: false,
             last_record: Instant::now(),
@@ -89,7 +92,9 @@ impl Tail {
 
     /// Returns `true` if the file is closed and the path has not changed since it was last idle.
     pub fn is_dormant(&self) -> bool {
-        self.open.is_none() && self.idle_at.is_some_and(|idle_at| idle_at == self.stamp())
+        self.open.is_none()
+            && self.idle_at.is_some_and(|idle_at| idle_at == self.stamp())
+            && !self.backlog.has_other_than([self.claim(), None])
     }
 
     fn stamp(&self) -> Stamp {
@@ -101,7 +106,7 @@ impl Tail {
         self.idle_at = None;
         let outcome = match self.open {
             Some(_) => self.read(shared),
-            None if self.released => self.open_path(shared, is_claimed),
+            None if self.released => self.open_next(shared, is_claimed),
             None => self.reopen(shared),
         };
         outcome.map_err(|error| {
@@ -113,7 +118,15 @@ impl Tail {
         })
     }
 
-    fn begin(&mut self, file: Arc<File>, position: Position, shared: &Shared) -> Outcome {
+    fn begin(&mut self, file: Arc<File>, mut position: Position, shared: &Shared) -> Outcome {
+        // A last record without a line ending may have been half written, so it is read again if the file can grow.
+        let may_grow = || shared.follow || !file.metadata().is_ok_and(|it| it.len() == position.size);
+        if let Some(start) = position.unterminated.filter(|_| may_grow()) {
+            (position.cursor, position.unterminated) = (start, None);
+        }
+        if let Some(inode) = position.inode {
+            self.backlog.remove(inode);
+        }
         let reader = Reader::resume(file.clone(), &self.path, &shared.decoder, position.cursor);
         (self.open, self.position, self.released) = (Some((file, reader)), position, false);
         self.last_record = Instant::now();
@@ -134,6 +147,23 @@ impl Tail {
         Ok(Outcome::Moved)
     }
 
+    /// Opens the oldest unread file that was seen at the path.
+    fn open_next(&mut self, shared: &Shared, is_claimed: &dyn Fn(Inode) -> bool) -> io::Result<Outcome> {
+        while let Some(Waiting { inode, file }) = self.backlog.first() {
+            if !is_claimed(inode) {
+                if let Some(file) = file {
+                    return self.enter(file, shared);
+                }
+                if let Some(found) = locate(Path::new(&self.path), inode) {
+                    return self.enter(Arc::new(File::open(found)?), shared);
+                }
+                shared.logger.warn(&format!("a rotated file of {} was removed before it could be read", self.path));
+            }
+            self.backlog.remove(inode);
+        }
+        self.open_path(shared, is_claimed)
+    }
+
     /// Opens the file that is now at the path.
     fn open_path(&mut self, shared: &Shared, is_claimed: &dyn Fn(Inode) -> bool) -> io::Result<Outcome> {
         let file = match fs::metadata(&self.path) {
@@ -148,10 +178,16 @@ impl Tail {
             }
             file => file?,
         };
-        let metadata = file.metadata()?;
-        if shared.follow && is_claimed(inode(&metadata)) {
+        if shared.follow && is_claimed(inode(&file.metadata()?)) {
             return Ok(Outcome::Idle);
         }
+        self.enter(Arc::new(file), shared)
+    }
+
+    /// Reads a file from its start, or from its known end if it was drained before.
+    fn enter(&mut self, mut file: Arc<File>, shared: &Shared) -> io::Result<Outcome> {
+        let metadata = file.metadata()?;
+        file.rewind()?;
         let mut position = Position::start(&metadata);
         position.verify(&file, &metadata)?;
         let known = shared.drained.iter().rev().find(|end| end.inode == position.inode).copied();
@@ -160,7 +196,7 @@ impl Tail {
         {
             position = end;
         }
-        Ok(self.begin(Arc::new(file), position, shared))
+        Ok(self.begin(file, position, shared))
     }
 
     fn read(&mut self, shared: &mut Shared) -> io::Result<Outcome> {
@@ -173,7 +209,8 @@ impl Tail {
             return self.restart(file, &metadata, shared);
         }
         let growing = shared.follow && !self.draining;
-        let step = reader.next(growing).map_err(io::Error::other)?;
+        let is_at_end = self.position.unterminated.is_some();
+        let step = if is_at_end { Step::End } else { reader.next(growing).map_err(io::Error::other)? };
         self.position.size = self.position.size.max(file.stream_position()?);
         // The bytes may come from after a truncation that happened during the read.
         let metadata = file.metadata()?;
@@ -182,12 +219,16 @@ impl Tail {
         }
         if let Step::Chunk(chunk) = step {
             (self.position.cursor, self.last_record) = (chunk.end(), Instant::now());
+            self.position.unterminated = chunk.unterminated().filter(|_| !shared.follow);
             return Ok(Outcome::Chunk(chunk));
         }
         let is_current = stamp.is_some_and(|(inode, ..)| Some(inode) == self.position.inode);
         if growing {
+            // The watcher may have queued this file after it was opened here.
+            self.position.inode.into_iter().for_each(|inode| self.backlog.remove(inode));
             // A writer keeps the old file open for a while. Data in the new file shows that it has switched.
-            let has_successor = stamp.is_some_and(|(_, length, _)| length > 0);
+            let has_successor = stamp.is_some_and(|(_, length, _)| length > 0)
+                || self.backlog.has_other_than([self.position.inode, stamp.map(|(inode, ..)| inode)]);
             self.draining = !is_current && (has_successor || self.last_record.elapsed() >= LINGER);
             self.idle_at = is_current.then_some(stamp);
             return Ok(if self.draining { Outcome::Moved } else { Outcome::Idle });

@@ -137,3 +137,36 @@ fn options_that_would_have_no_effect_are_refused() {
     assert_eq!(keys(json!({ "path": "a.gz", "roll_size": 1, "format": "text" })), ["path", "roll_size", "format"]);
     assert_eq!(keys(json!({ "path": "a/", "if_exists": "append", "delimiter": ";" })), ["if_exists", "delimiter"]);
 }
+
+#[test]
+fn overwrite_keeps_the_old_content_until_there_is_a_result() {
+    let (scratch, sink) = (Scratch::new(), json!({ "path": "out.csv", "if_exists": "overwrite" }));
+    scratch.write("out.csv", "line\nold\n");
+    assert!(write(&scratch, sink.clone()).wait().fatal().unwrap().contains("no file matches"));
+    assert_eq!(scratch.read("out.csv"), "line\nold\n");
+    scratch.write("in", "");
+    let _ = std::fs::remove_file(scratch.path("rejected"));
+    let run = scratch.files(json!({ "path": "in", "format": "text", "follow": true }), sink.clone());
+    wait_for("the run to start", || scratch.path("rejected").exists().then_some(()).ok_or("no sink"));
+    run.stop();
+    assert_eq!(scratch.read("out.csv"), "line\nold\n");
+    write(&scratch, sink).finish();
+    assert_eq!(scratch.read("out.csv"), "line\n");
+}
+
+#[test]
+fn an_idle_sink_does_not_block_another_version() {
+    let mut scratch = Scratch::new();
+    scratch.resume = false;
+    scratch.write("standby", "a\n");
+    scratch.write("in", "b\n");
+    let standby = scratch.copy("standby", true);
+    scratch.expect("a\n");
+    let active = write(&scratch, json!({ "path": "out", "format": "text", "if_exists": "append" }));
+    scratch.expect("a\nb\n");
+    active.finish();
+    scratch.append("out", "torn");
+    scratch.append("standby", "after the rollback\n");
+    scratch.expect("a\nb\nafter the rollback\n");
+    standby.stop();
+}

@@ -237,3 +237,59 @@ fn files_that_are_far_apart_in_event_time_are_all_read() {
     scratch.files(source, json!({ "path": "out" })).finish();
     assert_eq!(scratch.read("out").lines().count(), 30_000);
 }
+
+#[test]
+fn a_half_written_last_line_is_read_again_when_the_file_grows() {
+    let scratch = Scratch::new();
+    let run =
+        || scratch.files(json!({ "path": "in.csv", "fields": { "n": "int" } }), json!({ "path": "out" })).finish();
+    scratch.write("in.csv", "k,n\nx,1\ny,12");
+    run();
+    run();
+    assert_eq!(scratch.read("out"), "{\"n\":1}\n{\"n\":12}\n");
+    scratch.append("in.csv", "345\n");
+    run();
+    run();
+    assert_eq!(scratch.read("out"), "{\"n\":1}\n{\"n\":12}\n{\"n\":12345}\n");
+    assert_eq!(scratch.read("rejected"), "");
+}
+
+#[test]
+fn dots_and_repeated_slashes_do_not_change_the_saved_position() {
+    let scratch = Scratch::new();
+    scratch.write("in/a", "x\n");
+    for path in ["in/a", "./in//a", "in/./*", "./in/"] {
+        scratch.copy(path, false).finish();
+        assert_eq!(scratch.read("out"), "x\n", "{path}");
+    }
+}
+
+/// Returns `true` if this process has the file open.
+#[cfg(target_os = "linux")]
+fn is_open(path: &std::path::Path) -> bool {
+    let path = path.canonicalize().expect("an existing file");
+    let mut descriptors = fs::read_dir("/proc/self/fd").expect("a list of descriptors").flatten();
+    descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == path))
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn files_that_rotate_under_back_pressure_are_all_read() {
+    let scratch = Scratch::new();
+    // The sink cannot write while its file is locked, and the input is larger than the queues before the sink.
+    let lock = File::create(scratch.path("out")).unwrap();
+    lock.lock().unwrap();
+    let first = format!("{}\n", "x".repeat(16 << 10)).repeat(6 << 10);
+    scratch.write("in", &first);
+    let run = scratch.copy("in", true);
+    for next in ["b\n", "c\n", "d\n"] {
+        wait_for("the source to open the file", || is_open(&scratch.path("in")).then_some(()).ok_or("closed"));
+        scratch.write("new", next);
+        scratch.rename("new", "in");
+    }
+    drop(lock);
+    let length = || fs::metadata(scratch.path("out")).unwrap().len();
+    wait_for("all rows", || (length() >= first.len() as u64 + 6).then_some(()).ok_or("short"));
+    run.stop();
+    assert!(scratch.read("out").strip_prefix(&first) == Some("b\nc\nd\n"));
+}

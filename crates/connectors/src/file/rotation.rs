@@ -1,0 +1,110 @@
+//! Notices each file that appears at a followed path.
+//!
+//! The reading thread blocks under back-pressure, possibly through several rotations. A separate thread therefore
+//! checks the paths and opens each new file, which stays readable even if it is then renamed or deleted.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+
+use super::identity::{Inode, inode};
+
+/// The number of waiting files that are kept open. Further ones are found again by their inode.
+const MAX_OPEN_FILES: usize = 128;
+const POLL: Duration = Duration::from_millis(50);
+
+/// A file that was seen at a path and has not been read yet.
+#[derive(Clone)]
+pub(super) struct Waiting {
+    pub inode: Inode,
+    pub file: Option<Arc<File>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The file that was last seen at the path.
+    last: Option<Inode>,
+    waiting: VecDeque<Waiting>,
+}
+
+/// The unread files of one path, oldest first.
+#[derive(Default)]
+pub(super) struct Backlog(Mutex<State>);
+
+impl Backlog {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn first(&self) -> Option<Waiting> {
+        self.lock().waiting.front().cloned()
+    }
+
+    pub fn remove(&self, inode: Inode) {
+        self.lock().waiting.retain(|it| it.inode != inode);
+    }
+
+    /// Returns `true` if a file that is not in `known` is waiting.
+    pub fn has_other_than(&self, known: [Option<Inode>; 2]) -> bool {
+        self.lock().waiting.iter().any(|it| !known.contains(&Some(it.inode)))
+    }
+
+    fn open_files(&self) -> usize {
+        self.lock().waiting.iter().filter(|it| it.file.is_some()).count()
+    }
+
+    /// Queues the file at `path` if it is new. Returns `true` if the file was opened.
+    fn check(&self, path: &str, may_open: bool) -> bool {
+        let Some(found) = fs::metadata(path).ok().filter(fs::Metadata::is_file) else { return false };
+        let found = inode(&found);
+        if self.lock().last == Some(found) {
+            return false;
+        }
+        // If this fails, the reading thread tries again and reports the error.
+        let file = may_open.then(|| File::open(path).ok()).flatten();
+        let file = file.filter(|file| file.metadata().is_ok_and(|it| inode(&it) == found)).map(Arc::new);
+        let (is_open, mut state) = (file.is_some(), self.lock());
+        state.last = Some(found);
+        state.waiting.push_back(Waiting { inode: found, file });
+        is_open
+    }
+}
+
+/// Owns the thread that fills the backlogs. Dropping it stops the thread.
+pub(super) struct Watcher(Sender<(String, Arc<Backlog>)>);
+
+impl Watcher {
+    pub fn start() -> io::Result<Self> {
+        // There is one message for each split.
+        let (sender, paths) = crossbeam_channel::unbounded();
+        thread::Builder::new().name("squall-rotation".to_owned()).spawn(move || run(&paths))?;
+        Ok(Self(sender))
+    }
+
+    pub fn watch(&self, path: &str) -> Arc<Backlog> {
+        let backlog = Arc::new(Backlog::default());
+        // The thread runs until the sender is dropped.
+        let _ = self.0.send((path.to_owned(), backlog.clone()));
+        backlog
+    }
+}
+
+fn run(added: &Receiver<(String, Arc<Backlog>)>) {
+    let mut paths = Vec::new();
+    loop {
+        // Checking many paths takes time, so they are checked less often.
+        match added.recv_timeout(POLL + Duration::from_micros(200) * paths.len() as u32) {
+            Ok(path) => paths.extend([path].into_iter().chain(added.try_iter())),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let mut open: usize = paths.iter().map(|(_, backlog)| backlog.open_files()).sum();
+        for (path, backlog) in &paths {
+            open += usize::from(backlog.check(path, open < MAX_OPEN_FILES));
+        }
+    }
+}
