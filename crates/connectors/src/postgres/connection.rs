@@ -21,7 +21,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Resolves the secrets and connects. They are read anew each time, so a changed password file takes effect.
+    /// Resolves the secrets and connects. They are read again each time, so a changed password file takes effect.
     pub(super) async fn open(url: &Secret, password: Option<&Secret>) -> Result<Self, Fault> {
         let resolve = |secret: &Secret| secret.resolve().map_err(|error| Fault::setup(error.to_string()));
         let mut url = Url::parse(&resolve(url)?).map_err(|error| Fault::setup(format!("invalid `url`: {error}")))?;
