@@ -65,6 +65,8 @@ const SIDEWAYS: &[(&str, &str)] = &[
     // Cluster tests and benchmarks use real servers.
     ("squall-tests", "squall-test-servers"),
     ("squall-benches", "squall-test-servers"),
+    // Its dependencies take part in the shared feature set.
+    ("xtask-features", "squall-test-servers"),
     // Masters are measured as they are tested: as processes.
     ("squall-benches", "squall-tests"),
     // The simulation uses the linearizability checker of the process tests.

@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod columns;
 mod error_pages;
 mod ids;
+mod marks;
 mod rows;
 mod values;
