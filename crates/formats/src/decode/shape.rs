@@ -53,14 +53,14 @@ impl Shape {
         slots.fill(0..0);
         let mut rest = record;
         for leaf in &self.leaves {
-            rest = rest.strip_prefix(&self.model[leaf.before.clone()])?;
+            rest = strip_prefix(rest, &self.model[leaf.before.clone()])?;
             let start = record.len() - rest.len() - usize::from(leaf.is_string);
-            rest = &rest[if leaf.is_string { memchr::memchr(b'"', rest)? + 1 } else { scalar_length(rest)? }..];
+            rest = &rest[if leaf.is_string { find_quote(rest)? + 1 } else { scalar_length(rest)? }..];
             if let Some(slot) = leaf.slot {
                 slots[slot] = start..record.len() - rest.len();
             }
         }
-        (rest == &self.model[self.end..]).then_some(())
+        strip_prefix(rest, &self.model[self.end..])?.is_empty().then_some(())
     }
 
     /// Takes a simple record that did not match, and that the parser has accepted, as the model if one is due.
@@ -96,6 +96,42 @@ impl Shape {
     }
 }
 
+/// Like the slice method, but without a call to `memcmp`, which costs more than comparing a short key.
+#[inline]
+fn strip_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    let is_equal = match prefix.len() {
+        0..4 => start.iter().zip(prefix).all(|(a, b)| a == b),
+        4..8 => ends_match::<4>(start, prefix),
+        8..16 => ends_match::<8>(start, prefix),
+        16..=32 => ends_match::<16>(start, prefix),
+        _ => start == prefix,
+    };
+    is_equal.then_some(rest)
+}
+
+#[inline]
+fn ends_match<const N: usize>(a: &[u8], b: &[u8]) -> bool {
+    a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
+}
+
+/// Returns the position of the first quote. Most values are too short to repay a call to `memchr`.
+#[inline]
+fn find_quote(text: &[u8]) -> Option<usize> {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let (words, _) = text[..text.len().min(48)].as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        // Quotes become zero bytes. The lowest set bit of `zeros` is in the first of them.
+        let word = u64::from_le_bytes(*word) ^ (ONES * u64::from(b'"'));
+        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
+        if zeros != 0 {
+            return Some(8 * index + zeros.trailing_zeros() as usize / 8);
+        }
+    }
+    let searched = 8 * words.len();
+    memchr::memchr(b'"', &text[searched..]).map(|at| searched + at)
+}
+
 /// Returns the length of the valid number, bool or null at the start of `text`.
 #[inline]
 fn scalar_length(text: &[u8]) -> Option<usize> {
@@ -110,6 +146,20 @@ fn scalar_length(text: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_inline_searches_see_every_position() {
+        for length in 0..70 {
+            let plain: Vec<u8> = b"a#!\xa2\x01".iter().copied().cycle().take(length).collect();
+            assert_eq!((find_quote(&plain), strip_prefix(&plain, &plain)), (None, Some(&[][..])));
+            for at in 0..length {
+                let mut quoted = plain.clone();
+                quoted[at] = b'"';
+                assert_eq!((find_quote(&quoted), strip_prefix(&quoted, &plain)), (Some(at), None));
+                assert_eq!(strip_prefix(&quoted, &plain[..at]), Some(&quoted[at..]));
+            }
+        }
+    }
 
     #[test]
     fn a_repeated_layout_takes_the_fast_path() {

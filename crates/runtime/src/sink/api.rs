@@ -67,7 +67,8 @@ pub trait Sink: Send + 'static {
 
 /// The limits at which a sink commits. It also commits when its input pauses.
 ///
-/// The defaults are 65,536 rows, 8 MiB and 1 s. Larger batches rarely help, because sources limit their unacked rows.
+/// The defaults are 32,768 rows, 8 MiB and 1 s. That is half the default `max_spout_pending`, so a source can read the
+/// next batch during a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Batching {
@@ -88,7 +89,7 @@ impl Batching {
 
 impl Default for Batching {
     fn default() -> Self {
-        Self::new(65_536, 8 << 20, Duration::from_secs(1))
+        Self::new(32_768, 8 << 20, Duration::from_secs(1))
     }
 }
 
