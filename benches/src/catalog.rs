@@ -110,6 +110,9 @@ fn word_counts() -> Vec<Bench> {
         unchained(count("word-count-unchained-at-most-once", AtMostOnce, false, "queue")),
         unchained(count("word-count-unchained-at-least-once", AtLeastOnce, false, "queue-acked"))
             .told("complete_ms", "ms, mean"),
+        Bench::new("word-count-one-spout", 6.0, words::run_one_spout)
+            .told("mwords_s", "M words/s")
+            .told("cpu_s_per_m", "CPU-s/M words"),
         Bench::new("word-count-long-keys", 6.0, words::run_long_keys)
             .told("mwords_s", "M words/s")
             .told("cpu_s_per_m", "CPU-s/M words"),

@@ -127,12 +127,12 @@ impl Bolt for Count {
     }
 }
 
-fn topology(text: Text, delivery: Delivery, chained: bool, tally: &Tally) -> TopologyBuilder {
+fn topology(text: Text, spouts: u32, delivery: Delivery, chained: bool, tally: &Tally) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("word-count");
     topology.delivery(delivery);
     let of = tally.clone();
     let sentences = move || Sentences { tally: of.clone(), text: text.clone(), next: 0, sent: 0 };
-    topology.spout("sentences", sentences).parallelism(PARALLELISM);
+    topology.spout("sentences", sentences).parallelism(spouts);
     let split = topology.bolt("split", || Split).parallelism(PARALLELISM).shuffle("sentences");
     if !chained {
         split.unchained();
@@ -148,7 +148,7 @@ fn topology(text: Text, delivery: Delivery, chained: bool, tally: &Tally) -> Top
 /// # Errors
 /// The words counted aren't those sent, or the books don't balance.
 pub fn run(delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
-    measure(five_sentences(), delivery, chained, seconds)
+    measure(five_sentences(), PARALLELISM, delivery, chained, seconds)
 }
 
 /// Compares 100,000 keys of 36 bytes, which are allocated, with as many of 16 bytes, which are stored inline.
@@ -156,16 +156,28 @@ pub fn run(delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, E
 /// # Errors
 /// Fails if the counts differ from the words sent.
 pub fn run_long_keys(seconds: f64) -> Result<Figures, Error> {
-    let mut figures = measure(many_keys(36), Delivery::AtLeastOnce, true, seconds / 2.0)?;
-    let inline = measure(many_keys(16), Delivery::AtLeastOnce, true, seconds / 2.0)?;
-    figures.extend(inline.into_iter().map(|(name, value)| (format!("{name}_base"), value)));
-    Ok(figures)
+    let run = |bytes| measure(many_keys(bytes), PARALLELISM, Delivery::AtLeastOnce, true, seconds / 2.0);
+    Ok(compared(run(36)?, run(16)?))
 }
 
-fn measure(text: Text, delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
+/// Compares at-most-once with at-least-once delivery in the topology of `squall new`, which has one spout.
+///
+/// # Errors
+/// Fails if the counts differ from the words sent.
+pub fn run_one_spout(seconds: f64) -> Result<Figures, Error> {
+    let run = |delivery| measure(five_sentences(), 1, delivery, true, seconds / 2.0);
+    Ok(compared(run(Delivery::AtMostOnce)?, run(Delivery::AtLeastOnce)?))
+}
+
+fn compared(mut figures: Figures, base: Figures) -> Figures {
+    figures.extend(base.into_iter().map(|(name, value)| (format!("{name}_base"), value)));
+    figures
+}
+
+fn measure(text: Text, spouts: u32, delivery: Delivery, chained: bool, seconds: f64) -> Result<Figures, Error> {
     block_on(async {
         let tally = Tally::default();
-        let bench = Bench::start(topology(text, delivery, chained, &tally), tally).await?;
+        let bench = Bench::start(topology(text, spouts, delivery, chained, &tally), tally).await?;
         let window = bench.measure(seconds).await?;
         bench.finish("words").await?;
         let mut figures = figures([
@@ -189,7 +201,7 @@ pub fn run_remote(seconds: f64) -> Result<Figures, Error> {
     let tally = Tally::default();
     // Of sentences, split and count one each.
     let tasks: [&[u16]; 2] = [&[1, 3, 5], &[2, 4, 6]];
-    let program = || Ok(topology(five_sentences(), Delivery::AtLeastOnce, true, &tally).build()?);
+    let program = || Ok(topology(five_sentences(), PARALLELISM, Delivery::AtLeastOnce, true, &tally).build()?);
     let pair = Pair::start(program, tasks, &tally)?;
     let window = pair.measure("count", seconds / 2.0)?;
     pair.finish("words")?;
