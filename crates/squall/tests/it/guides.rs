@@ -89,9 +89,11 @@ fn every_link_between_the_guides_leads_somewhere() {
         let entries = std::fs::read_dir(root.join(folder)).expect("the folder is there");
         entries.map(|entry| entry.expect("it can be read").path()).collect::<Vec<_>>()
     };
-    let pages =
-        [vec![root.join("README.md")], in_folder("docs"), in_folder("docs/errors"), in_folder("docs/internals")]
-            .concat();
+    let pages = [
+        vec![root.join("README.md")],
+        ["docs", "docs/connectors", "docs/errors", "docs/internals"].map(in_folder).concat(),
+    ]
+    .concat();
     let mut links = 0;
     for page in pages.iter().filter(|page| page.extension().is_some_and(|extension| extension == "md")) {
         let text = std::fs::read_to_string(page).expect("it can be read");
