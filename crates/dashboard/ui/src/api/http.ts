@@ -1,0 +1,69 @@
+// Requests to the JSON API. Paths are relative, so the dashboard also works under a proxy's path prefix.
+
+import type { Failure } from "./types";
+
+const TIMEOUT_MS = 30_000;
+
+/** Dispatched on `window` when the server no longer accepts the session. */
+export const SIGNED_OUT = "squall-signed-out";
+
+/** The failure of a request that got no response. */
+export const UNREACHABLE: Failure = {
+  status: 0,
+  code: "",
+  cause: "cannot reach the server",
+  next_step: "check that it is running, or open the dashboard of another master",
+  retry: true,
+};
+
+export type Result<T> = { value: T; failure?: undefined } | { value?: undefined; failure: Failure };
+export type Query = Record<string, string | number | null | undefined>;
+
+/** Joins and escapes path segments, and appends the query parameters that have a value. */
+export function pathOf(segments: string[], query: Query = {}): string {
+  const present = Object.entries(query).flatMap(([key, value]) =>
+    value === undefined || value === null || value === "" ? [] : [[key, String(value)]],
+  );
+  const search = present.length > 0 ? `?${new URLSearchParams(present)}` : "";
+  return segments.map(encodeURIComponent).join("/") + search;
+}
+
+export function apiUrl(segments: string[], query?: Query): string {
+  return `api/v1/${pathOf(segments, query)}`;
+}
+
+/** Reads an error response, which may come from a proxy instead of Squall. */
+export async function failureOf(response: Response): Promise<Failure> {
+  const body = await response.json().catch(() => null);
+  if (typeof body?.cause === "string") return body;
+  const { status } = response;
+  return { status, code: "", cause: `the server answered with HTTP ${status}`, next_step: "", retry: status >= 500 };
+}
+
+/** Tells the app to show the sign-in page if `failure` means that the session has ended. */
+export function reportSignOut(failure: Failure): void {
+  if (failure.status === 401) dispatchEvent(new Event(SIGNED_OUT));
+}
+
+/** Sends a request. Never rejects. */
+export async function request<T>(method: string, url: string, body?: unknown): Promise<Result<T>> {
+  try {
+    const json = body !== undefined && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
+    const response = await fetch(url, { method, signal: AbortSignal.timeout(TIMEOUT_MS), ...json });
+    if (response.ok) return { value: response.status === 204 ? null : parseJson(await response.text()) } as Result<T>;
+    const failure = await failureOf(response);
+    reportSignOut(failure);
+    return { failure };
+  } catch {
+    return { failure: UNREACHABLE };
+  }
+}
+
+/** Parses JSON. Integers that a `number` would round become strings, if the browser exposes their source text. */
+export function parseJson(text: string, exactIntegers = false): unknown {
+  if (!exactIntegers || !/\d{16}/.test(text)) return JSON.parse(text);
+  return JSON.parse(text, (_key, value, context?: { source?: string }) => {
+    const rounded = typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source ?? "");
+    return rounded ? context?.source : value;
+  });
+}

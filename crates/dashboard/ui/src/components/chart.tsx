@@ -1,0 +1,146 @@
+// A line chart, drawn by uPlot. The legend shows the values under the pointer, or else the latest ones.
+
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import uPlot from "uplot";
+import { clock, dateTime, number } from "../format";
+import { resolveColor, useTheme } from "../theme";
+import { useWidth } from "./layout";
+
+/** The number of `--series-N` colour tokens. */
+export const SERIES_COLORS = 10;
+
+const DAY_MS = 86_400_000;
+
+export interface Series {
+  label: string;
+  /** Null leaves a gap, and undefined connects the neighbours. */
+  values: (number | null | undefined)[];
+  /** A colour token. The default is the next free one of the palette. */
+  color?: string;
+}
+
+interface ChartProps {
+  label: string;
+  /** Ascending. Unix milliseconds if `time` is set. */
+  x: number[];
+  time: boolean;
+  /** Names for x values that are positions in this list. */
+  categories?: string[];
+  series: Series[];
+  format: (value: number | null | undefined) => string;
+  axisFormat?: (value: number) => string;
+  /** The top of the vertical axis, if it is fixed. */
+  max?: number;
+  height?: number;
+}
+
+/** Gives each label a colour that it keeps while other labels come and go. */
+function assignColors(assigned: Map<string, number>, series: Series[]): string[] {
+  for (const label of assigned.keys()) {
+    if (!series.some((it) => it.label === label)) assigned.delete(label);
+  }
+  return series.map(({ label, color }) => {
+    let free = 0;
+    while ([...assigned.values()].includes(free)) free++;
+    const index = assigned.get(label) ?? free;
+    assigned.set(label, index);
+    return color ?? `--series-${(index % SERIES_COLORS) + 1}`;
+  });
+}
+
+function timeTicks(_: uPlot, ticks: number[], _axis: number, _space: number, step: number): string[] {
+  const span = (ticks.at(-1) ?? 0) - (ticks[0] ?? 0);
+  const time = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" } as const;
+  const format = new Intl.DateTimeFormat(undefined, {
+    ...(span > 300 * DAY_MS && { year: "numeric" }),
+    ...(span >= DAY_MS && { month: "short", day: "numeric" }),
+    ...(step < DAY_MS && time),
+    ...(step < 60_000 && { second: "2-digit" }),
+    ...(step < 1000 && { fractionalSecondDigits: 1 }),
+  });
+  return ticks.map((tick) => format.format(tick));
+}
+
+function optionsOf(props: () => ChartProps, colors: string[], onCursor: (index: number | null) => void): uPlot.Options {
+  const { time, max, format, axisFormat = format } = props();
+  const font = `11px ${getComputedStyle(document.body).fontFamily}`;
+  const axis = { stroke: resolveColor("--muted"), font, ticks: { show: false } };
+  const range: uPlot.Range.Function = (_, low, high) => {
+    const [bottom, top] = uPlot.rangeNum(Math.min(low ?? 0, 0), Math.max(high ?? 0, 0), 0.1, true);
+    return [low < 0 ? bottom : 0, max ?? (high || low ? top : 1)];
+  };
+  const otherTicks = (_: uPlot, ticks: number[]) =>
+    ticks.map((tick) => (props().categories ? (props().categories?.[tick] ?? "") : number(tick)));
+  return {
+    width: 0,
+    height: 0,
+    ms: 1,
+    padding: [10, 20, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false, y: false } },
+    scales: { x: { time }, y: { range } },
+    axes: [
+      { ...axis, grid: { show: false }, size: 28, space: 90, values: time ? timeTicks : otherTicks },
+      {
+        ...axis,
+        grid: { stroke: resolveColor("--border"), width: 1 },
+        size: 58,
+        values: (_, at) => at.map(axisFormat),
+      },
+    ],
+    series: [
+      {},
+      ...colors.map(resolveColor).map((stroke) => ({
+        stroke,
+        width: 1.75,
+        fill: colors.length === 1 ? stroke.replace("rgb(", "rgba(").replace(")", ", 0.1)") : undefined,
+        points: { show: (plot: uPlot) => plot.data[0].length < 3, fill: stroke },
+      })),
+    ],
+    hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)] },
+  };
+}
+
+export function Chart(props: ChartProps) {
+  const { label, x, time, categories, series, format, height = 170 } = props;
+  const [ref, width] = useWidth();
+  const plot = useRef<uPlot | null>(null);
+  const latest = useRef(props);
+  latest.current = props;
+  const [cursor, setCursor] = useState<number | null>(null);
+  const colors = assignColors(useRef(new Map<string, number>()).current, series);
+  const theme = useTheme();
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: uPlot's options are fixed, so these need a new plot
+  useLayoutEffect(() => {
+    const options = optionsOf(() => latest.current, colors, setCursor);
+    const created = new uPlot(options, [[], ...colors.map(() => [])], ref.current ?? undefined);
+    plot.current = created;
+    return () => created.destroy();
+  }, [colors.join(), time, theme]);
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a new plot needs the data too
+  useLayoutEffect(() => {
+    if (plot.current?.width !== width) plot.current?.setSize({ width, height });
+    plot.current?.setData([x, ...series.map((it) => it.values)]);
+  }, [x, series, width, height, theme]);
+
+  const at = cursor === null ? undefined : x[cursor];
+  const longSpan = (x.at(-1) ?? 0) - (x[0] ?? 0) >= DAY_MS;
+  const formatX = time ? (longSpan ? dateTime : clock) : number;
+  return (
+    <div class="chart">
+      <div ref={ref} role="img" aria-label={`Line chart: ${label}`} style={{ height: `${height}px` }} />
+      <ul class="legend">
+        {series.map(({ label, values }, index) => (
+          <li key={label}>
+            <span class="swatch" style={{ background: `var(${colors[index]})` }} />
+            {label}
+            <b>{format(cursor === null ? values.findLast((value) => value !== undefined) : values[cursor])}</b>
+          </li>
+        ))}
+        {at !== undefined && <li class="cursor">{categories?.[at] ?? formatX(at)}</li>}
+      </ul>
+    </div>
+  );
+}

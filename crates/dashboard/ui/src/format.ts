@@ -1,0 +1,91 @@
+// Text for numbers, times and tuple values.
+
+import type { Executor, Json, Slot } from "./api/types";
+
+/** Stands for a value that is not known. */
+export const NONE = "–";
+
+type Maybe = number | null | undefined;
+
+const grouped = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
+const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
+const significant = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+const clockFormat = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
+const dateFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
+
+function known(format: (value: number) => string): (value: Maybe) => string {
+  return (value) => (value === null || value === undefined || Number.isNaN(value) ? NONE : format(value));
+}
+
+/** Formats a value in the largest unit that keeps it at or above 1. Each unit has its size in the previous unit. */
+function scaled(units: [string, number][]): (value: Maybe) => string {
+  return known((value) => {
+    let [amount, name] = [value, ""];
+    for (const [unit, size] of units) {
+      if (name && amount < size * 0.9995) break;
+      [amount, name] = [amount / size, unit];
+    }
+    return `${significant.format(amount)} ${name}`;
+  });
+}
+
+export const number = known((value) => (Math.abs(value) < 1 ? significant : grouped).format(value));
+export const compact = known((value) => short.format(Math.abs(value) < 10 ? Math.round(value * 100) / 100 : value));
+export const rate = known((value) => `${compact(value)}/s`);
+export const percent = known((share) => `${Math.round(share * 100)}%`);
+export const nanos = scaled([
+  ["ns", 1],
+  ["µs", 1000],
+  ["ms", 1000],
+  ["s", 1000],
+]);
+export const millis = scaled([
+  ["ms", 1],
+  ["s", 1000],
+  ["min", 60],
+  ["h", 60],
+  ["d", 24],
+]);
+export const bytes = scaled([
+  ["B", 1],
+  ["KiB", 1024],
+  ["MiB", 1024],
+  ["GiB", 1024],
+  ["TiB", 1024],
+]);
+export const clock = known((ms) => clockFormat.format(ms));
+export const dateTime = known((ms) => dateFormat.format(ms));
+
+/** Formats an age in whole units, such as `3 min ago`. */
+export function ago(ms: number): string {
+  const units = [
+    ["d", 86_400_000],
+    ["h", 3_600_000],
+    ["min", 60_000],
+    ["s", 1000],
+  ] as const;
+  const unit = units.find(([, size]) => ms >= size);
+  return unit ? `${Math.floor(ms / unit[1])} ${unit[0]} ago` : "just now";
+}
+
+export function plural(count: number, noun: string, nouns = `${noun}s`): string {
+  return `${number(count)} ${count === 1 ? noun : nouns}`;
+}
+
+/** Capitalises a message of the API, which is in lower case for the terminal. */
+export function sentence(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+export function slotName(slot: Slot | null): string {
+  return slot ? `${slot.worker}:${slot.number}` : NONE;
+}
+
+export function executorName({ component, first_task, last_task }: Omit<Executor, "slot" | "reason">): string {
+  return `${component}[${first_task === last_task ? first_task : `${first_task}–${last_task}`}]`;
+}
+
+/** Formats a tuple's value without rounding it. */
+export function valueText(value: Json | undefined): string {
+  return typeof value === "string" ? value : JSON.stringify(value ?? null);
+}

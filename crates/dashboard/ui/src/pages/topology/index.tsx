@@ -1,0 +1,110 @@
+// A topology's header, actions and tabs.
+
+import { ActionButton } from "../../actions/provider";
+import type { TopologyDetail } from "../../api/types";
+import { Empty, PageHeader } from "../../components/layout";
+import { Concerns, Notice } from "../../components/notice";
+import { Ago, HealthBadge, StateBadge } from "../../components/status";
+import { clock, plural } from "../../format";
+import { topologyHref } from "../../router";
+import { useIsLocal } from "../../shell/session";
+import { Errors } from "./errors";
+import { Metrics } from "./history";
+import { Logs } from "./logs";
+import { Placement } from "./placement";
+import { Summary } from "./summary";
+import { Versions } from "./versions";
+import { Views } from "./views";
+
+interface TopologyProps {
+  detail: TopologyDetail;
+  tab: string;
+  query: URLSearchParams;
+}
+
+function tabsOf({ detail, query }: TopologyProps, local: boolean) {
+  const everywhere = [
+    { path: "", title: "Graph", content: <Summary detail={detail} query={query} /> },
+    { path: "views", title: "Views", count: detail.views.length, content: <Views detail={detail} /> },
+    { path: "metrics", title: "Metrics", content: <Metrics detail={detail} query={query} /> },
+    { path: "errors", title: "Errors", count: detail.errors.length, content: <Errors detail={detail} /> },
+  ];
+  const onCluster: typeof everywhere = [
+    { path: "placement", title: "Placement", content: <Placement detail={detail} /> },
+    { path: "versions", title: "Versions", content: <Versions detail={detail} /> },
+    { path: "logs", title: "Logs", content: <Logs detail={detail} query={query} /> },
+  ];
+  return local ? everywhere : [...everywhere, ...onCluster];
+}
+
+function Actions({ detail }: { detail: TopologyDetail }) {
+  const { name: topology, state } = detail.summary;
+  if (state === "killed") return null;
+  const active = state === "active";
+  return (
+    <>
+      <ActionButton
+        action={{ action: active ? "deactivate" : "activate", topology }}
+        icon={active ? "pause" : "play"}
+      />
+      <ActionButton
+        action={{ action: "rebalance", topology, evenly: true }}
+        icon="balance"
+        nodes={detail.graph.nodes}
+      />
+      <ActionButton action={{ action: "kill", topology }} icon="stop" />
+    </>
+  );
+}
+
+/** Describes a change that is in progress. */
+function Progress({ detail: { upgrade, moving, stops_at, summary } }: { detail: TopologyDetail }) {
+  if (stops_at) return <Notice tone="amber" title={`Stopping by ${clock(Date.parse(stops_at))}`} />;
+  if (upgrade) {
+    return (
+      <Notice tone="accent" title={`Deploying version ${upgrade.version}`}>
+        Stage: {upgrade.stage}. See <a href={topologyHref(summary.name, "placement")}>its placement</a>.
+      </Notice>
+    );
+  }
+  return moving ? <Notice tone="accent" title="Executors are migrating" /> : null;
+}
+
+export function Topology(props: TopologyProps) {
+  const { detail, tab } = props;
+  const { name, health, state, version, submitted_at, submitted_by } = detail.summary;
+  const local = useIsLocal();
+  const tabs = tabsOf(props, local);
+  const badges = (
+    <>
+      <HealthBadge health={health} />
+      {state !== "active" && <StateBadge state={state} />}
+    </>
+  );
+  const note = (
+    <>
+      {local ? "Local run" : `Version ${version}`} · {detail.delivery.replaceAll("-", " ")} ·{" "}
+      {plural(detail.summary.executors, "executor")} · {local ? "started" : "submitted"}{" "}
+      <Ago at={submitted_at} now={detail.at_ms} />
+      {!local && submitted_by && ` by ${submitted_by}`}
+    </>
+  );
+  return (
+    <>
+      <PageHeader title={name} badges={badges} note={note}>
+        {!local && <Actions detail={detail} />}
+      </PageHeader>
+      <nav class="tabs" aria-label="Topology">
+        {tabs.map(({ path, title, count }) => (
+          <a key={path} href={topologyHref(name, path)} aria-current={path === tab ? "page" : undefined}>
+            {title}
+            {!!count && <span class={`badge tone-${path === "errors" ? "red" : "unknown"}`}>{count}</span>}
+          </a>
+        ))}
+      </nav>
+      <Concerns concerns={detail.concerns} />
+      <Progress detail={detail} />
+      {tabs.find((it) => it.path === tab)?.content ?? <Empty icon="search" title="There is no page at this address" />}
+    </>
+  );
+}

@@ -1,0 +1,139 @@
+// The Graph tab: totals, the live graph, the selected component or edge, and all components.
+
+import type { Checkpoints, ComponentMetrics, TopologyDetail } from "../../api/types";
+import { Card, Empty, Facts, Stat } from "../../components/layout";
+import { Badge, Meter } from "../../components/status";
+import { type Column, numberColumn, Table } from "../../components/table";
+import { bytes, compact, millis, nanos, number, percent, plural, rate } from "../../format";
+import { TopologyGraph } from "../../graph/graph";
+import { edgeKey } from "../../graph/layout";
+import { markOf, throughput } from "../../graph/shapes";
+import { topologyHref } from "../../router";
+import { ComponentPanel, latencyOf, watermarkText } from "./component";
+import { Tap } from "./tap";
+
+/** Folds the values that are known, or returns null if there are none. */
+function fold(values: (number | null)[], combine: (a: number, b: number) => number): number | null {
+  const known = values.filter((value) => value !== null);
+  return known.length > 0 ? known.reduce((a, b) => combine(a, b)) : null;
+}
+
+function Totals({ detail }: { detail: TopologyDetail }) {
+  const all = detail.metrics?.components ?? [];
+  const spouts = all.filter((it) => it.is_spout);
+  const sum = (of: ComponentMetrics[], value: (it: ComponentMetrics) => number | null) =>
+    fold(of.map(value), (a, b) => a + b);
+  const latency = (percentile: "p50" | "p99") =>
+    nanos(
+      fold(
+        spouts.map((it) => it.complete_ns[percentile]),
+        Math.max,
+      ),
+    );
+  const failed = sum(spouts, (it) => it.failed_per_s);
+  const lag = sum(spouts, (it) => it.lag);
+  const busiest = all.toSorted((a, b) => b.busy - a.busy)[0];
+  return (
+    <dl class="stats">
+      <Stat
+        label="Throughput"
+        value={rate(sum(spouts, (it) => it.emitted_per_s))}
+        note={lag === null ? `${compact(sum(spouts, (it) => it.pending))} pending` : `Lag: ${compact(lag)}`}
+      />
+      <Stat label="Latency p99" value={latency("p99")} note={`p50: ${latency("p50")}`} />
+      <Stat
+        label="Failed"
+        value={rate(failed)}
+        bad={!!failed}
+        note={`${compact(sum(all, (it) => it.rejected))} rejected in total`}
+      />
+      <Stat
+        label="Highest capacity"
+        value={percent(busiest?.busy)}
+        bad={detail.bottleneck !== null}
+        note={detail.bottleneck ? `Bottleneck: ${detail.bottleneck}` : busiest?.component}
+      />
+    </dl>
+  );
+}
+
+function CheckpointsCard({ checkpoints }: { checkpoints: Checkpoints }) {
+  const { late_task } = checkpoints;
+  return (
+    <Card title="Checkpoints" note={late_task && <Badge tone="amber">Waiting for {late_task}</Badge>}>
+      <Facts
+        facts={[
+          ["Latest", checkpoints.number > 0 ? `#${checkpoints.number}` : "None yet"],
+          ["Age", millis(checkpoints.age_ms)],
+          ["Size", bytes(checkpoints.bytes)],
+          ["Duration", millis(checkpoints.duration_ms)],
+          ["Pause", millis(checkpoints.pause_ms)],
+          ["Generation", number(checkpoints.generation)],
+          ["Rollbacks", number(checkpoints.rollbacks)],
+        ]}
+      />
+    </Card>
+  );
+}
+
+function columns({ summary, bottleneck }: TopologyDetail): Column<ComponentMetrics>[] {
+  const name = (it: ComponentMetrics) => {
+    const mark = markOf(it, it.component === bottleneck);
+    return (
+      <span class="badges">
+        <a class="strong" href={topologyHref(summary.name, "", { component: it.component })}>
+          {it.component}
+        </a>
+        {mark && <Badge tone={mark.tone}>{mark.text}</Badge>}
+      </span>
+    );
+  };
+  const latency = "Complete latency of a spout, execute latency of a bolt";
+  return [
+    { title: "Component", cell: name, sort: (it) => it.component },
+    numberColumn("Tasks", (it) => it.tasks),
+    numberColumn("Throughput", throughput, rate, "Rows that a spout emits or a bolt executes"),
+    numberColumn(
+      "Capacity",
+      (it) => it.busy,
+      (busy) => <Meter share={busy ?? 0} />,
+      "Share of time in the component's code",
+    ),
+    numberColumn("Blocked", (it) => it.blocked, percent, "Share of time waiting for downstream components"),
+    numberColumn("p50", (it) => latencyOf(it).p50, nanos, latency),
+    numberColumn("p99", (it) => latencyOf(it).p99, nanos, latency),
+    numberColumn("Lag", (it) => it.lag, compact),
+    { title: "Watermark", cell: watermarkText, kind: "number" },
+    numberColumn("Errors", (it) => it.errors, compact),
+    numberColumn("Rejected", (it) => it.rejected, compact),
+  ];
+}
+
+export function Summary({ detail, query }: { detail: TopologyDetail; query: URLSearchParams }) {
+  const { nodes, edges } = detail.graph;
+  const node = nodes.find((it) => it.component === query.get("component"));
+  const edge = edges.find((it) => (["from", "stream", "to"] as const).every((key) => it[key] === query.get(key)));
+  return (
+    <>
+      <Totals detail={detail} />
+      <TopologyGraph detail={detail} component={node?.component} edge={edge} />
+      {node && <ComponentPanel key={node.component} detail={detail} node={node} />}
+      {edge && <Tap key={edgeKey(edge)} detail={detail} edge={edge} />}
+      {detail.checkpoints && <CheckpointsCard checkpoints={detail.checkpoints} />}
+      <Card title="Components" note={plural(nodes.length, "component")}>
+        {detail.metrics ? (
+          <Table
+            label="Components"
+            columns={columns(detail)}
+            rows={detail.metrics.components}
+            rowKey={(it) => it.component}
+          />
+        ) : (
+          <Empty icon="chart" title="No metrics yet">
+            Metrics appear when a slot of this topology is running.
+          </Empty>
+        )}
+      </Card>
+    </>
+  );
+}

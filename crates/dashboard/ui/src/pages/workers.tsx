@@ -1,0 +1,108 @@
+// The workers, and the work in each of their slots.
+
+import { ActionButton } from "../actions/provider";
+import type { Assignment, Cluster, Worker } from "../api/types";
+import { SearchBox, Snippet } from "../components/controls";
+import { Card, Empty, Facts, PageHeader } from "../components/layout";
+import { Concerns } from "../components/notice";
+import { Badge, Meter, StateBadge } from "../components/status";
+import { bytes, millis, number, plural } from "../format";
+import { setQuery, topologyHref } from "../router";
+
+const MIB = 1024 * 1024;
+
+function SlotRow({ assignment }: { assignment: Assignment }) {
+  const { slot, topology, state, executors, components } = assignment;
+  return (
+    <li>
+      <div class="row">
+        <a class="strong truncate" href={topologyHref(topology, "placement")}>
+          {topology}
+        </a>
+        <StateBadge state={state} />
+      </div>
+      <div class="muted small truncate" title={components.join(", ")}>
+        Slot {slot.number} · {plural(executors, "executor")} · {components.join(", ")}
+      </div>
+    </li>
+  );
+}
+
+function WorkerCard({ worker, assignments }: { worker: Worker; assignments: Assignment[] }) {
+  const { name, state, draining, used, capacity } = worker;
+  const cpu = `${number(used.cpu_percent / 100)} of ${plural(capacity.cpu_percent / 100, "core")}`;
+  const memory = `${bytes(used.memory_mib * MIB)} of ${bytes(capacity.memory_mib * MIB)}`;
+  const badges = (
+    <>
+      <StateBadge state={state} />
+      {draining && <StateBadge state="draining" />}
+      {worker.quarantined_until && <StateBadge state="quarantined" />}
+    </>
+  );
+  const drain = <ActionButton action={{ action: draining ? "undrain" : "drain", worker: name }} />;
+  return (
+    <Card title={name} note={badges} tools={drain} class={`worker ${state}`}>
+      <Facts
+        facts={[
+          ["Last heartbeat", `${millis(worker.silent_ms)} ago`],
+          ["Address", worker.address],
+          [
+            "Slots",
+            <Meter share={worker.slots_used / worker.slots} text={`${worker.slots_used} of ${worker.slots}`} />,
+          ],
+          ["CPU reserved", <Meter share={used.cpu_percent / capacity.cpu_percent} text={cpu} />],
+          ["Memory reserved", <Meter share={used.memory_mib / capacity.memory_mib} text={memory} />],
+        ]}
+      />
+      {(worker.zone || worker.tags.length > 0) && (
+        <div class="row tags">
+          {worker.zone && <Badge tone="accent">Zone {worker.zone}</Badge>}
+          {worker.tags.map((tag) => (
+            <Badge key={tag}>{tag}</Badge>
+          ))}
+        </div>
+      )}
+      <ul class="slots" aria-label={`Slots of ${name}`}>
+        {assignments.map((it) => (
+          <SlotRow key={`${it.slot.number}/${it.topology}/${it.executors}`} assignment={it} />
+        ))}
+        {assignments.length === 0 && <li class="vacant muted">No work is assigned</li>}
+      </ul>
+    </Card>
+  );
+}
+
+export function Workers({ cluster, query }: { cluster: Cluster; query: URLSearchParams }) {
+  const { status, workers, assignments } = cluster;
+  const filter = query.get("q") ?? "";
+  const matches = ({ name, state, zone, tags }: Worker) =>
+    [name, state, zone, ...tags].some((text) => text.toLowerCase().includes(filter.toLowerCase()));
+  const shown = workers.filter(matches);
+  return (
+    <>
+      <PageHeader title="Workers" note={`${status.workers_alive} of ${status.workers} alive`}>
+        <SearchBox label="Filter workers" value={filter} onChange={(q) => setQuery({ q })} />
+      </PageHeader>
+      <Concerns concerns={status.concerns.filter((it) => it.subject.startsWith("worker"))} />
+      {shown.length === 0 && (
+        <div class="card">
+          <Empty
+            icon="workers"
+            title={workers.length === 0 ? "No workers have joined" : "No worker matches the filter"}
+          >
+            {workers.length === 0 && <Snippet text={`squall worker --masters ${cluster.masters[0]?.address}`} />}
+          </Empty>
+        </div>
+      )}
+      <div class="workers">
+        {shown.map((worker) => (
+          <WorkerCard
+            key={worker.name}
+            worker={worker}
+            assignments={assignments.filter((it) => it.slot.worker === worker.name)}
+          />
+        ))}
+      </div>
+    </>
+  );
+}
