@@ -2,6 +2,9 @@
 # docker build -f deploy/docker/Dockerfile -t squall .
 
 FROM rust:1.95-bookworm AS build
+# Node.js bundles the dashboard, and is not in the final image.
+RUN apt-get update && apt-get install -y --no-install-recommends nodejs npm
+ENV SQUALL_UI=required
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p squall-cli

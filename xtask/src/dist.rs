@@ -12,7 +12,8 @@ const FILES: [&str; 7] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "dep
 
 /// Builds the tarball and returns its path.
 pub fn build() -> Result<PathBuf, Error> {
-    Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]).vendored_openssl().run()?;
+    let build = Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]);
+    build.vendored_openssl().env("SQUALL_UI", "required").run()?;
     let metadata = Metadata::read()?;
     let name = format!("squall-{}-{ARCH}-{OS}", metadata.package("cli")?.version);
     let out = metadata.target_directory.join("tarball");

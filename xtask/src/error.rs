@@ -82,6 +82,9 @@ pub enum Error {
     /// What checks the units isn't installed.
     #[error("systemd-analyze isn't there to check the units; install systemd, or leave that out with --skip deploy")]
     NoSystemd,
+    /// The dashboard's checks and browser tests cannot run.
+    #[error("the dashboard's checks and tests need Node.js 20 or later, with npm; install it and run them again")]
+    NoNode,
     /// Figures that must be met were not; the table names them.
     #[error("{0} figures are not met")]
     NotMet(usize),

@@ -5,6 +5,7 @@ use std::fs;
 use crate::error::Error;
 use crate::shell::Cmd;
 use crate::structure::errors;
+use crate::ui;
 use crate::workspace::{Metadata, read_files};
 
 /// Refreshes Cargo.lock, mends lints, formats, and writes the index of error pages.
@@ -21,7 +22,8 @@ pub fn run() -> Result<(), Error> {
     ])
     .run()?;
     Cmd::cargo(&["fmt", "--all"]).run()?;
-    write_index()
+    write_index()?;
+    ui::fix()
 }
 
 fn write_index() -> Result<(), Error> {

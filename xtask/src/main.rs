@@ -15,6 +15,7 @@ mod steps;
 mod structure;
 mod testing;
 mod tools;
+mod ui;
 mod upgrade;
 mod verify;
 mod workspace;

@@ -6,11 +6,12 @@ use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
 use crate::workspace::{Metadata, SHARED_FEATURES};
-use crate::{sim, tools};
+use crate::{sim, tools, ui};
 
 const SDK: &str = "squall";
 const PROCESS_TESTS: &str = "squall-tests";
 const CLI: &str = "squall-cli";
+const DASHBOARD: &str = "squall-dashboard";
 
 /// An example must exit within this time.
 const EXAMPLE_LIMIT: Duration = Duration::from_secs(60);
@@ -28,7 +29,7 @@ pub struct Options {
     extra: Vec<String>,
 }
 
-/// Runs the selected tests. Without a filter, also runs doctests and examples.
+/// Runs the selected tests. Without a filter, also runs doctests, examples and browser tests.
 pub fn run(options: &Options) -> Result<(), Error> {
     let metadata = Metadata::read()?;
     let package = options.name.as_deref().map(|name| metadata.package(name)).transpose()?;
@@ -61,6 +62,9 @@ pub fn run(options: &Options) -> Result<(), Error> {
         }
         if includes(SDK) {
             steps.run("examples", || run_examples(&metadata));
+        }
+        if includes(DASHBOARD) {
+            steps.run("browser", || build_programs().and_then(|()| ui::test(&metadata)));
         }
     }
     if package.is_none() {

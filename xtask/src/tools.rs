@@ -48,6 +48,12 @@ pub fn python() -> Result<(), Error> {
     require(&Cmd::at(Path::new("python3"), &["-c", "import ensurepip, venv"]), "python3-venv")
 }
 
+/// Ensures that the browser tests find Chromium, on the PATH or at `$CHROMIUM`.
+pub fn chromium() -> Result<(), Error> {
+    let program = std::env::var_os("CHROMIUM").unwrap_or_else(|| "chromium".into());
+    require(&Cmd::at(Path::new(&program), &["--version"]), "chromium")
+}
+
 /// Installs a Debian package unless `probe` succeeds.
 fn require(probe: &Cmd, package: &'static str) -> Result<(), Error> {
     if probe.succeeds() {

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
-use crate::{deploy, structure, testing};
+use crate::{deploy, structure, testing, ui};
 
 /// One thing that must hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -14,6 +14,8 @@ pub enum Step {
     Structure,
     /// Clippy is silent.
     Lint,
+    /// The web UI is formatted, and passes its linter and type check.
+    Ui,
     /// The documentation builds without a warning.
     Docs,
     /// Units for systemd, if systemd is here.
@@ -22,7 +24,7 @@ pub enum Step {
     Tests,
 }
 
-const STEPS: [Step; 6] = [Step::Format, Step::Structure, Step::Lint, Step::Docs, Step::Deploy, Step::Tests];
+const STEPS: [Step; 7] = [Step::Format, Step::Structure, Step::Lint, Step::Ui, Step::Docs, Step::Deploy, Step::Tests];
 
 impl Step {
     fn name(self) -> &'static str {
@@ -30,6 +32,7 @@ impl Step {
             Self::Format => "format",
             Self::Structure => "structure",
             Self::Lint => "lint",
+            Self::Ui => "ui",
             Self::Docs => "docs",
             Self::Deploy => "deploy",
             Self::Tests => "tests",
@@ -43,6 +46,7 @@ impl Step {
             Self::Lint => Cmd::cargo(&["clippy", "--workspace", "--all-targets", "--all-features", "--locked"])
                 .args(["--keep-going", "--", "-D", "warnings"])
                 .run(),
+            Self::Ui => ui::check(),
             Self::Docs => {
                 let doc = Cmd::cargo(&["doc", "--lib", "--no-deps", "--workspace", "--locked"]);
                 doc.env("RUSTDOCFLAGS", "-D warnings").run()
@@ -57,7 +61,7 @@ impl Step {
         match self {
             Self::Format => "cargo xtask fix",
             Self::Structure => "cargo xtask verify --only structure   (names each file and what to do)",
-            Self::Lint => "cargo xtask fix   (then fix the remaining warnings by hand)",
+            Self::Lint | Self::Ui => "cargo xtask fix   (then fix the remaining warnings by hand)",
             Self::Docs => "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --workspace",
             Self::Deploy => "systemd-analyze verify deploy/systemd/UNIT   (with squall in /usr/bin)",
             Self::Tests => "cargo xtask test",
@@ -89,6 +93,6 @@ mod tests {
     fn only_and_skip_choose_and_keep_the_order() {
         assert_eq!(chosen(&[], &[]), STEPS);
         assert_eq!(chosen(&[Step::Tests, Step::Format], &[]), [Step::Format, Step::Tests]);
-        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..5]);
+        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..6]);
     }
 }
