@@ -67,6 +67,7 @@ impl Bench {
 pub fn benches() -> Vec<Bench> {
     let mut benches = Vec::new();
     benches.extend(word_counts());
+    benches.extend([("tap-open", true), ("tap-closed", false)].map(tap));
     benches.extend(nulls());
     benches.push(derive());
     benches.extend([10.0, 100.0, 10_000.0, 100_000.0].map(latency));
@@ -117,6 +118,11 @@ fn word_counts() -> Vec<Bench> {
             .told("mwords_s", "M words/s")
             .told("cpu_s_per_m", "CPU-s/M words"),
     ]
+}
+
+fn tap((name, open): (&str, bool)) -> Bench {
+    let bench = Bench::new(name, 8.0, move |seconds| words::run_tap(open, seconds));
+    bench.higher("mwords_s", "M words/s", json!({ "ratio_min": 0.97 }), Value::Null)
 }
 
 fn nulls() -> Vec<Bench> {

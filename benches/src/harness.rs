@@ -61,6 +61,11 @@ impl Bench {
         Ok(Self { slot, tally, delivery })
     }
 
+    /// Returns a handle for taps.
+    pub fn monitor(&self) -> squall::Monitor {
+        self.slot.monitor()
+    }
+
     /// The figures as they are.
     pub fn snapshot(&self) -> Snapshot {
         self.slot.metrics()

@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
+use futures_util::future::OptionFuture;
 use squall::{
     Bolt, BoltContext, Collector, Declarer, Delivery, Next, Result, Spout, SpoutCollector, StateHandle, Timestamp,
     TopologyBuilder, Tuple,
 };
+use squall_proto::live::MAX_TAP_RATE;
+use squall_proto::v1::TapRequest;
 
 use crate::error::Error;
 use crate::harness::{Bench, Figures, block_on, figures};
@@ -167,6 +171,33 @@ pub fn run_long_keys(seconds: f64) -> Result<Figures, Error> {
 pub fn run_one_spout(seconds: f64) -> Result<Figures, Error> {
     let run = |delivery| measure(five_sentences(), 1, delivery, true, seconds / 2.0);
     Ok(compared(run(Delivery::AtMostOnce)?, run(Delivery::AtLeastOnce)?))
+}
+
+/// Compares word count with a tap on `split` at the highest rate against the same run without. The two alternate, so
+/// that drift affects both. With `open` unset, the tap is closed again before each measurement.
+///
+/// # Errors
+/// Fails if the counts differ from the words sent.
+pub fn run_tap(open: bool, seconds: f64) -> Result<Figures, Error> {
+    const ROUNDS: u32 = 4;
+    block_on(async {
+        let tally = Tally::default();
+        let topology = topology(five_sentences(), PARALLELISM, Delivery::AtLeastOnce, true, &tally);
+        let bench = Bench::start(topology, tally).await?;
+        let request = TapRequest { component: "split".to_owned(), rate: MAX_TAP_RATE, ..TapRequest::default() };
+        let (share, mut tapped, mut untapped) = (seconds / f64::from(2 * ROUNDS), 0.0, 0.0);
+        for _ in 0..ROUNDS {
+            untapped += bench.measure(share).await?.rate("count");
+            let tap = squall_runtime::live::tap(&bench.monitor(), &request).expect("the topology has this stream");
+            let reader = Some(tap).filter(|_| open).map(|tap| tap.for_each(|_| async {}));
+            tapped += tokio::select! {
+                window = bench.measure(share) => window?.rate("count"),
+                Some(()) = OptionFuture::from(reader) => unreachable!("a tap ends only when it is dropped"),
+            };
+        }
+        bench.finish("words").await?;
+        Ok(figures([("mwords_s", tapped / f64::from(ROUNDS)), ("mwords_s_base", untapped / f64::from(ROUNDS))]))
+    })
 }
 
 fn compared(mut figures: Figures, base: Figures) -> Figures {

@@ -10,11 +10,12 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 9] = [
+const MASTERS: [&str; 10] = [
     "squall/v1/common.proto",
     "squall/v1/stats.proto",
     "squall/v1/topologies.proto",
     "squall/v1/cluster.proto",
+    "squall/v1/live.proto",
     "squall/v1/blobs.proto",
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",
@@ -23,8 +24,12 @@ const MASTERS: [&str; 9] = [
 ];
 
 /// What workers and their slots answer.
-const SLOTS: [&str; 3] =
-    ["squall/internal/v1/slot.proto", "squall/internal/v1/tuples.proto", "squall/internal/v1/logs.proto"];
+const SLOTS: [&str; 4] = [
+    "squall/internal/v1/slot.proto",
+    "squall/internal/v1/tuples.proto",
+    "squall/internal/v1/logs.proto",
+    "squall/internal/v1/live.proto",
+];
 
 /// Writes the types and services of all protos, and the descriptors of each side's.
 fn generate(into: &Path) {

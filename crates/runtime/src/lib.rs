@@ -18,6 +18,7 @@ mod health;
 pub mod host;
 pub mod inbox;
 mod lane;
+pub mod live;
 pub mod metrics;
 mod output;
 mod panics;

@@ -16,8 +16,8 @@ use squall_types::{ComponentId, StreamId};
 /// A stream to subscribe to: `"component"` for a default stream, or `("component", "stream")` for a named one.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    from: ComponentId,
-    stream: StreamId,
+    pub(crate) from: ComponentId,
+    pub(crate) stream: StreamId,
 }
 
 impl From<&str> for Subscription {

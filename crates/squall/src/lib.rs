@@ -22,6 +22,7 @@ mod feeder;
 mod run;
 mod secret;
 pub mod testing;
+mod view;
 
 pub use attachment::attachment;
 pub use builder::{AsyncBoltDeclarer, BoltDeclarer, SpoutDeclarer, Subscription, TopologyBuilder};
@@ -36,6 +37,7 @@ pub use squall_engine::ledger::FailureKind;
 pub use squall_engine::replay::{ReplayId, ReplayPolicy};
 pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
+pub use squall_runtime::live::View;
 pub use squall_runtime::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
     DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,

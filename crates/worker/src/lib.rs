@@ -15,6 +15,7 @@ mod error;
 mod keys;
 mod limits;
 mod link;
+mod live;
 mod logs;
 mod metrics;
 mod neighbours;

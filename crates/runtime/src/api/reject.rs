@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
+use squall_proto::live::REJECTION_METRIC;
 use squall_types::{Column, ComponentId, DataType, Value};
 
 use super::{HealthReporter, StreamHandle, TaskInfo};
-use crate::metrics::{Counter, UserMetrics};
+use crate::metrics::{Counter, Text, UserMetrics};
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
 pub const REJECTED: &str = "rejected";
@@ -17,6 +18,8 @@ pub(crate) const FIELDS: [&str; 3] = ["record", "position", "reason"];
 pub(crate) const ON_ERROR: &str = "squall.on_error";
 /// The number of bad records that each component logs in one slot.
 const LOGGED: u64 = 5;
+/// The length at which the latest reason is truncated in metrics.
+const REPORTED_BYTES: usize = 512;
 
 /// Returns the columns of every [`REJECTED`] stream: `record` (the row as JSON, or the input bytes with invalid UTF-8
 /// escaped as `\xNN`), `position` and `reason`. All three are text.
@@ -44,6 +47,7 @@ pub(crate) struct Rejecter {
     component: ComponentId,
     on_error: OnError,
     count: Counter,
+    last_reason: Text,
     health: HealthReporter,
 }
 
@@ -54,6 +58,7 @@ impl Rejecter {
             component: info.component.clone(),
             on_error,
             count: metrics.counter(if on_error == OnError::Skip { "skipped" } else { "rejected" }),
+            last_reason: metrics.text(REJECTION_METRIC),
             health: metrics.health(info),
         }
     }
@@ -76,6 +81,7 @@ impl Rejecter {
             self.health.fatal(&format!("bad record at {position}: {reason}"));
             return OnError::Fail;
         }
+        self.last_reason.set(&reason[..reason.floor_char_boundary(REPORTED_BYTES)]);
         self.count.increment();
         let count = self.count.get();
         if count <= LOGGED {

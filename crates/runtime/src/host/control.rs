@@ -21,7 +21,7 @@ use super::port::Port;
 use super::service::Attached;
 use super::stats;
 use super::store::{Call, Relay};
-use super::{Build, Ended, HostError};
+use super::{Build, Ended, HostError, LiveSlot};
 use crate::clock::Clock;
 use crate::transport::grpc::{Credential, Known, Security, fingerprint};
 use crate::{Membership, Monitor, Options, Slot, Traffic};
@@ -65,6 +65,7 @@ pub(super) struct Control<'a> {
     homeless: Option<Instant>,
     /// What has been counted, once the topology has started.
     monitor: Option<Monitor>,
+    live: LiveSlot,
     beaten: u32,
     logs: Logs,
     beats: Interval,
@@ -85,7 +86,12 @@ enum Event {
 }
 
 impl<'a> Control<'a> {
-    pub(super) fn new(folder: &Path, build: &'a Build<'a>, attached: mpsc::Receiver<Attached>) -> io::Result<Self> {
+    pub(super) fn new(
+        folder: &Path,
+        build: &'a Build<'a>,
+        attached: mpsc::Receiver<Attached>,
+        live: LiveSlot,
+    ) -> io::Result<Self> {
         let mut beats = interval(BEAT);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(Self {
@@ -106,6 +112,7 @@ impl<'a> Control<'a> {
             socket: folder.join(slot::SOCKET),
             homeless: None,
             monitor: None,
+            live,
             beaten: 0,
             logs: Logs::of(folder),
             beats,
@@ -169,6 +176,7 @@ impl<'a> Control<'a> {
             }
             Event::Happened(happened) => match self.controller.take(happened)? {
                 Some(Turn::Runs { acceptor, monitor }) => {
+                    self.live.set(monitor.clone());
                     self.monitor = Some(monitor);
                     if let (Some(port), Some(acceptor)) = (&self.port, acceptor) {
                         port.set_acceptor(acceptor);

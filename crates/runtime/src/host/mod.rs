@@ -7,6 +7,7 @@
 mod control;
 mod controller;
 mod error;
+mod live;
 mod logs;
 mod orders;
 mod port;
@@ -25,6 +26,7 @@ use squall_types::topology::Topology;
 
 pub use controller::{Happened, Part, SlotController, Turn, Wanted};
 pub use error::HostError;
+pub use live::LiveSlot;
 
 use crate::Program;
 use control::Control;
@@ -59,8 +61,9 @@ pub fn run(folder: &Path, build: &Build<'_>) -> Result<Ended, HostError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(unusable("event loop"))?;
     let ended = runtime.block_on(async {
-        let attached = service::listen(&folder.join(slot::SOCKET)).map_err(unusable("socket"))?;
-        Control::new(folder, build, attached).map_err(unusable("signal handlers"))?.run().await
+        let live = LiveSlot::default();
+        let attached = service::listen(&folder.join(slot::SOCKET), live.clone()).map_err(unusable("socket"))?;
+        Control::new(folder, build, attached, live).map_err(unusable("signal handlers"))?.run().await
     });
     runtime.shutdown_background();
     ended

@@ -5,12 +5,15 @@ use std::path::Path;
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt as _};
+use squall_proto::internal::slot_live_server::SlotLiveServer;
 use squall_proto::internal::slot_server::{Slot, SlotServer};
 use squall_proto::internal::{FromSlot, ToSlot};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{Request, Response, Status, Streaming};
+
+use super::LiveSlot;
 
 /// A daemon that has attached.
 pub(super) struct Attached {
@@ -22,7 +25,7 @@ pub(super) struct Attached {
 const UP: usize = 64;
 
 /// Listens at this path, and passes on who attaches.
-pub(super) fn listen(path: &Path) -> io::Result<mpsc::Receiver<Attached>> {
+pub(super) fn listen(path: &Path, live: LiveSlot) -> io::Result<mpsc::Receiver<Attached>> {
     // What an earlier process left: the lock says that it is gone.
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -31,6 +34,7 @@ pub(super) fn listen(path: &Path) -> io::Result<mpsc::Receiver<Attached>> {
     let incoming = UnixListenerStream::new(UnixListener::bind(path)?);
     let (attached, receiver) = mpsc::channel(4);
     let server = tonic::transport::Server::builder().add_service(SlotServer::new(Service { attached }));
+    let server = server.add_service(SlotLiveServer::new(live));
     // Ends with the process: the socket is the last thing that a slot lets go of.
     tokio::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {

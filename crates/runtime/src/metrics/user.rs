@@ -9,6 +9,7 @@ use squall_types::{Spread, TaskId};
 use super::{Latency, LatencySnapshot};
 use crate::api::reporter::{FATAL_METRIC, HealthBoard, Report};
 use crate::api::{HealthReporter, TaskInfo};
+use crate::live::Live;
 
 /// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
@@ -127,6 +128,7 @@ struct Registry {
 pub struct UserMetrics {
     registry: Arc<Mutex<Registry>>,
     health: Arc<HealthBoard>,
+    live: Arc<Live>,
     lane: u16,
 }
 
@@ -149,6 +151,11 @@ impl UserMetrics {
     /// Creates empty metrics. `failed` is set when a task reports a fatal error.
     pub(crate) fn new(failed: tokio::sync::watch::Sender<bool>) -> Self {
         Self { health: Arc::new(HealthBoard::new(failed)), ..Self::default() }
+    }
+
+    /// Returns the component's taps and view.
+    pub(crate) fn live(&self) -> &Arc<Live> {
+        &self.live
     }
 
     /// Returns a new health reporter for a task.

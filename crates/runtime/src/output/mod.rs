@@ -9,6 +9,7 @@ pub mod outputs;
 pub mod router;
 pub mod routing;
 pub mod run;
+mod sampling;
 mod scatter;
 pub mod senders;
 pub mod target;

@@ -17,6 +17,7 @@ use super::routing::RoutingTable;
 use super::target::{Blocked, FlushPolicy};
 use crate::api::reject::Rejecter;
 use crate::api::{EmitError, RouteError, StreamHandle};
+use crate::live::Live;
 use crate::tap::Tap;
 
 /// Rows at which a batch is full.
@@ -58,6 +59,8 @@ pub struct OutStream {
     since_ns: u64,
     /// Rows that the tap has seen.
     tapped: u32,
+    /// Rows that have been offered to open taps.
+    pub sampled: u32,
 }
 
 impl OutStream {
@@ -109,6 +112,7 @@ impl OutStream {
             chained,
             since_ns: u64::MAX,
             tapped: 0,
+            sampled: 0,
         }
     }
 
@@ -138,6 +142,7 @@ impl OutStream {
         self.named.clear();
         self.since_ns = u64::MAX;
         self.tapped = 0;
+        self.sampled = 0;
     }
 
     /// Shows the tap what it hasn't seen. A call's rows are cut only while the call runs, and seen only after it.
@@ -206,6 +211,8 @@ pub struct Outputs {
     pub lead_nowhere: bool,
     /// Sees what is emitted.
     pub tap: Option<Arc<dyn Tap>>,
+    /// The component's taps, which viewers open and close while it runs.
+    pub live: Arc<Live>,
     /// Each task's rejecter and stream for bad records. Empty if the bolt does not declare that stream.
     pub rejects: Vec<(Rejecter, StreamHandle)>,
     /// The last watermark or idle mark. A new receiver gets it first.
@@ -226,6 +233,7 @@ impl Outputs {
             error: None,
             lead_nowhere: false,
             tap: None,
+            live: Arc::default(),
             rejects: Vec::new(),
             watermark: None,
         }
@@ -471,6 +479,9 @@ impl Outputs {
     pub fn route(&mut self, now_ns: u64, acks: &mut AckOut, chained_too: bool, mut count: impl FnMut(u16, u64)) {
         if let Some(tap) = &self.tap {
             self.streams.iter_mut().for_each(|stream| stream.show(&**tap, &self.task_ids, now_ns));
+        }
+        if self.live.taps.any_open() {
+            super::sampling::offer(&self.live.taps, &mut self.streams, &self.task_ids, now_ns);
         }
         for stream in &mut self.streams {
             if stream.rows == 0 || !stream.chained.is_empty() && !chained_too {

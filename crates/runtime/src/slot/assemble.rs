@@ -278,6 +278,7 @@ impl Assembler {
         let key = mix(id_space.seed, u64::from(lane.number.0) << 32 | at as u64);
         let mut outputs = Outputs::new(streams, EdgeIds::new(key), self.tracked(), sources);
         outputs.tap = self.options.tap.clone();
+        outputs.live = self.user_metrics[part.component].live().clone();
         Ok(outputs)
     }
 

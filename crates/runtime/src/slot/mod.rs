@@ -157,6 +157,11 @@ impl Monitor {
         self.registry.totals()
     }
 
+    /// Returns the topology, each component's user metrics, and the slot's clock.
+    pub(crate) fn parts(&self) -> (&squall_types::topology::Checked, &[crate::metrics::UserMetrics], Clock) {
+        self.registry.parts()
+    }
+
     /// Returns each component's event time and health, in declaration order.
     pub(crate) fn statuses(&self) -> Vec<crate::metrics::ComponentStatus> {
         self.registry.statuses()

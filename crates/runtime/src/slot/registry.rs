@@ -131,6 +131,11 @@ impl Registry {
         Self { topology: program.topology.clone(), clock, user: user.to_vec(), tables }
     }
 
+    /// Returns the topology, each component's user metrics, and the slot's clock.
+    pub fn parts(&self) -> (&Checked, &[UserMetrics], Clock) {
+        (&self.topology, &self.user, self.clock)
+    }
+
     /// Adds a lane.
     pub fn add(&self, lane: LaneEntry) {
         self.tables.write().unwrap_or_else(PoisonError::into_inner).lanes.push(Arc::new(lane));

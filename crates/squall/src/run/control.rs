@@ -32,6 +32,7 @@ impl Runner<'_> {
             started = Slot::start(&self.program, &self.options) => started?,
             () = stops.next() => return Err(RunError::Interrupted),
         };
+        (self.on_start)(slot.monitor());
         let mut watch = Watch::new(slot.monitor(), topology.delivery, self.display);
         let cause = watch.during(run(&slot, &mut stops, self.run_for)).await;
         let failed = fatal(&slot.monitor().totals()).is_some();

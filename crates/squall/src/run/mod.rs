@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use squall_runtime::metrics::Snapshot;
-use squall_runtime::{Options, Program};
+use squall_runtime::{Monitor, Options, Program};
 
 pub use error::RunError;
 pub(crate) use outcome::Grouped;
@@ -46,6 +46,7 @@ pub struct Runner<'a> {
     signals: bool,
     stopper: Stopper,
     display: Option<(Duration, Show<'a>)>,
+    on_start: Box<dyn FnMut(Monitor) + Send + 'a>,
 }
 
 impl<'a> Runner<'a> {
@@ -63,6 +64,7 @@ impl<'a> Runner<'a> {
             signals: true,
             stopper: Stopper::default(),
             display: None,
+            on_start: Box::new(drop),
         }
     }
 
@@ -102,6 +104,12 @@ impl<'a> Runner<'a> {
     /// `show` runs on the supervising thread, so signals and deadlines wait until it returns.
     pub fn every(mut self, every: Duration, show: impl FnMut(&Progress<'_>) + Send + 'a) -> Self {
         self.display = Some((every, Box::new(show)));
+        self
+    }
+
+    /// Calls `started` when the topology has started, with a handle that reads its metrics from any thread.
+    pub fn on_start(mut self, started: impl FnMut(Monitor) + Send + 'a) -> Self {
+        self.on_start = Box::new(started);
         self
     }
 

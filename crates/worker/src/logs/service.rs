@@ -41,6 +41,13 @@ impl Ticket {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ticket;
     }
 
+    /// Returns `true` if a request has the ticket and, with TLS, comes from a master.
+    pub(crate) fn admits<T>(&self, request: &Request<T>, tls: bool) -> bool {
+        let peer = request.extensions().get::<Peer>();
+        let master = peer.is_some_and(|peer| matches!(peer.identity, Ok(Some(Identity::Master(_)))));
+        (master || !tls) && self.is_shown(request.metadata().get(slot::TICKET).and_then(|it| it.to_str().ok()))
+    }
+
     fn is_shown(&self, shown: Option<&str>) -> bool {
         let ticket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Each link has another, so there is nothing to find out by trying.
@@ -62,10 +69,7 @@ impl Logs {
     }
 
     fn may<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let peer = request.extensions().get::<Peer>();
-        let master = peer.is_some_and(|peer| matches!(peer.identity, Ok(Some(Identity::Master(_)))));
-        let shown = request.metadata().get(slot::TICKET).and_then(|it| it.to_str().ok());
-        if (self.tls && !master) || !self.ticket.is_shown(shown) {
+        if !self.ticket.admits(request, self.tls) {
             return Err(failed(
                 tonic::Code::PermissionDenied,
                 codes::NO_CREDENTIALS,

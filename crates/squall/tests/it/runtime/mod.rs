@@ -15,3 +15,4 @@ mod spouts;
 mod state;
 mod timers;
 mod tokens;
+mod views;

@@ -1,0 +1,61 @@
+//! Names, limits and validation of taps and views that slots and masters share.
+
+use squall_types::topology::Checked;
+use squall_types::{Code, Retry, codes, nearest};
+
+use crate::{Failure, v1};
+
+/// The component setting that holds a view's definition. A component with this setting is a view.
+pub const VIEW_SETTING: &str = "squall.view";
+
+/// The text metric that holds the reason for a component's latest rejected record.
+pub const REJECTION_METRIC: &str = "squall.last_rejection";
+
+/// The rate of a tap that requests none, in rows per second.
+pub const DEFAULT_TAP_RATE: u32 = 20;
+
+/// The highest rate of a tap, in rows per second.
+pub const MAX_TAP_RATE: u32 = 1_000;
+
+/// A tap names a stream that does not exist.
+pub const NO_SUCH_STREAM: Code = Code::new(7103);
+
+/// Returns the indices of the components that are views.
+pub fn view_components(topology: &Checked) -> impl Iterator<Item = usize> {
+    (0..topology.components().len()).filter(|index| topology.component(*index).config.contains_key(VIEW_SETTING))
+}
+
+/// Validates a tap, and returns the index of its component and of its stream within the component.
+///
+/// # Errors
+/// Fails if the stream does not exist or the rate is too high.
+pub fn tapped_stream(topology: &Checked, request: &v1::TapRequest) -> Result<(usize, usize), Failure> {
+    if request.rate > MAX_TAP_RATE {
+        let cause = format!("rate: {} exceeds the limit of {MAX_TAP_RATE} rows per second", request.rate);
+        return Err(failure(tonic::Code::InvalidArgument, codes::BAD_REQUEST, cause, "use a lower rate".to_owned()));
+    }
+    let components: Vec<_> = topology.components().iter().map(|it| it.id.as_str()).collect();
+    let component =
+        find(&format!("topology {}", topology.topology().name), "component", &request.component, &components)?;
+    let streams: Vec<_> = topology.component(component).streams.iter().map(|it| it.id.as_str()).collect();
+    let stream = if request.stream.is_empty() { "default" } else { &request.stream };
+    Ok((component, find(&format!("component {}", request.component), "stream", stream, &streams)?))
+}
+
+fn find(owner: &str, kind: &str, name: &str, known: &[&str]) -> Result<usize, Failure> {
+    const SHOWN: usize = 10;
+    known.iter().position(|it| *it == name).ok_or_else(|| {
+        let next_step = match nearest(name, known.iter().copied()) {
+            Some(near) => format!("did you mean {near}?"),
+            None if known.is_empty() => "it emits nothing; tap the component that it reads".to_owned(),
+            None if known.len() > SHOWN => format!("use a {kind} such as {}", known[..SHOWN].join(", ")),
+            None => format!("use one of: {}", known.join(", ")),
+        };
+        let name: String = name.chars().take(128).collect();
+        failure(tonic::Code::NotFound, NO_SUCH_STREAM, format!("{owner} has no {kind} {name:?}"), next_step)
+    })
+}
+
+fn failure(grpc: tonic::Code, code: Code, cause: String, next_step: String) -> Failure {
+    Failure { grpc, code, cause, next_step, retry: Retry::No, leader: None }
+}

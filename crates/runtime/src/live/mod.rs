@@ -1,0 +1,102 @@
+//! Live data for the dashboard and `squall tap`: samples of any stream, and the content of declared views.
+//!
+//! Readers pull. A lane never waits for a reader, and all buffers are bounded, so a slow reader only sees fewer rows.
+
+mod cell;
+mod taps;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use squall_proto::live::{DEFAULT_TAP_RATE, MAX_TAP_RATE};
+use squall_proto::{Failure, v1};
+use squall_types::{Retry, codes};
+use tokio::time::{Instant, sleep};
+
+pub use squall_proto::live::VIEW_SETTING;
+pub(crate) use taps::Taps;
+pub use view::{View, ViewBolt};
+
+use crate::Monitor;
+use taps::OpenTap;
+use view::SharedView;
+
+/// The interval at which readers collect rows.
+const POLL: Duration = Duration::from_millis(50);
+
+/// A tap that samples nothing reports its skipped rows at this interval.
+const REPORT_SKIPPED: Duration = Duration::from_secs(1);
+
+/// The taps and the view of one component in one slot.
+#[derive(Debug, Default)]
+pub(crate) struct Live {
+    pub taps: Taps,
+    view: SharedView,
+}
+
+/// Opens a tap on a stream. The first batch is empty, and dropping the stream closes the tap.
+///
+/// # Errors
+/// Fails if the stream does not exist, the rate is too high, or the component has too many open taps.
+pub fn tap(monitor: &Monitor, request: &v1::TapRequest) -> Result<BoxStream<'static, v1::TapBatch>, Failure> {
+    let (topology, metrics, clock) = monitor.parts();
+    let (component, stream) = squall_proto::live::tapped_stream(topology, request)?;
+    let rate = if request.rate == 0 { DEFAULT_TAP_RATE } else { request.rate.min(MAX_TAP_RATE) };
+    let tap = OpenTap::new(metrics[component].live().clone(), stream, rate).ok_or_else(|| too_many(request))?;
+    let fields = topology.component(component).streams[stream].fields.iter().map(str::to_owned).collect();
+    let empty = v1::TapBatch { fields, ..v1::TapBatch::default() };
+    let batches = stream::unfold((tap, empty.clone()), move |(mut tap, empty)| async move {
+        let (began, mut skipped) = (Instant::now(), 0);
+        loop {
+            sleep(POLL).await;
+            let (samples, missed) = tap.take(POLL);
+            skipped += missed;
+            if !samples.is_empty() || (skipped > 0 && began.elapsed() >= REPORT_SKIPPED) {
+                let row = |sample: &taps::Sample| v1::TapRow {
+                    at_ms: u64::try_from(clock.timestamp(sample.at_ns).millis()).unwrap_or(0),
+                    task: sample.task.get().into(),
+                    values: cell::row_json(&sample.values),
+                };
+                let batch = v1::TapBatch { rows: samples.iter().map(row).collect(), skipped, ..empty.clone() };
+                return Some((batch, (tap, empty)));
+            }
+        }
+    });
+    Ok(stream::iter([empty]).chain(batches).boxed())
+}
+
+fn too_many(request: &v1::TapRequest) -> Failure {
+    Failure {
+        grpc: tonic::Code::ResourceExhausted,
+        code: codes::TOO_MANY_REQUESTS,
+        cause: format!("component {} already has {} open taps", request.component, taps::MAX_TAPS),
+        next_step: "close another tap, then try again".to_owned(),
+        retry: Retry::Later,
+        leader: None,
+    }
+}
+
+/// Streams the content of the views that run in this slot: once at the start, then after each change.
+pub fn views(monitor: &Monitor) -> BoxStream<'static, v1::ViewUpdate> {
+    let (topology, metrics, _) = monitor.parts();
+    let follow = |index: usize| {
+        let live = metrics[index].live().clone();
+        let updates = stream::unfold((live, 0), |(live, seen): (Arc<Live>, u64)| async move {
+            if seen > 0 {
+                sleep(POLL).await;
+            }
+            loop {
+                if let Some((version, update)) = live.view.newer_than(seen) {
+                    return Some((update, (live, version)));
+                }
+                sleep(POLL).await;
+            }
+        });
+        updates.boxed()
+    };
+    let views = stream::select_all(squall_proto::live::view_components(topology).map(follow));
+    views.chain(stream::pending()).boxed()
+}

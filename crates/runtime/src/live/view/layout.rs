@@ -1,0 +1,196 @@
+//! Selects the rows that a view keeps and shows.
+
+use std::cmp::Ordering;
+
+use squall_types::topology::Fields;
+use squall_types::{Value, nearest};
+
+use super::definition::{Kind, View};
+
+/// A bar chart keeps this many labels, so that hidden bars can replace visible ones whose values fall.
+const BAR_CANDIDATES: usize = 2_000;
+/// Rows that may accumulate beyond twice the kept ones before they are compacted.
+const SLACK: usize = 256;
+
+/// A view's definition, resolved against its input. Positions other than `fields` refer to a stored row.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    kind: Kind,
+    /// The input position of each stored value.
+    pub fields: Vec<usize>,
+    /// The names of the values that are shown. They come first in a stored row.
+    pub columns: Vec<String>,
+    /// Rows that are equal in these positions replace each other.
+    key: Vec<usize>,
+    /// The position of the value that ranks a row. Without one, or in a tie, the newer row ranks higher.
+    rank: Option<usize>,
+    window: Option<usize>,
+    limit: usize,
+}
+
+impl Layout {
+    /// Resolves a view, or describes why it does not fit the input.
+    pub fn new(view: &View, input: &Fields) -> Result<Self, String> {
+        if !(1..=View::MAX_ROWS).contains(&view.limit) {
+            return Err(format!("the limit must be from 1 to {}", View::MAX_ROWS));
+        }
+        let mut layout = Self { kind: view.kind, limit: view.limit as usize, ..Self::default() };
+        let shown: Vec<&str> = match view.kind {
+            Kind::Table if view.columns.is_empty() => input.iter().take(View::MAX_FIELDS).collect(),
+            Kind::Table => view.columns.iter().map(String::as_str).collect(),
+            _ if view.y.is_empty() => Vec::new(),
+            _ => view.x.iter().chain(&view.series).chain(&view.y).map(String::as_str).collect(),
+        };
+        if !(1..=View::MAX_FIELDS).contains(&shown.len()) {
+            return Err(format!("it must show from 1 to {} fields", View::MAX_FIELDS));
+        }
+        layout.store_all(shown, input)?;
+        layout.columns = layout.fields.iter().filter_map(|field| input.get(*field)).map(str::to_owned).collect();
+        let (key, rank) = match view.kind {
+            Kind::Line => (view.x.iter().chain(&view.series).collect(), view.x.as_ref()),
+            Kind::Bar => (view.x.iter().collect(), view.y.first()),
+            Kind::Table => (view.key.iter().collect(), None),
+            Kind::Number => (Vec::new(), None),
+        };
+        layout.key = layout.store_all(key, input)?;
+        layout.rank = layout.store_all(rank, input)?.pop();
+        layout.window = layout.store_all(&view.window, input)?.pop();
+        if view.kind == Kind::Number {
+            layout.limit = 1;
+        }
+        Ok(layout)
+    }
+
+    /// Adds fields to the stored row unless it has them, and returns their positions.
+    fn store_all(&mut self, names: impl IntoIterator<Item: AsRef<str>>, input: &Fields) -> Result<Vec<usize>, String> {
+        let mut positions = Vec::new();
+        for name in names {
+            let name = name.as_ref();
+            let field = input.position(name).ok_or_else(|| match nearest(name, input.iter()) {
+                Some(near) => format!("its input has no field {name:?}; did you mean {near:?}?"),
+                None => format!("its input has no field {name:?}"),
+            })?;
+            if !self.fields.contains(&field) {
+                self.fields.push(field);
+            }
+            positions.extend(self.fields.iter().position(|stored| *stored == field));
+        }
+        Ok(positions)
+    }
+
+    /// Returns `true` if rows are displayed in the reverse of the order of [`visible`](Self::visible).
+    pub fn shows_best_last(&self) -> bool {
+        self.kind != Kind::Bar
+    }
+
+    /// Returns the shown values of the rows to display, highest rank first.
+    pub fn visible<'v>(&self, values: &'v [Value]) -> Vec<&'v [Value]> {
+        let row = |index: usize| &values[index * self.fields.len()..][..self.columns.len()];
+        self.best(values, self.limit).into_iter().map(row).collect()
+    }
+
+    /// Drops the rows that are no longer needed, once enough have accumulated to amortize the work.
+    pub fn compact(&self, values: &mut Vec<Value>) {
+        let (width, keep) = (self.fields.len(), if self.kind == Kind::Bar { BAR_CANDIDATES } else { self.limit });
+        if values.len() < (2 * keep + SLACK) * width {
+            return;
+        }
+        let mut kept = self.best(values, keep);
+        kept.sort_unstable();
+        for (to, from) in kept.iter().enumerate() {
+            (0..width).for_each(|value| values.swap(to * width + value, from * width + value));
+        }
+        values.truncate(kept.len() * width);
+    }
+
+    /// Returns the indices of up to `count` rows, highest rank first.
+    fn best(&self, values: &[Value], count: usize) -> Vec<usize> {
+        let width = self.fields.len().max(1);
+        let at = |row: usize, position: usize| &values[row * width + position];
+        let mut rows: Vec<usize> = (0..values.len() / width).rev().collect();
+        if let Some(window) = self.window {
+            let latest = rows.iter().map(|row| at(*row, window)).max();
+            rows.retain(|row| Some(at(*row, window)) == latest);
+        }
+        if !self.key.is_empty() {
+            let key = |row: usize| self.key.iter().map(move |position| at(row, *position));
+            rows.sort_unstable_by(|a, b| key(*a).cmp(key(*b)).then(b.cmp(a)));
+            rows.dedup_by(|a, b| key(*a).eq(key(*b)));
+        }
+        let rank = |a: usize, b: usize| self.rank.map_or(Ordering::Equal, |rank| compare(at(a, rank), at(b, rank)));
+        rows.sort_unstable_by(|a, b| rank(*b, *a).then(b.cmp(a)));
+        rows.truncate(count);
+        rows
+    }
+}
+
+/// Orders values like [`Value`] does, except that ints and floats compare by their numeric value.
+fn compare(a: &Value, b: &Value) -> Ordering {
+    match (a.as_f64(), b.as_f64()) {
+        (Some(a), Some(b)) => a.total_cmp(&b),
+        _ => a.cmp(b),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn layout(view: &View) -> Result<Layout, String> {
+        Layout::new(view, &Fields::new(["at", "label", "count"]))
+    }
+
+    /// Returns the visible rows, highest rank first, and the most rows that were stored.
+    fn run(view: &View, rows: &[[i64; 3]], compacts: bool) -> (Vec<Vec<i64>>, usize) {
+        let (layout, mut values, mut most) = (layout(view).unwrap(), Vec::new(), 0);
+        for row in rows {
+            values.extend(layout.fields.iter().map(|field| Value::Int(row[*field])));
+            if compacts {
+                layout.compact(&mut values);
+            }
+            most = most.max(values.len() / layout.fields.len());
+        }
+        let numbers = |row: &[Value]| row.iter().map(|value| value.as_i64().unwrap()).collect();
+        (layout.visible(&values).into_iter().map(numbers).collect(), most)
+    }
+
+    #[test]
+    fn each_kind_selects_its_rows() {
+        let shown = |view: View| run(&view, &[[1, 7, 50], [2, 7, 10], [2, 8, 30], [2, 7, 20], [1, 9, 40]], true).0;
+        assert_eq!(shown(View::bar("label", "count")), [[9, 40], [8, 30], [7, 20]]);
+        assert_eq!(shown(View::bar("label", "count").window("at")), [[8, 30], [7, 20]]);
+        assert_eq!(shown(View::line("at", ["count"])), [[2, 20], [1, 40]]);
+        assert_eq!(shown(View::line("at", ["count"]).series("label").limit(2)), [[2, 7, 20], [2, 8, 30]]);
+        assert_eq!(shown(View::table().limit(2)), [[1, 9, 40], [2, 7, 20]]);
+        assert_eq!(shown(View::table().columns(["count"]).key(["label"])), [[40], [20], [30]]);
+        assert_eq!(shown(View::number("count").limit(9)), [[40]]);
+    }
+
+    #[test]
+    fn a_view_that_does_not_fit_is_refused_with_the_reason() {
+        let error = |view: View| layout(&view).unwrap_err();
+        assert_eq!(error(View::number("cuont")), r#"its input has no field "cuont"; did you mean "count"?"#);
+        assert_eq!(error(View::table().limit(0)), "the limit must be from 1 to 2000");
+        assert_eq!(error(View::line("at", [""; 0])), "it must show from 1 to 32 fields");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(16))]
+
+        #[test]
+        fn compaction_bounds_memory_and_changes_nothing_visible(
+            rows in proptest::collection::vec([0_i64..40, 0_i64..8, 0_i64..100], 5_000),
+        ) {
+            let line = View::line("at", ["count"]).series("label");
+            let bar = View::bar("label", "count");
+            for view in [line, bar.clone(), bar.window("at"), View::table(), View::table().key(["label", "at"])] {
+                let view = view.limit(5);
+                let (shown, most) = run(&view, &rows, true);
+                prop_assert_eq!(shown, run(&view, &rows, false).0);
+                prop_assert!(most <= 2 * BAR_CANDIDATES + SLACK);
+            }
+        }
+    }
+}

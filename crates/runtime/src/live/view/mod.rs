@@ -1,0 +1,128 @@
+//! Views: a bolt that keeps the few rows that a chart shows, and shares them with readers.
+
+mod definition;
+mod layout;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use squall_proto::v1;
+use squall_types::topology::Fields;
+use squall_types::{Tuple, Value};
+
+pub use definition::View;
+use layout::Layout;
+
+use super::Live;
+use super::cell::{row_json, shortened};
+use crate::api::{Bolt, BoltContext, Collector, Result};
+
+/// Longer values are truncated.
+const MAX_VALUE_BYTES: usize = 256;
+/// The bolt publishes its rows when it has this many, or when it is flushed.
+const PUBLISH_ROWS: usize = 1_024;
+/// The size limit of the rows in one update.
+const MAX_UPDATE_BYTES: usize = 1 << 20;
+
+/// A view's rows, written by its task and read by any number of viewers.
+#[derive(Debug, Default)]
+pub(super) struct SharedView {
+    content: Mutex<Content>,
+    /// The latest update and its version, so that viewers share the work of rendering. Lanes never lock this.
+    rendered: Mutex<(u64, v1::ViewUpdate)>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Content {
+    /// Increases with each change. Zero if the view has never run in this slot.
+    version: u64,
+    name: String,
+    layout: Arc<Layout>,
+    /// Rows in arrival order, as consecutive values.
+    values: Vec<Value>,
+    received: u64,
+    updated_ms: u64,
+}
+
+impl SharedView {
+    fn content(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the current version and content, unless that version is `seen`.
+    pub fn newer_than(&self, seen: u64) -> Option<(u64, v1::ViewUpdate)> {
+        let mut rendered = self.rendered.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = Some(self.content()).filter(|content| content.version != rendered.0).map(|it| it.clone());
+        if let Some(content) = changed {
+            *rendered = (content.version, content.render());
+        }
+        (rendered.0 != seen).then(|| rendered.clone())
+    }
+}
+
+impl Content {
+    fn render(&self) -> v1::ViewUpdate {
+        let mut bytes = 0;
+        let rows = self.layout.visible(&self.values).into_iter().map(row_json).take_while(|row| {
+            bytes += row.len();
+            bytes <= MAX_UPDATE_BYTES
+        });
+        let mut rows: Vec<_> = rows.collect();
+        if self.layout.shows_best_last() {
+            rows.reverse();
+        }
+        let (view, columns) = (self.name.clone(), self.layout.columns.clone());
+        v1::ViewUpdate { view, columns, rows, received: self.received, updated_ms: self.updated_ms }
+    }
+}
+
+/// The bolt behind a [`View`].
+#[doc(hidden)]
+pub struct ViewBolt {
+    /// The layout, or the reason that the view does not fit its input.
+    layout: std::result::Result<Arc<Layout>, String>,
+    /// Unset in all tasks but the first, which receives every row.
+    live: Option<Arc<Live>>,
+    pending: Vec<Value>,
+}
+
+impl ViewBolt {
+    /// Creates the bolt for an input with these `fields`. `None` means that the input is not declared.
+    pub fn new(view: &View, fields: Option<&Fields>) -> Self {
+        let fields = fields.ok_or_else(|| "its input must be declared before it".to_owned());
+        let layout = fields.and_then(|fields| Layout::new(view, fields)).map(Arc::new);
+        Self { layout, live: None, pending: Vec::new() }
+    }
+}
+
+impl Bolt for ViewBolt {
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let name = context.component().to_string();
+        let layout = self.layout.clone().map_err(|cause| format!("invalid view {name}: {cause}"))?;
+        if context.task_index() == 0 {
+            let live = self.live.insert(context.metrics.live().clone());
+            let mut content = live.view.content();
+            *content = Content { version: content.version + 1, name, layout, ..Content::default() };
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let Ok(layout) = &self.layout else { return Ok(()) };
+        let copy = |field: &usize| tuple.value(*field).map(|it| shortened(it, MAX_VALUE_BYTES)).unwrap_or_default();
+        self.pending.extend(layout.fields.iter().map(copy));
+        if self.pending.len() >= PUBLISH_ROWS * layout.fields.len() { self.flush(out) } else { Ok(()) }
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        if let (Some(live), Ok(layout), false) = (&self.live, &self.layout, self.pending.is_empty()) {
+            let mut content = live.view.content();
+            content.version += 1;
+            content.received += (self.pending.len() / layout.fields.len()) as u64;
+            content.updated_ms = u64::try_from(out.now().millis()).unwrap_or(0);
+            content.values.append(&mut self.pending);
+            layout.compact(&mut content.values);
+        }
+        self.pending.clear();
+        Ok(())
+    }
+}
