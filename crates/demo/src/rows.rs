@@ -32,6 +32,15 @@ pub struct Partial {
     pub emitted: Option<Timestamp>,
 }
 
+/// One hashtag of a window's ranking.
+#[derive(Tuple)]
+pub struct Ranked<'a> {
+    /// The end of the window.
+    pub end: Timestamp,
+    pub hashtag: &'a str,
+    pub posts: i64,
+}
+
 /// The most frequent hashtags of all, in one window.
 #[derive(Tuple)]
 pub struct Trending {

@@ -1,12 +1,12 @@
-//! Publishes the latest rankings as text metrics.
+//! Publishes the latest rankings as text metrics, and emits them as rows for the views.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use squall::metrics::Text;
-use squall::{Bolt, BoltContext, Collector, Result, Timestamp, Tuple};
+use squall::{Bolt, BoltContext, Collector, Declarer, Result, Timestamp, Tuple};
 
-use super::rows::Trending;
+use super::rows::{Ranked, Trending};
 
 /// The most frequent hashtags of a window.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,15 +64,22 @@ impl Show {
 }
 
 impl Bolt for Show {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.emits::<Ranked<'_>>();
+    }
+
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         (self.window, self.overall) = (context.text(Self::WINDOW), context.text(Self::OVERALL));
         Ok(())
     }
 
-    fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let trend = Trend::of(tuple.read()?);
         let text = if trend.end == Timestamp::MAX { &self.overall } else { &self.window };
         text.set(&trend.write());
+        for (hashtag, posts) in trend.ranked.iter().filter(|_| trend.end != Timestamp::MAX) {
+            out.emit(Ranked { end: trend.end, hashtag, posts: posts.cast_signed() });
+        }
         Ok(())
     }
 }

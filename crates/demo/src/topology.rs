@@ -1,6 +1,6 @@
-//! Builds the topology: posts → hashtags → count → merge → show.
+//! Builds the topology: posts → hashtags → count → merge → show → views.
 
-use squall::{Config, Delivery, TopologyBuilder};
+use squall::{Config, Delivery, TopologyBuilder, View};
 
 use super::count::Count;
 use super::hashtags::Hashtags;
@@ -32,6 +32,10 @@ pub fn trending(settings: &Settings, shape: Shape) -> TopologyBuilder {
     topology.bolt("count", Count::new).parallelism(parallelism).fields("hashtags", ["tag"]);
     topology.bolt("merge", Merge::default).global("count");
     topology.bolt("show", Show::default).shuffle("merge");
+    let ranking = View::bar("hashtag", "posts").window("end").limit(100);
+    topology.view("top", ranking.title("Trending hashtags"), "show");
+    let timeline = View::line("end", ["posts"]).series("hashtag").limit(1_200);
+    topology.view("timeline", timeline.title("Posts per window"), "show");
     topology
 }
 

@@ -195,7 +195,7 @@ impl Writer<'_> {
         for entry in root.entries().iter().filter(|entry| !matches!(entry.node.item, Item::Table(_))) {
             file += &format!("{} = {}\n", key(&entry.key), inline(&self.option("", entry).item));
         }
-        for section in ["table", "spout", "bolt", "sink"] {
+        for section in ["table", "spout", "bolt", "sink", "view"] {
             for component in root.section(section) {
                 file += &format!("[{section}.{}]\n", key(&component.key));
                 for option in component.node.entries() {

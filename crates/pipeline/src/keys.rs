@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::OnError;
+use squall::{OnError, View};
 
 /// The highest parallelism and task count of a component.
 pub(crate) const MAX_TASKS: u32 = 1_024;
@@ -127,6 +127,62 @@ pub(crate) struct SinkKeys {
     /// Declares that `path` names the same file or folder on every worker.
     #[serde(default)]
     pub shared: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ViewType {
+    Line,
+    Bar,
+    Table,
+    Number,
+}
+
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(crate) enum Columns {
+    One(String),
+    Many(Vec<String>),
+}
+
+impl Columns {
+    pub fn as_slice(&self) -> &[String] {
+        match self {
+            Self::One(name) => std::slice::from_ref(name),
+            Self::Many(names) => names,
+        }
+    }
+}
+
+/// A live chart, table or number in the dashboard.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub(crate) struct ViewKeys {
+    /// The way in which the rows are shown.
+    #[serde(rename = "type")]
+    pub kind: ViewType,
+    /// The stream to show.
+    #[expect(dead_code, reason = "inputs are read from the document, with their places")]
+    pub input: String,
+    /// The heading. Defaults to the view's name.
+    pub title: Option<String>,
+    /// For `line`: the timestamp or number on the horizontal axis. For `bar`: the label.
+    pub x: Option<String>,
+    /// For `line`, `bar` and `number`: the column to show. A line chart accepts several.
+    pub y: Option<Columns>,
+    /// For `line`: draws one line per distinct value of this column.
+    pub series: Option<String>,
+    /// For `table`: the columns to show. Defaults to the first 32.
+    #[serde(default)]
+    pub columns: Vec<String>,
+    /// For `table`: a row replaces an earlier one with the same values in these columns. Defaults to the keys of a
+    /// `GROUP BY` without a window.
+    pub key: Option<Vec<String>>,
+    /// Shows only the rows with the highest value of this column. For `bar`, it defaults to `window_end` or
+    /// `window_start` if the input has one.
+    pub window: Option<String>,
+    /// The number of rows to show, at most 2,000. Defaults to 600 for `line`, 20 for `bar` and 100 for `table`.
+    #[schemars(range(min = 1, max = View::MAX_ROWS))]
+    pub limit: Option<u32>,
 }
 
 /// The keys of every table.

@@ -35,7 +35,7 @@ pub struct Pipeline {
     pub(crate) quotable: Quotable,
 }
 
-/// A spout, bolt or sink.
+/// A spout, bolt, sink or view.
 pub(crate) struct Component {
     pub id: String,
     /// The place of the id.
@@ -53,6 +53,7 @@ pub(crate) enum Kind {
     Query { query: Box<Query>, tables: Vec<String>, ttl: Option<Duration> },
     Dedupe(DedupeOptions),
     Sink { connector: Arc<dyn AnySink>, shared: bool },
+    View(Box<squall::View>),
 }
 
 /// A lookup table.
@@ -76,6 +77,7 @@ impl Component {
             Kind::Source { .. } => "spout",
             Kind::Query { .. } | Kind::Dedupe(_) => "bolt",
             Kind::Sink { .. } => "sink",
+            Kind::View(_) => "view",
         }
     }
 
@@ -84,7 +86,7 @@ impl Component {
         match &self.kind {
             Kind::Query { query, .. } => query.is_stateful(),
             Kind::Dedupe(_) => true,
-            Kind::Source { .. } | Kind::Sink { .. } => false,
+            Kind::Source { .. } | Kind::Sink { .. } | Kind::View(_) => false,
         }
     }
 
@@ -93,6 +95,7 @@ impl Component {
             Kind::Source { connector, .. } => connector.is_single_task(),
             Kind::Sink { connector, .. } => connector.is_single_task(),
             Kind::Query { .. } | Kind::Dedupe(_) => false,
+            Kind::View(_) => true,
         }
     }
 
@@ -101,7 +104,7 @@ impl Component {
         match &self.kind {
             Kind::Source { connector, keys } => Some((connector.local_path()?, keys.shared)),
             Kind::Sink { connector, shared } => Some((connector.local_path()?, *shared)),
-            Kind::Query { .. } | Kind::Dedupe(_) => None,
+            Kind::Query { .. } | Kind::Dedupe(_) | Kind::View(_) => None,
         }
     }
 }
@@ -121,10 +124,10 @@ impl Pipeline {
         self.components.iter().filter(|component| component.inputs.iter().any(|input| input == stream)).collect()
     }
 
-    /// Returns the columns that a sink writes, or that a spout or bolt emits.
+    /// Returns the columns that a sink or view reads, or that a spout or bolt emits.
     pub(crate) fn schema_of(&self, component: &Component) -> &StreamSchema {
         match component.kind {
-            Kind::Sink { .. } => &self.streams[&component.inputs[0]],
+            Kind::Sink { .. } | Kind::View(_) => &self.streams[&component.inputs[0]],
             _ => &self.streams[&component.id],
         }
     }

@@ -35,6 +35,8 @@ pub enum Role {
     Bolt,
     /// A sink.
     Sink,
+    /// A live view.
+    View,
 }
 
 /// One spout, bolt, sink or table.
@@ -109,6 +111,7 @@ impl Pipeline {
             Kind::Query { tables, .. } => (Role::Bolt, tables.as_slice()),
             Kind::Dedupe(_) => (Role::Bolt, &[][..]),
             Kind::Sink { .. } => (Role::Sink, &[][..]),
+            Kind::View(_) => (Role::View, &[][..]),
         };
         let is_kept = |stream: &str| self.reaches_sink(&format!("{}.{stream}", component.id));
         ComponentOutline {
@@ -193,6 +196,9 @@ impl fmt::Display for Outline {
             writeln!(f, "\n{role} {} ({}){inputs}", it.name, it.type_name)?;
             if let Some(guarantee) = &it.guarantee {
                 writeln!(f, "  {guarantee}")?;
+                continue;
+            }
+            if it.role == Role::View {
                 continue;
             }
             let width = it.columns.iter().map(|column| column.name.chars().count()).max().unwrap_or(0);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use squall_operators::DedupeOptions;
 
 use crate::connectors::{ConnectorType, Registry};
-use crate::keys::{CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
+use crate::keys::{CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys, ViewKeys};
 use crate::options::schema_of;
 
 /// Returns the JSON Schema (draft 7) of a topology file.
@@ -39,7 +39,11 @@ pub fn schema() -> Value {
     root["title"] = json!("Squall topology file");
     root["description"] = json!("A topology of sources, SQL queries and sinks.");
     root["additionalProperties"] = json!(false);
-    root["required"] = json!(["name", "spout", "sink"]);
+    root["required"] = json!(["name", "spout"]);
+    root["anyOf"] = json!([{ "required": ["sink"] }, { "required": ["view"] }]);
+    let mut view = schema_of::<ViewKeys>();
+    accept_placeholders(&mut view);
+    view["additionalProperties"] = json!(false);
     let properties = &mut root["properties"];
     properties["params"] = json!({
         "description": "Parameters and their defaults.",
@@ -49,6 +53,7 @@ pub fn schema() -> Value {
     properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
     properties["bolt"] = named("Queries and other operators.", vec![sql, dedupe]);
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
+    properties["view"] = named("Live views in the dashboard.", vec![view]);
     properties["table"] = named("Lookup tables.", sections(&registry.tables, &[schema_of::<TableKeys>()]));
     properties["test"] = named("Fixtures for `squall test`.", vec![test]);
     root
@@ -67,6 +72,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
         ("keys event_time", schema_of::<EventTimeKeys>()),
         ("keys sql", schema_of::<SqlKeys>()),
         ("keys sink", schema_of::<SinkKeys>()),
+        ("keys view", schema_of::<ViewKeys>()),
         ("keys table", schema_of::<TableKeys>()),
         ("bolt dedupe", schema_of::<DedupeOptions>()),
     ];

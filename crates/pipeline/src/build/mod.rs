@@ -121,6 +121,13 @@ impl Builder<'_> {
                 self.sink(component, connector.as_ref())?;
                 own(squall::REJECTED)
             }
+            Kind::View(view) => {
+                let mut inputs = self.streams[&component.inputs[0]].iter().map(|it| (it.0.as_str(), it.1.as_str()));
+                if let Some(first) = inputs.next() {
+                    inputs.fold(self.topology.view(id, (**view).clone(), first), BoltDeclarer::global);
+                }
+                return Ok(());
+            }
         };
         self.streams.insert(id.clone(), own("default"));
         self.streams.insert(format!("{id}.rejected"), rejected);

@@ -72,11 +72,15 @@ impl Checker<'_> {
 
     pub(super) fn component(&mut self, it: &Declared<'_>) -> Option<Component> {
         let node = &it.entry.node;
-        let common = self.reader.read_own::<CommonKeys>(node);
-        self.catalog.streams.insert(format!("{}.rejected", it.id()), StreamSchema::new(squall::rejected_columns()));
+        let mut common = Some(CommonKeys::default());
+        if it.section != Section::View {
+            common = self.reader.read_own::<CommonKeys>(node);
+            self.catalog.streams.insert(format!("{}.rejected", it.id()), StreamSchema::new(squall::rejected_columns()));
+        }
         let (type_name, kind) = match it.section {
             Section::Spout => self.spout(it),
             Section::Sink => self.sink(it),
+            Section::View => self.view(it),
             Section::Bolt | Section::Table => self.bolt(it),
         }?;
         let mut inputs: Vec<String> = Vec::new();

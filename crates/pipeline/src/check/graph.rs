@@ -14,6 +14,7 @@ pub(super) enum Section {
     Spout,
     Bolt,
     Sink,
+    View,
 }
 
 impl Section {
@@ -23,6 +24,7 @@ impl Section {
             Self::Spout => "spout",
             Self::Bolt => "bolt",
             Self::Sink => "sink",
+            Self::View => "view",
         }
     }
 }
@@ -54,7 +56,7 @@ impl<'n> Declared<'n> {
                 let names = squall_sql::inputs(sql).map_err(|error| report_sql(&error, node, file, problems));
                 names.ok().map(|names| names.into_iter().map(|(name, range)| (name, place(range))).collect())
             }
-            (Section::Bolt | Section::Sink, _) => {
+            (Section::Bolt | Section::Sink | Section::View, _) => {
                 let nodes = entry.node.get("input").map_or(&[][..], Node::one_or_many);
                 Some(nodes.iter().filter_map(|node| Some((node.as_text()?.to_owned(), node.span.clone()))).collect())
             }
@@ -74,7 +76,7 @@ impl<'n> Declared<'n> {
     fn outputs(&self, reader: &Self) -> Vec<String> {
         let suffixes: &[&str] = match self.section {
             Section::Table if reader.entry.node.get("sql").is_some() => &[""],
-            Section::Table => &[],
+            Section::Table | Section::View => &[],
             Section::Spout if self.entry.node.get("event_time").is_some() => &["", ".rejected", ".late"],
             Section::Spout | Section::Bolt => &["", ".rejected"],
             Section::Sink => &[".rejected"],
@@ -101,6 +103,7 @@ fn report_unknown(name: &str, span: &Span, declared: &[Declared<'_>], known: &[S
     let quoted = known.iter().find(|it| it.eq_ignore_ascii_case(name) || it.starts_with(&format!("{name}-")));
     match (declared.iter().find(|it| it.id() == owner(name)).map(|it| it.section), quoted) {
         (Some(Section::Table), _) => problem.help("a table can only be joined in SQL"),
+        (Some(Section::View), _) => problem.help("a view has no output; read the view's input"),
         (Some(_), _) if name.ends_with(".late") => problem.help("only a spout with `event_time` has late rows"),
         (Some(Section::Sink), _) if name == owner(name) => problem.help("a sink has no output; read the sink's input"),
         (_, Some(quoted)) => problem.help(format!("did you mean `{quoted}`? In SQL, write it in double quotes")),

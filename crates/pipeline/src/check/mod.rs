@@ -6,6 +6,7 @@
 mod components;
 mod graph;
 mod paths;
+mod view;
 
 use std::collections::BTreeSet;
 
@@ -24,18 +25,16 @@ use crate::problem::{InvalidFile, Problems, Quotable};
 
 /// The size limit of a topology file.
 pub const MAX_FILE_BYTES: usize = 256 << 10;
-/// The most spouts, bolts, sinks and tables in one file.
+/// The most spouts, bolts, sinks, views and tables in one file.
 const MAX_COMPONENTS: usize = 256;
 /// The longest name of a topology or component.
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 6] = ["params", "spout", "bolt", "sink", "table", "test"];
+const SECTIONS: [&str; 7] = ["params", "spout", "bolt", "sink", "view", "table", "test"];
 /// Top-level keys that are reserved for missing features, each with an alternative.
-const UNSUPPORTED: [(&str, &str); 2] = [
-    ("view", "remove the section, and write the rows to a sink"),
-    ("checkpoints", "remove the section; `squall check` shows each sink's guarantee without checkpoints"),
-];
+const UNSUPPORTED: [(&str, &str); 1] =
+    [("checkpoints", "remove the section; `squall check` shows each sink's guarantee without checkpoints")];
 
 /// The state of one check.
 struct Checker<'a> {
@@ -108,7 +107,8 @@ fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {
 }
 
 fn has_valid_size(root: &Node, problems: &mut Problems) -> bool {
-    let count: usize = ["spout", "bolt", "sink", "table"].map(|section| root.section(section).len()).iter().sum();
+    let count: usize =
+        ["spout", "bolt", "sink", "view", "table"].map(|section| root.section(section).len()).iter().sum();
     if count > MAX_COMPONENTS {
         let problem = problems.general(format!("the file has {count} components; the limit is {MAX_COMPONENTS}"));
         problem.help("split it into several topologies");
@@ -144,8 +144,10 @@ impl Checker<'_> {
         if let Some(name) = root.get("name").filter(|name| name.as_text().is_some_and(|name| !is_valid_name(name))) {
             problems.at(&name.span, "invalid topology name").help(name_rule());
         }
-        for (section, help) in [("spout", "add a [spout.NAME] section"), ("sink", "add a [sink.NAME] section")] {
-            if root.section(section).is_empty() {
+        for (section, help) in
+            [("spout", "add a [spout.NAME] section"), ("sink", "add a [sink.NAME] or [view.NAME] section")]
+        {
+            if root.section(section).is_empty() && (section == "spout" || root.section("view").is_empty()) {
                 problems.general(format!("the topology has no {section}")).help(help);
             }
         }
@@ -170,7 +172,7 @@ impl Checker<'_> {
     fn declare<'n>(&mut self, root: &'n Node) -> Vec<Declared<'n>> {
         let problems = &mut self.reader.problems;
         let mut declared: Vec<Declared<'n>> = Vec::new();
-        for section in [Section::Table, Section::Spout, Section::Bolt, Section::Sink] {
+        for section in [Section::Table, Section::Spout, Section::Bolt, Section::Sink, Section::View] {
             for entry in root.section(section.name()) {
                 let (id, name) = (&entry.key, section.name());
                 if !matches!(entry.node.item, Item::Table(_)) {
@@ -178,7 +180,7 @@ impl Checker<'_> {
                     problem.help(format!("start the section with [{name}.NAME]"));
                 } else if let Some(other) = declared.iter().find(|other| other.entry.key.eq_ignore_ascii_case(id)) {
                     let message = format!("the name `{id}` is already used by a {}", other.section.name());
-                    problems.at(&entry.span, message).help("give each spout, bolt, sink and table its own name");
+                    problems.at(&entry.span, message).help("give each spout, bolt, sink, view and table its own name");
                 } else {
                     if !is_valid_name(id) {
                         problems.at(&entry.span, format!("invalid name `{id}`")).help(name_rule());

@@ -91,8 +91,22 @@ fn invalid_options_are_refused() {
 }
 
 #[test]
+fn views_are_checked_against_their_input() {
+    let view = |keys: &str| with_query("SELECT n, 'a' AS label FROM s", &format!("[view.v]\ninput = 'q'\n{keys}"));
+    assert_only(&view("type = 'bar'\nx = 'lable'\ny = 'n'"), "unknown column `lable`");
+    assert_only(&view("type = 'bar'\nx = 'n'\ny = 'label'"), "`y` must be a number, but `label` has type text");
+    assert_only(&view("type = 'bar'\nx = 'label'\ny = ['n', 'n']"), "`y` must name one column");
+    assert_only(&view("type = 'line'\ny = 'n'"), "a line view needs `x`");
+    assert_only(&view("type = 'table'\nseries = 'n'"), "`series` has no effect on a table view");
+    assert_only(&view("type = 'table'\nlimit = 2001"), "at most 2000");
+    assert_only(&view("type = 'table'\nparallelism = 2"), "parallelism");
+    assert_only(&view("type = 'pie'"), "pie");
+    assert_only(&view("type = 'table'\n[sink.more]\ntype = 'stdout'\ninput = 'v'"), "unknown input `v`");
+}
+
+#[test]
 fn missing_features_are_refused_by_name() {
-    for rest in ["[view.v]\ntype = 'line'", "[checkpoints]", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
+    for rest in ["[checkpoints]", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
         assert_only(&with_query("SELECT n FROM s", rest), "not supported yet");
     }
 }
