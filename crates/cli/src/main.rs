@@ -10,7 +10,6 @@ mod error;
 mod file;
 mod help;
 mod output;
-mod rates;
 mod shutdown;
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@ use squall_daemon::certs::{Client, DefaultTimeProvider, Identity, Material, Peer
 use squall_daemon::config::TlsFiles;
 use squall_daemon::http::{self, Denied, Monitoring, Readiness};
 use squall_daemon::{Incoming, Machine, Network, Peers, Prober, accept_connections, chain};
+use squall_proto::internal::slot_live_server::SlotLiveServer;
 use squall_proto::internal::slot_logs_server::SlotLogsServer;
 use squall_proto::v1;
 use squall_types::cluster::{UnixMillis, WorkerName};
@@ -24,6 +25,7 @@ use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::{Cgroups, Limits, memory_limit};
 use crate::link::{Link, WorkerStatus};
+use crate::live::LiveRelay;
 use crate::logs::{Logs, Ticket};
 use crate::metrics::{Kind, Metrics};
 use crate::neighbours::look_after;
@@ -154,7 +156,7 @@ impl Node {
             settled: settled.clone(),
             welcome: false,
         };
-        let logs = Logs::new(store.clone(), ticket, secured.authorities.is_some());
+        let services = slot_services(&store, ticket, secured.authorities.is_some());
         let parts = Parts {
             name: name.clone(),
             address: advertised.to_string(),
@@ -179,7 +181,7 @@ impl Node {
             config,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(answer(secured.server.clone(), incoming, logs, metrics, stop.clone()));
+        tasks.spawn(answer(secured.server.clone(), incoming, services, metrics, stop.clone()));
         let monitored = monitoring.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
         if let Some((listener, monitoring)) = monitoring {
             let stop = stop.clone().cancelled_owned();
@@ -319,11 +321,16 @@ fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
 /// What is asked for is a few names.
 const ASKED: usize = 16 << 10;
 
-/// Answers probes, whether the daemon lives, and gives logs to the leader.
+/// Creates the services through which the leader reads from slots.
+fn slot_services(store: &Arc<Store>, ticket: Ticket, tls: bool) -> (Logs, LiveRelay) {
+    (Logs::new(store.clone(), ticket.clone(), tls), LiveRelay::new(store.clone(), ticket, tls))
+}
+
+/// Answers probes, whether the daemon lives, and serves logs, taps and views to the leader.
 async fn answer(
     server: Server,
     incoming: Incoming,
-    logs: Logs,
+    (logs, live): (Logs, LiveRelay),
     metrics: Metrics,
     stop: CancellationToken,
 ) -> Result<(), WorkerError> {
@@ -339,6 +346,7 @@ async fn answer(
         .add_service(reflection.0)
         .add_service(reflection.1)
         .add_service(SlotLogsServer::new(logs).max_decoding_message_size(ASKED))
+        .add_service(SlotLiveServer::new(live).max_decoding_message_size(ASKED))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
     let late = async {
         stop.cancelled().await;
@@ -367,6 +375,7 @@ async fn bind(
         }),
         readiness: readiness.clone(),
         guard: Arc::new(move |_, peer| allow(tls, peer)),
+        app: None,
     };
     Ok(Some((listener, monitoring)))
 }

@@ -4,13 +4,14 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
-const RINGS: [(&str, u8); 26] = [
+const RINGS: [(&str, u8); 27] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
     ("squall-engine", 1),
     ("squall-control", 1),
     ("squall-sql", 1),
+    ("squall-api", 2),
     ("squall-daemon", 2),
     ("squall-raft", 2),
     ("squall-runtime", 2),
@@ -42,6 +43,10 @@ const SIDEWAYS: &[(&str, &str)] = &[
     // What daemons share: configuration, certificates, monitoring.
     ("squall-master", "squall-daemon"),
     ("squall-worker", "squall-daemon"),
+    // Masters serve the dashboard, which shares its JSON types with the CLI.
+    ("squall-master", "squall-dashboard"),
+    ("squall-dashboard", "squall-api"),
+    ("squall-dashboard", "squall-daemon"),
     // The demo's topology is written as a user's is.
     ("squall-demo", "squall"),
     // The binary runs topologies through the SDK, and the demo's is in it.

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
+use serde_json::json;
+use squall_api::model;
 use squall_proto::v1;
 
 use super::{status, views};
@@ -92,7 +93,7 @@ fn line(event: &v1::Event, output: Output) -> String {
     let by = if event.actor.is_empty() { String::new() } else { format!(" (by {})", event.actor) };
     let at = utc(event.at_ms);
     match output {
-        Output::Json => format!("{}\n", value(event)),
+        Output::Json => format!("{}\n", json!(model::Event::from(event))),
         Output::Table => format!("{at} {:>6} {:<22} {}{by}\n", event.revision, event.kind, event.text),
         Output::Wide => {
             let request = [&event.origin, &event.request_id].map(|it| if it.is_empty() { "-" } else { it }).join(" ");
@@ -102,11 +103,4 @@ fn line(event: &v1::Event, output: Output) -> String {
             )
         }
     }
-}
-
-fn value(it: &v1::Event) -> Value {
-    json!({
-        "revision": it.revision, "at": utc(it.at_ms), "kind": it.kind, "subject": it.subject, "text": it.text,
-        "actor": it.actor, "origin": it.origin, "request_id": it.request_id,
-    })
 }

@@ -91,7 +91,7 @@ fn news(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Option<Strin
 }
 
 /// Whether another master, or the same one later, may tell what comes after.
-fn may_go_on(status: &tonic::Status) -> bool {
+pub(super) fn may_go_on(status: &tonic::Status) -> bool {
     Failure::from_status(status).is_none_or(|failure| failure.retry == Retry::Later)
 }
 
@@ -105,7 +105,7 @@ fn remember(places: &mut Vec<v1::LogPlace>, some: v1::LogsResponse) {
 }
 
 /// A stream that doesn't go on: it was refused, or its master went.
-fn broken(status: &tonic::Status) -> CliError {
+pub(super) fn broken(status: &tonic::Status) -> CliError {
     match Failure::from_status(status) {
         Some(failure) => CliError::Refused(failure),
         None => CliError::System {

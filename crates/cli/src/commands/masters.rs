@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
+use squall_api::model;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use tokio_stream::StreamExt as _;
@@ -80,13 +81,7 @@ impl View for Masters {
     }
 
     fn json(&self) -> Value {
-        let master = |it: &v1::Master| {
-            json!({
-                "name": it.name, "raft_id": it.raft_id, "address": it.address, "role": master_role(it.role), "alive": it.alive,
-                "applied": it.applied, "lag": it.lag, "feature_level": it.feature_level, "missing_blobs": it.missing_blobs,
-            })
-        };
-        let masters: Vec<_> = self.0.masters.iter().map(master).collect();
+        let masters: Vec<_> = self.0.masters.iter().map(model::Master::from).collect();
         json!({ "masters": masters, "revision": self.0.revision, "stale": self.0.stale })
     }
 

@@ -16,6 +16,7 @@ mod pipeline;
 mod placement;
 mod status;
 mod submit;
+mod tap;
 mod tokens;
 mod top;
 mod topologies;
@@ -90,6 +91,8 @@ pub enum Command {
     Kill(topologies::KillArgs),
     /// Print a topology's stdout and stderr
     Logs(logs::LogsArgs),
+    /// Print a live sample of the rows that a component emits
+    Tap(tap::TapArgs),
     /// List a topology's versions
     Versions(topologies::NameArgs),
     /// Roll back a topology to an earlier version
@@ -203,6 +206,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Rebalance(args) => topologies::rebalance(&args, session).await,
         Command::Kill(args) => topologies::kill(&args, session).await,
         Command::Logs(args) => logs::run(&args, session).await,
+        Command::Tap(args) => tap::run(&args, session).await,
         Command::Versions(args) => topologies::versions(&args, session).await,
         Command::Rollback(args) => topologies::rollback(&args, session).await,
         Command::Workers => workers::list(session).await,

@@ -1,9 +1,10 @@
 //! Renders executor placements and slot processes.
 
 use serde_json::{Value, json};
+use squall_api::model;
+use squall_api::names::slot_state as state;
 use squall_proto::v1;
 
-use super::views;
 use crate::output::{Table, slot};
 
 /// An executor as Storm writes it, as `count[3 5]`.
@@ -35,24 +36,9 @@ pub fn processes(slots: &[v1::SlotStatus]) -> String {
     if slots.is_empty() { said } else { table.text("") + &said }
 }
 
-fn state(status: &v1::SlotStatus) -> &'static str {
-    match status.state() {
-        v1::SlotState::Unspecified => "unheard",
-        v1::SlotState::Starting => "starting",
-        v1::SlotState::Running => "running",
-        v1::SlotState::Stopping => "stopping",
-        v1::SlotState::Exited => "exited",
-        v1::SlotState::Waiting => "waiting",
-        v1::SlotState::Kept => "kept",
-    }
-}
-
 /// A process as JSON.
 pub fn process(it: &v1::SlotStatus) -> Value {
-    json!({
-        "slot": it.slot.as_ref().map(place), "state": state(it), "pid": it.pid, "address": it.address,
-        "incarnation": it.incarnation, "failures": it.failures, "assignment_version": it.assignment_version, "text": it.text,
-    })
+    json!(model::SlotStatus::from(it))
 }
 
 /// Those that aren't placed, by reason, with what to do; nothing if all are.
@@ -82,13 +68,10 @@ fn without_place(reason: &v1::Concern, names: &[String]) -> String {
 
 /// An executor as JSON.
 pub fn executor(it: &v1::Executor) -> Value {
-    json!({
-        "component": it.component, "first_task": it.first_task, "last_task": it.last_task,
-        "slot": it.slot.as_ref().map(place), "reason": it.reason.as_ref().map(views::concern),
-    })
+    json!(model::Executor::from(it))
 }
 
 /// A place as JSON.
 pub fn place(slot: &v1::Slot) -> Value {
-    json!({ "worker": slot.worker, "number": slot.number })
+    json!(model::Slot::from(slot))
 }

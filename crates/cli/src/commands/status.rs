@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
+use squall_api::model;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 
@@ -52,16 +53,7 @@ impl View for Status {
     }
 
     fn json(&self) -> Value {
-        let it = &self.0;
-        json!({
-            "cluster_id": it.cluster_id, "health": health(it.health), "leader": it.leader, "answered_by": it.answered_by,
-            "stale": it.stale, "revision": it.revision, "term": it.term, "epoch": it.epoch, "feature_level": it.feature_level,
-            "masters": it.masters, "masters_alive": it.masters_alive,
-            "workers": it.workers, "workers_alive": it.workers_alive,
-            "topologies": it.topologies, "executors": it.executors, "executors_placed": it.executors_placed,
-            "slots": it.slots, "slots_running": it.slots_running,
-            "concerns": it.concerns.iter().map(views::concern).collect::<Vec<_>>(),
-        })
+        json!(model::Status::from(&self.0))
     }
 }
 

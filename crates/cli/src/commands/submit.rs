@@ -6,13 +6,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
+use squall_api::model;
 use squall_pipeline::Guarantee;
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
 
 use super::pipeline::{self, Prepared, pair};
-use super::placement::{executor, named, place, unplaced};
+use super::placement::{executor, named, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
 use super::views;
 use crate::client::package::{Package, describe};
@@ -227,15 +228,9 @@ impl View for Planned {
     }
 
     fn json(&self) -> Value {
-        let moved = |it: &v1::Move| {
-            json!({
-                "topology": it.topology, "component": it.component, "first_task": it.first_task, "last_task": it.last_task,
-                "from": it.from.as_ref().map(place), "to": it.to.as_ref().map(place), "reason": it.reason,
-            })
-        };
         let mut plan = json!({
             "revision": self.0.revision,
-            "moves": self.0.moves.iter().map(moved).collect::<Vec<_>>(),
+            "moves": self.0.moves.iter().map(model::Move::from).collect::<Vec<_>>(),
             "states": self.0.states.iter().map(state).collect::<Vec<_>>(), "costs": self.0.costs,
             "unplaced": self.0.unplaced.iter().map(executor).collect::<Vec<_>>(),
             "concerns": self.0.concerns.iter().map(views::concern).collect::<Vec<_>>(),

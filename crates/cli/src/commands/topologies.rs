@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use squall_api::model;
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration::{self, NotADuration};
@@ -167,11 +168,7 @@ impl View for List {
 }
 
 fn summary(it: &v1::TopologySummary) -> Value {
-    json!({
-        "name": it.name, "state": topology_state(it.state), "health": health(it.health), "version": it.version,
-        "revision": it.revision, "components": it.components, "executors": it.executors, "tasks": it.tasks,
-        "placed": it.placed, "workers": it.workers, "submitted_at": utc(it.submitted_at_ms), "submitted_by": it.submitted_by,
-    })
+    json!(model::TopologySummary::from(it))
 }
 
 /// All topologies.
@@ -243,12 +240,7 @@ impl View for Described {
             "slots": it.slots.iter().map(process).collect::<Vec<_>>(),
             "executors": it.executors.iter().map(executor).collect::<Vec<_>>(),
             "concerns": it.concerns.iter().map(views::concern).collect::<Vec<_>>(), "stale": it.stale,
-            "upgrade": it.beside.as_ref().map(|beside| json!({
-                "version": beside.version, "stage": beside.stage().as_str_name().trim_start_matches("STAGE_").to_lowercase(),
-                "since": utc(beside.since_ms), "ends_at": if beside.ends_at_ms > 0 { json!(utc(beside.ends_at_ms)) } else { Value::Null },
-                "slots": beside.slots.iter().map(process).collect::<Vec<_>>(),
-                "executors": beside.executors.iter().map(executor).collect::<Vec<_>>(),
-            })),
+            "upgrade": it.beside.as_ref().map(model::Upgrade::from),
         })
     }
 
@@ -391,13 +383,7 @@ impl View for Versions {
     }
 
     fn json(&self) -> Value {
-        let version = |it: &v1::TopologyVersion| {
-            json!({
-                "version": it.version, "current": it.current, "package": it.package, "revision": it.revision,
-                "submitted_at": utc(it.submitted_at_ms), "submitted_by": it.submitted_by,
-            })
-        };
-        json!({ "versions": self.0.versions.iter().map(version).collect::<Vec<_>>(), "stale": self.0.stale })
+        json!(model::Versions::from(&self.0))
     }
 
     fn notice(&self) -> &'static str {

@@ -1,6 +1,7 @@
 //! Renders output shared by several commands: confirmations, health issues and the stale-data notice.
 
 use serde_json::{Value, json};
+use squall_api::model;
 use squall_proto::v1;
 
 use crate::output::View;
@@ -31,13 +32,7 @@ impl View for Done {
 
 /// A concern as JSON.
 pub fn concern(concern: &v1::Concern) -> Value {
-    json!({
-        "health": crate::output::health(concern.health),
-        "subject": concern.subject,
-        "code": concern.code,
-        "cause": concern.cause,
-        "next_step": concern.next_step,
-    })
+    json!(model::Concern::from(concern))
 }
 
 /// Concerns as lines, the worst first.

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use squall_api::model;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 
@@ -60,25 +61,12 @@ impl View for Workers {
     }
 
     fn json(&self) -> Value {
-        json!({ "workers": self.0.workers.iter().map(worker).collect::<Vec<_>>(), "revision": self.0.revision, "stale": self.0.stale })
+        json!({ "workers": self.0.workers.iter().map(model::Worker::from).collect::<Vec<_>>(), "revision": self.0.revision, "stale": self.0.stale })
     }
 
     fn notice(&self) -> &'static str {
         views::stale(self.0.stale)
     }
-}
-
-fn worker(it: &v1::Worker) -> Value {
-    let resources = |it: v1::Resources| json!({ "cpu_percent": it.cpu_percent, "memory_mib": it.memory_mib });
-    json!({
-        "name": it.name, "state": worker_state(&v1::Worker { admin: 0, quarantined_until_ms: 0, ..it.clone() }),
-        "draining": it.admin() == v1::WorkerAdmin::Draining,
-        "zone": it.zone, "tags": it.tags, "address": it.address, "slots": it.slots, "slots_used": it.slots_used,
-        "capacity": resources(it.capacity.unwrap_or_default()), "used": resources(it.used.unwrap_or_default()),
-        "executors": it.executors, "incarnation": it.incarnation, "silent_ms": it.silent_ms,
-        "quarantined_until": if it.quarantined_until_ms > 0 { json!(utc(it.quarantined_until_ms)) } else { Value::Null },
-        "revision": it.revision,
-    })
 }
 
 async fn ask(session: &mut Session) -> Result<v1::WorkersResponse, CliError> {

@@ -36,6 +36,14 @@ pub enum PipelineError {
         /// The cause.
         cause: String,
     },
+    /// The port for the dashboard is not available.
+    #[error("cannot serve the dashboard on port {port}")]
+    UiPort {
+        /// The port.
+        port: u16,
+        /// The cause.
+        source: std::io::Error,
+    },
     /// An option does not apply to the kind of topology that was given.
     #[error("{0}")]
     WrongOption(&'static str),
@@ -53,6 +61,7 @@ impl PipelineError {
             Self::Rejected { .. } => codes::ROWS_REJECTED,
             Self::NoTests(_) => codes::INVALID_FILE,
             Self::Sample { .. } => codes::UNUSABLE_SAMPLE,
+            Self::UiPort { .. } => squall_types::codes::HTTP_NOT_SERVED,
             Self::WrongOption(_) => squall_types::codes::NOT_DESCRIBED,
         }
     }
@@ -67,6 +76,7 @@ impl PipelineError {
             ),
             Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
             Self::Sample { .. } => "pass a file of JSON records, CSV with a header, or lines of text".to_owned(),
+            Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
             Self::WrongOption(_) => "remove the option; the name of a topology file ends in .toml".to_owned(),
         }
     }

@@ -1,5 +1,7 @@
 //! Formats states, roles, sizes and times for display.
 
+use squall_api::names::worker_liveness;
+pub use squall_api::names::{master_role, topology_state, utc};
 use squall_proto::v1;
 use squall_types::cluster::UnixMillis;
 
@@ -13,39 +15,12 @@ pub fn health(health: i32) -> &'static str {
     }
 }
 
-/// A topology's state, in a word.
-pub fn topology_state(state: i32) -> &'static str {
-    match v1::TopologyState::try_from(state) {
-        Ok(v1::TopologyState::Active) => "active",
-        Ok(v1::TopologyState::Inactive) => "inactive",
-        Ok(v1::TopologyState::Killed) => "killed",
-        Ok(v1::TopologyState::Unspecified) | Err(_) => "unknown",
-    }
-}
-
 /// A worker's state and what an operator wants of it, in a word or two.
 pub fn worker_state(worker: &v1::Worker) -> String {
-    let state = match v1::WorkerState::try_from(worker.state) {
-        Ok(v1::WorkerState::Alive) => "alive",
-        Ok(v1::WorkerState::Suspect) => "suspect",
-        Ok(v1::WorkerState::CutOff) => "cut-off",
-        Ok(v1::WorkerState::Dead) => "dead",
-        Ok(v1::WorkerState::Left) => "left",
-        Ok(v1::WorkerState::Unspecified) | Err(_) => "unknown",
-    };
+    let state = worker_liveness(worker.state);
     let draining = v1::WorkerAdmin::try_from(worker.admin) == Ok(v1::WorkerAdmin::Draining);
     let quarantined = if worker.quarantined_until_ms > 0 { ", quarantined" } else { "" };
     format!("{state}{}{quarantined}", if draining { ", draining" } else { "" })
-}
-
-/// A master's role, in a word.
-pub fn master_role(role: i32) -> &'static str {
-    match v1::MasterRole::try_from(role) {
-        Ok(v1::MasterRole::Leader) => "leader",
-        Ok(v1::MasterRole::Follower) => "follower",
-        Ok(v1::MasterRole::Learner) => "learner",
-        Ok(v1::MasterRole::Unspecified) | Err(_) => "unknown",
-    }
 }
 
 /// A token's role, in a word.
@@ -104,14 +79,6 @@ pub fn size(bytes: u64) -> String {
 /// The first 12 digits of a blob's id; `-` for none.
 pub fn bytes(id: &str) -> String {
     if id.is_empty() { "-".to_owned() } else { id.chars().take(12).collect() }
-}
-
-/// A moment in UTC, to the millisecond; `-` for none.
-pub fn utc(at: u64) -> String {
-    if at == 0 {
-        return "-".to_owned();
-    }
-    UnixMillis::new(at).utc().to_string()
 }
 
 #[cfg(test)]

@@ -203,7 +203,7 @@ fn signal(child: &Child, signal: &str) {
 #[test]
 fn ctrl_c_drains_and_the_books_come_last() {
     let here = || (demo(), &[][..]);
-    let on_a_cluster = || (on_its_cluster(), &["started a demo cluster", "uploading"][..]);
+    let on_a_cluster = || (on_its_cluster(), &["started a demo cluster", "dashboard: http://", "uploading"][..]);
     for (signalled, (mut command, said_first)) in [("INT", here()), ("TERM", here()), ("INT", on_a_cluster())] {
         let (child, mut stdout, mut said) = at_work(&mut command);
         signal(&child, signalled);

@@ -1,14 +1,14 @@
-//! Serves the monitoring endpoints `/metrics`, `/healthz` and `/readyz`.
+//! Serves the monitoring endpoints `/metrics`, `/healthz` and `/readyz`, and optionally an application on other paths.
 //!
 //! Invariants: the server responds in every node state. If authentication is required, it covers `/metrics`, and the
 //! other endpoints reveal only success or failure. A slow or hostile client holds a bounded number of connections for a
 //! bounded time and cannot lock others out.
 
+mod hold;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -25,14 +25,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
+use tower::ServiceExt as _;
 
+pub use self::hold::{Hold, Holds};
 use crate::certs::{Peer, Server};
 use crate::pending::{PendingHandshakes, PendingId};
 
 /// Connections at once. Monitoring needs few.
 const CONNECTIONS: usize = 64;
 
-/// How long one connection may last: a scrape takes milliseconds.
+/// The lifetime of a connection without a [`Hold`]. A scrape takes milliseconds.
 const LONGEST: Duration = Duration::from_secs(30);
 
 /// A node's self-reported readiness.
@@ -81,6 +83,8 @@ pub struct Monitoring {
     pub readiness: watch::Receiver<Readiness>,
     /// Who may read the metrics.
     pub guard: Arc<Guard>,
+    /// Serves all other paths. Its requests have the extensions [`Peer`] and [`Holds`].
+    pub app: Option<axum::Router>,
 }
 
 /// An error binding the monitoring address.
@@ -115,7 +119,7 @@ pub async fn bind(address: SocketAddr) -> Result<TcpListener, NotServed> {
 pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring, stop: impl Future<Output = ()>) {
     let mut pending = PendingHandshakes::new(CONNECTIONS);
     let mut connections = JoinSet::new();
-    let mut served: BTreeMap<PendingId, AbortHandle> = BTreeMap::new();
+    let mut served: BTreeMap<PendingId, (AbortHandle, Holds)> = BTreeMap::new();
     tokio::pin!(stop);
     loop {
         let accepted = tokio::select! {
@@ -135,19 +139,26 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
             continue;
         };
         let (place, displaced) = pending.enter(from.ip().into());
-        if let Some(task) = displaced.and_then(|displaced| served.remove(&displaced)) {
+        if let Some((task, _)) = displaced.and_then(|it| served.remove(&it)).filter(|(_, holds)| !holds.is_held()) {
             task.abort();
         }
         let (server, monitoring) = (server.clone(), monitoring.clone());
+        // Small events of a stream must not wait for each other. A socket that refuses this still works.
+        let _ = stream.set_nodelay(true);
+        let holds = Holds::default();
+        let own = holds.clone();
         let task = connections.spawn(async move {
-            let _ = tokio::time::timeout(LONGEST, connection(stream, from, &server, monitoring)).await;
+            tokio::select! {
+                () = connection(stream, from, &server, monitoring, own.clone()) => {}
+                () = own.unheld_for(LONGEST) => {}
+            }
             place
         });
-        served.insert(place, task);
+        served.insert(place, (task, holds));
     }
 }
 
-async fn connection<S>(stream: S, from: SocketAddr, server: &Server, monitoring: Monitoring)
+async fn connection<S>(stream: S, from: SocketAddr, server: &Server, monitoring: Monitoring, holds: Holds)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -160,9 +171,18 @@ where
         }
     };
     let peer = accepted.peer().clone();
-    let service = hyper_util::service::TowerToHyperService::new(tower::service_fn(move |request: Request<_>| {
-        let answer = monitoring.answer(&request, &peer);
-        async move { Ok::<_, Infallible>(answer) }
+    let service = hyper_util::service::TowerToHyperService::new(tower::service_fn(move |mut request: Request<_>| {
+        let (monitoring, peer, holds) = (monitoring.clone(), peer.clone(), holds.clone());
+        async move {
+            match monitoring.app {
+                Some(app) if !matches!(request.uri().path(), "/metrics" | "/healthz" | "/readyz") => {
+                    request.extensions_mut().insert(peer);
+                    request.extensions_mut().insert(holds);
+                    app.oneshot(request).await
+                }
+                _ => Ok(monitoring.answer(&request, &peer)),
+            }
+        }
     }));
     // Whether the client hears it out is its own affair.
     let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(accepted), service).await;

@@ -15,7 +15,8 @@ async fn served(guard: impl Fn(Option<&str>, &Peer) -> Result<(), Denied> + Send
     let (readiness, watched) = watch::channel(Readiness::NotReady { reason: "no leader yet".into() });
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let metrics = Arc::new(|| "squall_things_total 0\n# EOF\n".to_owned());
-    let monitoring = Monitoring { metrics, refused: Arc::new(|| ()), readiness: watched, guard: Arc::new(guard) };
+    let monitoring =
+        Monitoring { metrics, refused: Arc::new(|| ()), readiness: watched, guard: Arc::new(guard), app: None };
     tokio::spawn(serve(listener, Server::plain(), monitoring, async {
         let _ = stopped.await;
     }));

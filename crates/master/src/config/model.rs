@@ -31,6 +31,8 @@ pub struct MasterConfig {
     pub hold_level: Option<u32>,
     /// For monitoring.
     pub http: Http,
+    /// The dashboard, which is served on the HTTP port.
+    pub dashboard: Dashboard,
     /// Its certificate.
     pub tls: Tls,
     /// Who may call it.
@@ -41,6 +43,13 @@ pub struct MasterConfig {
     pub limits: Limits,
     /// What it says, and how.
     pub log: Log,
+}
+
+/// The dashboard's settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Dashboard {
+    /// Additional host names under which browsers may open it.
+    pub hosts: Vec<String>,
 }
 
 /// Whether callers must show who they are.
@@ -84,6 +93,7 @@ impl MasterConfig {
             insecure: false,
             hold_level: None,
             http: Http { listen: Some(SocketAddr::from(([127, 0, 0, 1], 7401))) },
+            dashboard: Dashboard::default(),
             tls: Tls::default(),
             tokens: Tokens::default(),
             workers: Workers { heartbeat: Duration::from_millis(500), dead_after: Duration::from_secs(3) },

@@ -42,7 +42,9 @@ squall_daemon::settings! {
     "hold_level", hold_level, Some("3"),
         "Highest feature level that this master enables. The cluster's level rises to the highest that all masters enable, and never falls. Pin the previous level during an upgrade to keep rollback possible. Unset: the newest level of this build.";
     "http.listen", http.listen, None,
-        "Address that serves `/metrics`, `/healthz` and `/readyz`. HTTPS only if `tls.cert` is set. An empty string disables it.";
+        "Address that serves the dashboard, `/metrics`, `/healthz` and `/readyz`. HTTPS only if `tls.cert` is set. An empty string disables it.";
+    "dashboard.hosts", dashboard.hosts, None,
+        "Host names under which browsers may open the dashboard, without ports, such as a proxy's name. IP addresses, `localhost` and the advertised host are always allowed.";
     "tls.cert", tls.cert, Some("\"/etc/squall/master.crt\""),
         "This master's certificate (`squall certs issue`), in PEM.";
     "tls.key", tls.key, Some("\"/etc/squall/master.key\""),

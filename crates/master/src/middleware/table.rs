@@ -71,6 +71,8 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Topologies/Rollback", Role::Operate, Place::Leader),
     one("/squall.v1.Topologies/Logs", Role::Read, Place::Leader),
     one("/squall.v1.Topologies/Stats", Role::Read, Place::Leader),
+    one("/squall.v1.Live/Tap", Role::Operate, Place::Leader),
+    one("/squall.v1.Live/Views", Role::Read, Place::Leader),
     one("/squall.v1.Cluster/Status", Role::Read, Place::LeaderOrStale),
     one("/squall.v1.Cluster/Workers", Role::Read, Place::LeaderOrStale),
     one("/squall.v1.Cluster/Drain", Role::Operate, Place::Leader),
@@ -147,8 +149,9 @@ mod tests {
 
     #[test]
     fn nobody_who_may_only_read_can_change_anything() {
-        let reading =
-            ["Plan", "List", "Get", "Versions", "Status", "Workers", "Masters", "Watch", "Why", "Logs", "Stats"];
+        let reading = [
+            "Plan", "List", "Get", "Versions", "Status", "Workers", "Masters", "Watch", "Why", "Logs", "Stats", "Views",
+        ];
         for call in CALLS.iter().filter(|call| call.access == Access::Role(Role::Read)) {
             assert!(reading.iter().any(|name| call.path.ends_with(&format!("/{name}"))), "{}", call.path);
         }

@@ -8,6 +8,7 @@ use squall_proto::internal::packages_server::PackagesServer;
 use squall_proto::internal::store_server::StoreServer;
 use squall_proto::v1::blobs_server::BlobsServer;
 use squall_proto::v1::cluster_server::ClusterServer;
+use squall_proto::v1::live_server::LiveServer;
 use squall_proto::v1::topologies_server::TopologiesServer;
 use squall_proto::v1::worker_link_server::WorkerLinkServer;
 use squall_raft::{RaftService, Running, StopReason};
@@ -35,6 +36,7 @@ use crate::middleware::Middleware;
 use crate::packages::{self, BlobsService, FetchService};
 use crate::services::cluster::ClusterService;
 use crate::services::link::LinkService;
+use crate::services::live::LiveService;
 use crate::services::store::StoreService;
 use crate::services::topologies::TopologiesService;
 use squall_daemon::{Peers, Prober};
@@ -184,6 +186,7 @@ fn open(
         .add_service(raft.into_server())
         .add_service(TopologiesServer::new(TopologiesService(core.clone())).max_decoding_message_size(limit))
         .add_service(ClusterServer::new(ClusterService(core.clone())).max_decoding_message_size(limit))
+        .add_service(LiveServer::new(LiveService(core.clone())).max_decoding_message_size(limit))
         .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))
         .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(limit))
         .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(limit))

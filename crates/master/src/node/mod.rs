@@ -41,6 +41,7 @@ const FAREWELL: Duration = Duration::from_millis(1_500);
 pub struct Node {
     address: SocketAddr,
     monitoring: Option<SocketAddr>,
+    dashboard: Option<String>,
     name: MasterName,
     formed: Arc<OnceLock<Arc<Core>>>,
     readiness: watch::Receiver<Readiness>,
@@ -106,10 +107,11 @@ impl Node {
             formed: formed.clone(),
             tokens: security.tokens,
         };
-        let monitoring = monitoring.bind(config.http.listen).await?;
         let message = usize::try_from(config.limits.message.get()).unwrap_or(usize::MAX);
         let limits = Limits { in_flight: config.limits.in_flight as usize, message };
         let middleware = Arc::new(Middleware::new(is_ready.clone(), security, limits, metrics.clone()));
+        let mut monitoring = monitoring.bind(config.http.listen).await?;
+        let dashboard = monitoring.as_mut().map(|bound| bound.add_dashboard(&config, secured.tls, &middleware));
         let supported = config.supported();
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::NotServing).await;
@@ -150,7 +152,7 @@ impl Node {
             tasks.spawn(monitoring.run(stop.clone()));
         }
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
-        Ok(Self { address, monitoring: monitored, name, formed, readiness: is_ready, stop, supervisor })
+        Ok(Self { address, monitoring: monitored, dashboard, name, formed, readiness: is_ready, stop, supervisor })
     }
 
     /// Where it listens for calls.
@@ -161,6 +163,11 @@ impl Node {
     /// Where it serves `/metrics`, if it does.
     pub fn monitoring(&self) -> Option<SocketAddr> {
         self.monitoring
+    }
+
+    /// Returns the dashboard's URL, unless the HTTP port is disabled.
+    pub fn dashboard(&self) -> Option<&str> {
+        self.dashboard.as_deref()
     }
 
     /// What it is called.

@@ -1,18 +1,22 @@
-//! Serves the metrics and health endpoints on a separate port.
+//! Serves the metrics, the health endpoints and the dashboard on a separate port.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use futures_util::future::OptionFuture;
+use squall_dashboard::{Backend, Dashboard, Site};
 use squall_types::cluster::Role;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::certs::{Peer, Server};
+use crate::config::MasterConfig;
 use crate::core::Core;
 use crate::error::NodeError;
 use crate::http::{self, Monitoring, Readiness};
 use crate::metrics::{Kind, Metrics};
+use crate::middleware::{DashboardGateway, Middleware};
 use crate::tokens::{Caller, Denied};
 
 /// What is to be monitored.
@@ -31,6 +35,7 @@ pub(super) struct Bound {
     address: SocketAddr,
     server: Server,
     monitoring: Monitoring,
+    dashboard: Option<Dashboard>,
 }
 
 impl Monitored {
@@ -54,8 +59,9 @@ impl Monitored {
             }),
             readiness,
             guard,
+            app: None,
         };
-        Ok(Some(Bound { listener, address, server, monitoring }))
+        Ok(Some(Bound { listener, address, server, monitoring, dashboard: None }))
     }
 }
 
@@ -64,8 +70,23 @@ impl Bound {
         self.address
     }
 
+    /// Adds the dashboard to the server, and returns its URL.
+    pub(super) fn add_dashboard(&mut self, config: &MasterConfig, tls: bool, middleware: &Arc<Middleware>) -> String {
+        let advertised = config.advertised(self.address).with_port(self.address.port());
+        let hosts = config.dashboard.hosts.iter().cloned().chain([advertised.host().to_owned()]).collect();
+        let backend = Backend::Cluster(Arc::new(DashboardGateway(middleware.clone())));
+        let dashboard = Dashboard::new(backend, Site { hosts, tls, port: self.address.port() });
+        self.monitoring.app = Some(dashboard.router());
+        self.dashboard = Some(dashboard);
+        let address = if self.address.ip().is_unspecified() { advertised } else { self.address.into() };
+        format!("{}://{address}/", if tls { "https" } else { "http" })
+    }
+
     pub(super) async fn run(self, stop: CancellationToken) -> Result<(), NodeError> {
-        http::serve(self.listener, self.server, self.monitoring, stop.cancelled_owned()).await;
+        tokio::select! {
+            () = http::serve(self.listener, self.server, self.monitoring, stop.cancelled_owned()) => {}
+            Some(()) = OptionFuture::from(self.dashboard.as_ref().map(|it| Box::pin(it.run()))) => {}
+        }
         Ok(())
     }
 }

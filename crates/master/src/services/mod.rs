@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 mod costs;
 mod dry_run;
 pub(crate) mod link;
+pub(crate) mod live;
 mod logs;
 mod members;
 pub(crate) mod read;

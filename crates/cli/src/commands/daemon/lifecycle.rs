@@ -21,6 +21,11 @@ pub(super) trait Daemon: Sized {
     /// Where it listens, and where it is monitored, if it is.
     fn listens(&self) -> (SocketAddr, Option<SocketAddr>);
 
+    /// Returns the URL of its dashboard, if it serves one.
+    fn dashboard_url(&self) -> Option<String> {
+        None
+    }
+
     /// Whether it can be used.
     fn readiness(&self) -> Readiness;
 
@@ -49,6 +54,10 @@ impl Daemon for squall_master::Node {
 
     fn listens(&self) -> (SocketAddr, Option<SocketAddr>) {
         (self.address(), self.monitoring())
+    }
+
+    fn dashboard_url(&self) -> Option<String> {
+        self.dashboard().map(str::to_owned)
     }
 
     fn readiness(&self) -> Readiness {
@@ -117,6 +126,7 @@ pub(super) fn announcement<P: Daemon>(daemon: &P, data_dir: PathBuf) -> Ready {
         pid: std::process::id(),
         grpc: grpc.to_string(),
         http: http.map(|address| address.to_string()),
+        dashboard: daemon.dashboard_url(),
         data_dir,
     }
 }

@@ -15,8 +15,18 @@ use crate::error::CliError;
 /// Where workers' ports begin, unless the system is to choose.
 const WORKERS: u16 = squall_worker::config::PORT;
 /// Settings that each master would need a value of its own for, or that its workers couldn't do with.
-const OF_ONE: [&str; 9] =
-    ["name", "masters", "advertise", "insecure", "http.listen", "tls.cert", "tls.key", "tls.ca", "tokens.required"];
+const OF_ONE: [&str; 10] = [
+    "name",
+    "masters",
+    "advertise",
+    "insecure",
+    "http.listen",
+    "dashboard.hosts",
+    "tls.cert",
+    "tls.key",
+    "tls.ca",
+    "tokens.required",
+];
 /// Settings that are made out here for each process.
 const OF_EACH: [&str; 2] = ["listen", "data_dir"];
 

@@ -114,6 +114,7 @@ impl Started {
             pid: self.child.id().unwrap_or(0),
             grpc: said["grpc"].as_str().unwrap_or_default().to_owned(),
             http: said["http"].as_str().map(str::to_owned),
+            dashboard: said["dashboard"].as_str().map(str::to_owned),
             data_dir: self.data_dir.clone(),
         })
     }

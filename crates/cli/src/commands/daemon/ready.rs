@@ -18,13 +18,18 @@ pub(super) struct Ready {
     pub pid: u32,
     pub grpc: String,
     pub http: Option<String>,
+    /// The URL of a master's dashboard.
+    pub dashboard: Option<String>,
     pub data_dir: PathBuf,
 }
 
 impl Ready {
     pub(super) fn json(&self) -> Value {
-        let Self { role, name, pid, grpc, http, data_dir } = self;
-        json!({ "role": role, "name": name, "pid": pid, "grpc": grpc, "http": http, "data_dir": data_dir })
+        let Self { role, name, pid, grpc, http, dashboard, data_dir } = self;
+        json!({
+            "role": role, "name": name, "pid": pid, "grpc": grpc, "http": http, "dashboard": dashboard,
+            "data_dir": data_dir,
+        })
     }
 
     /// With the address by which others reach it, where it listens on all of its machine's: none of those is in its certificate.
@@ -60,15 +65,16 @@ pub(super) fn announce(processes: &[Ready], data_dir: &std::path::Path, output: 
             let all: Vec<_> = processes.iter().map(Ready::json).collect();
             let line = json!({
                 "connect": connect, "name": first.name, "grpc": first.grpc, "http": first.http, "data_dir": data_dir, "pids": pids,
-                "processes": all,
+                "processes": all, "dashboard": first.dashboard,
             });
             write(&format!("{line}\n"))
         }
         Output::Table | Output::Wide => write(&format!(
-            "squall is up: {} master(s) and {} worker(s), data in {}; check it with `squall --connect {connect} status`\n",
+            "squall is up: {} master(s) and {} worker(s), data in {}; check it with `squall --connect {connect} status`\n{}",
             masters.len(),
             processes.len() - masters.len(),
-            data_dir.display()
+            data_dir.display(),
+            first.dashboard.as_ref().map(|url| format!("dashboard: {url}\n")).unwrap_or_default()
         )),
     }
 }
@@ -81,7 +87,7 @@ mod tests {
     fn nobody_is_sent_to_the_address_that_stands_for_all() {
         let reached = |grpc: &str| {
             let (name, grpc, data_dir) = (String::new(), grpc.to_owned(), PathBuf::new());
-            let ready = Ready { role: "master", name, pid: 1, grpc, http: None, data_dir };
+            let ready = Ready { role: "master", name, pid: 1, grpc, http: None, dashboard: None, data_dir };
             ready.reached_at(Some(&"node-1:7400".parse().unwrap())).grpc
         };
         assert_eq!(["0.0.0.0:7400", "127.0.0.1:7400"].map(reached), ["node-1:7400", "127.0.0.1:7400"]);

@@ -5,6 +5,7 @@ mod progress;
 mod run;
 mod summary;
 mod test;
+mod ui;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use squall::{Options, Runner};
+use squall::{Cause, Options, Runner};
 use squall_types::duration;
 
 use super::progress::Progress;
 use super::summary::Summary;
+use super::ui::Ui;
 use super::{FileArgs, load};
 use crate::client::Output;
 use crate::error::{CliError, PipelineError};
@@ -35,6 +36,12 @@ pub struct RunArgs {
     /// Time that rows in flight get to finish after a stop
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     drain_timeout: Duration,
+    /// Serve the dashboard on this machine, and keep it open after the input ends
+    #[arg(long)]
+    ui: bool,
+    /// Port of the dashboard [default: 7480, or a free port if that is taken]
+    #[arg(long, value_name = "PORT", requires = "ui")]
+    ui_port: Option<u16>,
 }
 
 /// Runs the file until its input ends or it is stopped, and prints a summary to stderr.
@@ -46,6 +53,7 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     // The warning about a busy component is advice for Rust code. A short stall here means a loaded machine.
     options.stuck_after = Duration::from_secs(10);
     let program = pipeline.local(options.cores, args.state.is_some())?.build().map_err(PipelineError::Topology)?;
+    let ui = args.ui.then(|| Ui::start(&program, args.ui_port)).transpose()?;
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
     if let Some(folder) = &args.state {
@@ -53,6 +61,9 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     }
     if let Some(time) = args.run_for {
         runner = runner.run_for(time);
+    }
+    if let Some(ui) = &ui {
+        runner = runner.on_start(|monitor| ui.show(monitor));
     }
     if progress.is_visible() {
         runner = runner.every(REFRESH, |now| progress.update(now));
@@ -68,6 +79,9 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     match output {
         Output::Json => write_stderr(&format!("{}\n", summary.json())),
         Output::Table | Output::Wide => write_stderr(&summary.text(false)),
+    }
+    if let Some(ui) = ui.filter(|_| outcome.cause == Cause::Finished && args.run_for.is_none()) {
+        ui.linger()?;
     }
     match summary.lost_rejects() {
         Some(error) if outcome.is_success() => Err(error.into()),

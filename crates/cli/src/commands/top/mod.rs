@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use squall_api::rates::{self, History};
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
@@ -15,7 +16,6 @@ use self::view::Metrics;
 use crate::client::{Output, Session};
 use crate::error::CliError;
 use crate::output::{View as _, write_on};
-use crate::rates::{self, History};
 
 /// How often masters are asked until every slot has spoken twice.
 const AGAIN: Duration = Duration::from_millis(250);

@@ -1,11 +1,13 @@
 //! Renders the metrics of `squall top` as tables or JSON.
 
 use serde_json::{Value, json};
+use squall_api::model::TopologyMetrics;
+use squall_api::names::watermark;
+use squall_api::rates::{Component, Edge, Queue, Topology};
 use squall_proto::v1;
-use squall_types::{Mark, Spread, Timestamp};
+use squall_types::{Mark, Spread};
 
 use crate::output::{Grouped, Micros, Table, View, slot};
-use crate::rates::{Component, Edge, Queue, Topology};
 
 /// The metrics shown in one refresh.
 pub struct Metrics {
@@ -47,7 +49,7 @@ impl View for Metrics {
         let silent =
             |it: &v1::SilentSlot| json!({ "topology": it.topology, "slot": slot(it.slot.as_ref()), "why": it.why });
         json!({
-            "topologies": self.topologies.iter().map(topology).collect::<Vec<_>>(),
+            "topologies": self.topologies.iter().map(TopologyMetrics::from).collect::<Vec<_>>(),
             "silent": self.silent.iter().map(silent).collect::<Vec<_>>(),
         })
     }
@@ -135,10 +137,6 @@ fn progress(components: &[Component]) -> String {
     if is_empty { String::new() } else { table.text("") }
 }
 
-fn watermark(at: Timestamp) -> String {
-    if at == Timestamp::MAX { "end".to_owned() } else { at.to_string() }
-}
-
 fn is_idle(component: &Component) -> bool {
     matches!(component.mark(), Some(Mark::Idle(_)))
 }
@@ -151,36 +149,4 @@ fn edges(edges: &[Edge]) -> Table {
         table.row([name, rounded(it.rows), fill(&it.queue), format!("{:.1}", it.queue.waiting)]);
     }
     table
-}
-
-fn spread(spread: &Spread) -> Value {
-    let at = |share| spread.quantile(share);
-    json!({ "count": spread.count(), "p50": at(0.5), "p99": at(0.99), "p999": at(0.999), "max": at(1.0) })
-}
-
-fn queue(queue: &Queue) -> Value {
-    json!({ "rows": queue.rows, "bound": queue.bound, "senders_waiting": queue.waiting })
-}
-
-fn topology(it: &Topology) -> Value {
-    let component = |it: &Component| {
-        let count = |name: &str| it.counters.get(name).copied().unwrap_or(0);
-        let problem = it.problem.as_ref().map(|it| json!({ "task": it.task, "fatal": it.fatal, "cause": it.cause }));
-        json!({
-            "component": it.id, "is_spout": it.is_spout, "tasks": it.tasks,
-            "executed_per_s": it.executed, "emitted_per_s": it.emitted, "acked_per_s": it.acked, "failed_per_s": it.failed,
-            "busy": it.busy, "blocked": it.blocked, "queue": queue(&it.queue),
-            "execute_ns": spread(&it.execute), "process_ns": spread(&it.process), "complete_ns": spread(&it.complete),
-            "pending": it.pending, "oldest_pending_ms": it.oldest_ms, "errors": it.errors, "last_error": it.last_error,
-            "counters": it.counters, "gauges": it.gauges, "texts": it.texts,
-            "watermark": it.mark().and_then(Mark::watermark).map(watermark), "idle": is_idle(it), "lag": it.lag(),
-            "rejected": count("rejected"), "skipped": count("skipped"), "late": count("late"), "problem": problem,
-        })
-    };
-    let edge = |it: &Edge| json!({ "from": it.from, "stream": it.stream, "to": it.to, "rows_per_s": it.rows, "queue": queue(&it.queue) });
-    json!({
-        "topology": it.name, "processes": it.slots, "slots_lost": it.slots_lost, "refused": it.refused,
-        "components": it.components.iter().map(component).collect::<Vec<_>>(),
-        "edges": it.edges.iter().map(edge).collect::<Vec<_>>(),
-    })
 }

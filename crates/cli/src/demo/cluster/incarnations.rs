@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use squall::metrics::Snapshot;
+use squall_api::rates::{self, History};
 use squall_proto::v1;
 
 use super::metrics::snapshot;
-use crate::rates::{self, History};
 
 /// Identifies a slot process by worker, slot number and incarnation.
 pub(super) type Incarnation = (String, u32, u64);

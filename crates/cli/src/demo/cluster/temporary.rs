@@ -73,6 +73,9 @@ impl TemporaryCluster {
             "started a demo cluster with {}; inspect it with `squall --connect {connect} status`\n",
             processes(&said)
         ));
+        if let Some(url) = said["dashboard"].as_str() {
+            crate::output::write_stderr(&format!("dashboard: {url}#/topologies/{}/views\n", squall_demo::NAME));
+        }
         Ok(Some(Self { child, _stdin: stdin, connect, _dir: dir }))
     }
 

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 pub struct Up {
     child: Child,
     pub address: String,
+    pub dashboard: String,
     pub dir: TempDir,
 }
 
@@ -47,7 +48,8 @@ impl Up {
         let up: Value = serde_json::from_str(&line).unwrap();
         let pid = if verb == "up" { &up["pids"][0] } else { &up["pid"] };
         assert_eq!(*pid, child.id());
-        Self { address: up["grpc"].as_str().unwrap().to_owned(), child, dir }
+        let dashboard = up["dashboard"].as_str().unwrap().to_owned();
+        Self { address: up["grpc"].as_str().unwrap().to_owned(), dashboard, child, dir }
     }
 
     /// Ends it as a crash would, and leaves what it wrote.

@@ -1,0 +1,9 @@
+//! Turns the masters' gRPC responses into what the CLI and the dashboard show.
+//!
+//! [`rates`] derives rates and percentiles from the slots' cumulative counters. [`model`] defines the JSON types. Their
+//! keys are stable, because `squall -o json` prints them.
+
+pub mod bottleneck;
+pub mod model;
+pub mod names;
+pub mod rates;

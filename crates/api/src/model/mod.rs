@@ -1,0 +1,14 @@
+//! The JSON types that `squall -o json` and the dashboard's API share. Keys may be added, but never changed or removed.
+
+mod cluster;
+mod metrics;
+mod topology;
+
+pub use cluster::{Concern, Event, Health, Master, Resources, Status, Worker};
+pub use metrics::{ComponentMetrics, EdgeMetrics, Percentiles, Queue, TaskProblem, TopologyMetrics};
+pub use topology::{Executor, Move, Slot, SlotStatus, TopologySummary, Upgrade, Version, Versions};
+
+/// Converts each item of a list to its JSON type.
+pub fn all<'a, T: 'a, U: From<&'a T>>(items: impl IntoIterator<Item = &'a T>) -> Vec<U> {
+    items.into_iter().map(U::from).collect()
+}

@@ -1,0 +1,242 @@
+//! Topologies, their versions and their placement.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use squall_proto::v1;
+
+use super::{Concern, Health, all};
+use crate::names::{optional_utc, slot_state, topology_state, utc};
+
+/// A topology's state and size.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct TopologySummary {
+    /// The topology's name.
+    pub name: String,
+    /// `active`, `inactive`, `killed` or `unknown`.
+    pub state: &'static str,
+    /// The topology's health.
+    pub health: Health,
+    /// The current version.
+    pub version: u64,
+    /// The revision of the last change.
+    pub revision: u64,
+    /// The number of components.
+    pub components: u32,
+    /// The number of executors.
+    pub executors: u32,
+    /// The number of tasks.
+    pub tasks: u32,
+    /// The number of executors that have a slot.
+    pub placed: u32,
+    /// The number of workers that run it.
+    pub workers: u32,
+    /// The time of submission, in RFC 3339.
+    pub submitted_at: String,
+    /// The submitting user, or empty.
+    pub submitted_by: String,
+}
+
+impl From<&v1::TopologySummary> for TopologySummary {
+    fn from(it: &v1::TopologySummary) -> Self {
+        Self {
+            name: it.name.clone(),
+            state: topology_state(it.state),
+            health: it.health().into(),
+            version: it.version,
+            revision: it.revision,
+            components: it.components,
+            executors: it.executors,
+            tasks: it.tasks,
+            placed: it.placed,
+            workers: it.workers,
+            submitted_at: utc(it.submitted_at_ms),
+            submitted_by: it.submitted_by.clone(),
+        }
+    }
+}
+
+/// A slot on a worker.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Slot {
+    /// The worker's name.
+    pub worker: String,
+    /// The slot's number on that worker.
+    pub number: u32,
+}
+
+impl From<&v1::Slot> for Slot {
+    fn from(it: &v1::Slot) -> Self {
+        Self { worker: it.worker.clone(), number: it.number }
+    }
+}
+
+/// An executor and its placement.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Executor {
+    /// The executor's component.
+    pub component: String,
+    /// Its first task.
+    pub first_task: u32,
+    /// Its last task, inclusive.
+    pub last_task: u32,
+    /// Its slot, unless it is unplaced.
+    pub slot: Option<Slot>,
+    /// The reason that it is unplaced.
+    pub reason: Option<Concern>,
+}
+
+impl From<&v1::Executor> for Executor {
+    fn from(it: &v1::Executor) -> Self {
+        Self {
+            component: it.component.clone(),
+            first_task: it.first_task,
+            last_task: it.last_task,
+            slot: it.slot.as_ref().map(Slot::from),
+            reason: it.reason.as_ref().map(Concern::from),
+        }
+    }
+}
+
+/// A slot's process.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct SlotStatus {
+    /// The slot.
+    pub slot: Option<Slot>,
+    /// `unheard`, `starting`, `running`, `stopping`, `exited`, `waiting` or `kept`.
+    pub state: &'static str,
+    /// The process ID, or 0.
+    pub pid: u32,
+    /// The address on which it accepts tuples.
+    pub address: String,
+    /// Increases with each restart.
+    pub incarnation: u64,
+    /// The number of consecutive failures.
+    pub failures: u32,
+    /// The assignment that it runs.
+    pub assignment_version: u64,
+    /// Details, such as the reason that it is not running.
+    pub text: String,
+}
+
+impl From<&v1::SlotStatus> for SlotStatus {
+    fn from(it: &v1::SlotStatus) -> Self {
+        Self {
+            slot: it.slot.as_ref().map(Slot::from),
+            state: slot_state(it),
+            pid: it.pid,
+            address: it.address.clone(),
+            incarnation: it.incarnation,
+            failures: it.failures,
+            assignment_version: it.assignment_version,
+            text: it.text.clone(),
+        }
+    }
+}
+
+/// The standby version of a topology during an upgrade.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Upgrade {
+    /// The standby version.
+    pub version: u64,
+    /// `prepare`, `drain`, `hand`, `wait` or `return`.
+    pub stage: String,
+    /// The start of the stage, in RFC 3339.
+    pub since: String,
+    /// The time at which the old version stops, if known.
+    pub ends_at: Option<String>,
+    /// The standby version's processes.
+    pub slots: Vec<SlotStatus>,
+    /// The standby version's executors.
+    pub executors: Vec<Executor>,
+}
+
+impl From<&v1::Beside> for Upgrade {
+    fn from(it: &v1::Beside) -> Self {
+        Self {
+            version: it.version,
+            stage: it.stage().as_str_name().trim_start_matches("STAGE_").to_lowercase(),
+            since: utc(it.since_ms),
+            ends_at: optional_utc(it.ends_at_ms),
+            slots: all(&it.slots),
+            executors: all(&it.executors),
+        }
+    }
+}
+
+/// A version of a topology.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Version {
+    /// The version number.
+    pub version: u64,
+    /// This version is running.
+    pub current: bool,
+    /// The SHA-256 of its package.
+    pub package: String,
+    /// The revision that created it.
+    pub revision: u64,
+    /// The time of submission, in RFC 3339.
+    pub submitted_at: String,
+    /// The submitting user, or empty.
+    pub submitted_by: String,
+}
+
+impl From<&v1::TopologyVersion> for Version {
+    fn from(it: &v1::TopologyVersion) -> Self {
+        Self {
+            version: it.version,
+            current: it.current,
+            package: it.package.clone(),
+            revision: it.revision,
+            submitted_at: utc(it.submitted_at_ms),
+            submitted_by: it.submitted_by.clone(),
+        }
+    }
+}
+
+/// The retained versions of a topology.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Versions {
+    /// The versions.
+    pub versions: Vec<Version>,
+    /// The masters have no quorum, so the data may be out of date.
+    pub stale: bool,
+}
+
+impl From<&v1::VersionsResponse> for Versions {
+    fn from(it: &v1::VersionsResponse) -> Self {
+        Self { versions: all(&it.versions), stale: it.stale }
+    }
+}
+
+/// A planned change in an executor's placement.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Move {
+    /// The executor's topology.
+    pub topology: String,
+    /// Its component.
+    pub component: String,
+    /// Its first task.
+    pub first_task: u32,
+    /// Its last task, inclusive.
+    pub last_task: u32,
+    /// Its current slot, if any.
+    pub from: Option<Slot>,
+    /// Its new slot, if any.
+    pub to: Option<Slot>,
+    /// The reason for the move.
+    pub reason: String,
+}
+
+impl From<&v1::Move> for Move {
+    fn from(it: &v1::Move) -> Self {
+        Self {
+            topology: it.topology.clone(),
+            component: it.component.clone(),
+            first_task: it.first_task,
+            last_task: it.last_task,
+            from: it.from.as_ref().map(Slot::from),
+            to: it.to.as_ref().map(Slot::from),
+            reason: it.reason.clone(),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! `squall run --ui`: serves the dashboard for a topology that runs in this process.
+
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use futures_util::stream::BoxStream;
+use squall::{Monitor, Program};
+use squall_dashboard::{Backend, Dashboard, LocalRun, Site};
+use squall_proto::v1;
+use squall_runtime::host::LiveSlot;
+use tokio::runtime::Runtime;
+use tonic::Status;
+
+use crate::client::{now, on_runtime};
+use crate::error::{CliError, PipelineError};
+use crate::output::write_stderr;
+use crate::shutdown::Stop;
+
+/// The port that is tried first if none is given.
+const DEFAULT_PORT: u16 = 7480;
+
+/// A running dashboard. Dropping it stops the server.
+pub(super) struct Ui {
+    run: Arc<Run>,
+    _server: Runtime,
+}
+
+/// The topology, as the dashboard sees it.
+struct Run {
+    topology: v1::Topology,
+    slot: LiveSlot,
+    finished: AtomicBool,
+}
+
+impl Ui {
+    /// Starts the server and prints its URL. It listens only on loopback, because it has no authentication.
+    pub fn start(program: &Program, port: Option<u16>) -> Result<Self, CliError> {
+        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+        let listener = match port {
+            Some(port) => bind(port).map_err(|source| PipelineError::UiPort { port, source })?,
+            None => bind(DEFAULT_PORT).or_else(|_| bind(0)).map_err(failed)?,
+        };
+        let address = listener.local_addr().map_err(failed)?;
+        let run = Arc::new(Run { topology: describe(program), slot: LiveSlot::default(), finished: false.into() });
+        let dashboard = Dashboard::new(Backend::Local(run.clone()), Site { port: address.port(), ..Site::default() });
+        let server =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(failed)?;
+        listener.set_nonblocking(true).map_err(failed)?;
+        let listener = server.block_on(async { tokio::net::TcpListener::from_std(listener) }).map_err(failed)?;
+        server.spawn(async move {
+            if let Err(error) = dashboard.serve(listener).await {
+                write_stderr(&format!("warning: the dashboard stopped: {error}\n"));
+            }
+        });
+        let has_views = squall_proto::live::view_components(program.topology()).next().is_some();
+        let (name, page) = (&program.topology().topology().name, if has_views { "/views" } else { "" });
+        write_stderr(&format!("dashboard: http://{address}/#/topologies/{name}{page}\n"));
+        Ok(Self { run, _server: server })
+    }
+
+    /// Shows the slot that has started.
+    pub fn show(&self, monitor: Monitor) {
+        self.run.slot.set(monitor);
+    }
+
+    /// Keeps the results of a finished run on display until Ctrl-C.
+    pub fn linger(&self) -> Result<(), CliError> {
+        self.run.finished.store(true, Relaxed);
+        on_runtime(async {
+            let mut stop = Stop::new(false)?;
+            write_stderr("the input has ended; the dashboard stays open until Ctrl-C\n");
+            stop.asked().await;
+            Ok(std::process::ExitCode::SUCCESS)
+        })
+        .map(drop)
+    }
+}
+
+fn failed(source: io::Error) -> CliError {
+    CliError::System { what: "start the dashboard", source }
+}
+
+fn describe(program: &Program) -> v1::Topology {
+    let checked = program.topology();
+    let executors = checked.components().iter().map(|component| component.parallelism).sum();
+    let summary = v1::TopologySummary {
+        name: checked.topology().name.to_string(),
+        state: v1::TopologyState::Active.into(),
+        version: 1,
+        components: u32::try_from(checked.components().len()).unwrap_or(u32::MAX),
+        executors,
+        placed: executors,
+        tasks: checked.task_count().into(),
+        submitted_at_ms: now().get(),
+        ..v1::TopologySummary::default()
+    };
+    v1::Topology { summary: Some(summary), description: checked.describe().to_string(), ..v1::Topology::default() }
+}
+
+impl LocalRun for Run {
+    fn topology(&self) -> v1::Topology {
+        let mut topology = self.topology.clone();
+        if let Some(summary) = topology.summary.as_mut().filter(|_| self.finished.load(Relaxed)) {
+            summary.state = v1::TopologyState::Inactive.into();
+        }
+        topology
+    }
+
+    fn stats(&self) -> Option<v1::SlotStats> {
+        self.slot.stats()
+    }
+
+    fn tap(&self, request: &v1::TapRequest) -> Result<BoxStream<'static, v1::TapBatch>, Status> {
+        self.slot.open_tap(request)
+    }
+
+    fn views(&self, topology: &str) -> Result<BoxStream<'static, v1::ViewUpdate>, Status> {
+        self.slot.open_views(topology)
+    }
+}

@@ -1,0 +1,6 @@
+//! The dashboard's API, taps and views, on real processes.
+
+mod access;
+mod http;
+mod live;
+mod local;

@@ -1,0 +1,81 @@
+//! The web dashboard: a JSON API with server-sent events, and the embedded single-page UI.
+//!
+//! On a master, every action and stream is a gRPC call through the master's own middleware, with the viewer's
+//! credentials. State that all viewers share is sampled once and served to callers with the read role. A local run
+//! provides the same data directly.
+//!
+//! Invariants: history, streams and request bodies are bounded. A slow client loses its stream and delays nobody. No
+//! response contains a topology's configuration.
+
+mod assets;
+mod auth;
+mod backend;
+mod failure;
+mod guard;
+mod openapi;
+mod routes;
+mod sse;
+mod state;
+mod types;
+
+use std::sync::Arc;
+
+use axum::Router;
+use tokio::sync::Semaphore;
+
+pub use backend::{Backend, Credentials, Gateway, LocalRun, Principal};
+pub use openapi::openapi;
+
+/// The properties of the HTTP server that serves the dashboard.
+#[derive(Clone, Debug, Default)]
+pub struct Site {
+    /// Host names that browsers may use, besides IP addresses and `localhost`.
+    pub hosts: Vec<String>,
+    /// The server uses TLS.
+    pub tls: bool,
+    /// The server's port. It is part of the cookie's name, because browsers share cookies between ports.
+    pub port: u16,
+}
+
+/// A dashboard. Serve its [`router`](Self::router) while [`run`](Self::run) is running.
+#[derive(Clone)]
+pub struct Dashboard(Arc<App>);
+
+/// The state that all requests share.
+struct App {
+    backend: Backend,
+    site: Site,
+    sampler: state::Sampler,
+    streams: Arc<Semaphore>,
+}
+
+impl Dashboard {
+    /// Creates a dashboard.
+    pub fn new(backend: Backend, site: Site) -> Self {
+        let streams = Arc::new(Semaphore::new(sse::MAX_STREAMS));
+        Self(Arc::new(App { backend, site, sampler: state::Sampler::default(), streams }))
+    }
+
+    /// Returns the routes of the API and the UI.
+    pub fn router(&self) -> Router {
+        routes::router(self.0.clone())
+    }
+
+    /// Samples the backend and records history. Never returns.
+    pub async fn run(&self) {
+        self.0.sampler.run(&self.0.backend).await;
+    }
+
+    /// Samples the backend and serves plain HTTP, for a local run.
+    ///
+    /// # Errors
+    /// Returns only if the server fails.
+    pub async fn serve(&self, listener: tokio::net::TcpListener) -> std::io::Result<()> {
+        use axum::serve::ListenerExt as _;
+        let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
+        tokio::select! {
+            served = axum::serve(listener, self.router()).into_future() => served,
+            () = self.run() => Ok(()),
+        }
+    }
+}

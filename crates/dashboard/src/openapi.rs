@@ -1,0 +1,123 @@
+//! Builds the OpenAPI description from the types that the routes use.
+
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+use squall_api::model::{Event, Versions};
+
+use crate::failure::Failure;
+use crate::types::{
+    Action, ActionRequest, Cluster, Done, History, LogBatch, Preview, Session, SignIn, TapBatch, TopologyDetail,
+    ViewUpdate,
+};
+
+/// Collects operations and the schemas that they refer to.
+struct Builder {
+    paths: Value,
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+}
+
+/// Returns the API's description in OpenAPI 3.1.
+///
+/// The extension `x-events` of a `text/event-stream` response maps each event's name to the schema of its data.
+pub fn openapi() -> Value {
+    let settings = SchemaSettings::draft2020_12().with(|it| it.definitions_path = "/components/schemas".into());
+    let (requests, responses) = (settings.clone().for_deserialize(), settings.for_serialize());
+    let mut api =
+        Builder { paths: json!({}), requests: requests.into_generator(), responses: responses.into_generator() };
+    api.calls();
+    api.streams();
+    let mut schemas = api.requests.take_definitions(true);
+    schemas.extend(api.responses.take_definitions(true));
+    let mut description = json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Squall dashboard API", "version": env!("CARGO_PKG_VERSION") },
+        "paths": api.paths,
+        "components": { "schemas": schemas, "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } } },
+        "security": [{ "token": [] }, {}],
+    });
+    description.sort_all_objects();
+    description
+}
+
+impl Builder {
+    fn calls(&mut self) {
+        self.call::<Session>("get", "/session", "Returns the caller's name and role.");
+        self.post::<SignIn, Session>("/session", "Checks a token and stores it in a cookie.");
+        self.add("delete", "/session", "Removes the cookie.", "204", json!({ "description": "Signed out." }));
+        self.call::<Cluster>("get", "/cluster", "Returns the cluster's health, topologies, workers and masters.");
+        self.call::<TopologyDetail>("get", "/topologies/{name}", "Returns a topology's graph, metrics and placement.");
+        let history = self.call::<History>("get", "/topologies/{name}/history", "Returns an hour of metrics.");
+        query(history, "component", "string", "Selects a component instead of the whole topology.");
+        self.call::<Versions>("get", "/topologies/{name}/versions", "Lists a topology's versions.");
+        self.post::<Action, Preview>("/actions/preview", "Predicts the effect of an action, and changes nothing.");
+        self.post::<ActionRequest, Done>("/actions", "Applies an action. Requires the operate role.");
+    }
+
+    fn streams(&mut self) {
+        let events = json!({ "cluster": self.schema::<Cluster>(), "topology": self.schema::<TopologyDetail>() });
+        let state = self.stream("/stream", "Streams the state, once a second.", events);
+        query(state, "topology", "string", "Adds `topology` events for this topology.");
+        let events = json!({ "events": self.schema::<Vec<Event>>() });
+        self.stream("/events", "Streams the last 500 cluster events, then new ones.", events);
+        let events = json!({ "logs": self.schema::<LogBatch>() });
+        let logs = self.stream("/topologies/{name}/logs", "Streams the output of a topology's slots.", events);
+        query(logs, "grep", "string", "A regular expression that lines must match.");
+        query(logs, "component", "string", "Selects the slots that run this component.");
+        query(logs, "tail", "integer", "The number of past lines per file: 200 by default, and at most 5,000.");
+        let events = json!({ "view": self.schema::<ViewUpdate>() });
+        self.stream("/topologies/{name}/views", "Streams the content of all views of a topology.", events);
+        let events = json!({ "tap": self.schema::<TapBatch>() });
+        let tap = self.stream("/topologies/{name}/tap", "Samples a stream. Requires the operate role.", events);
+        query(tap, "component", "string", "The emitting component.")["required"] = true.into();
+        query(tap, "stream", "string", "The stream. Defaults to `default`.");
+        query(tap, "rate", "integer", "Rows per second: 20 by default, and at most 1,000.");
+    }
+
+    fn schema<T: JsonSchema>(&mut self) -> Value {
+        self.responses.subschema_for::<T>().to_value()
+    }
+
+    fn call<T: JsonSchema>(&mut self, method: &str, path: &str, summary: &str) -> &mut Value {
+        let response = json!({ "description": "Success.", "content": json_content(&self.schema::<T>()) });
+        self.add(method, path, summary, "200", response)
+    }
+
+    fn post<B: JsonSchema, T: JsonSchema>(&mut self, path: &str, summary: &str) {
+        let body = json!({ "required": true, "content": json_content(&self.requests.subschema_for::<B>().to_value()) });
+        self.call::<T>("post", path, summary)["requestBody"] = body;
+    }
+
+    fn stream(&mut self, path: &str, summary: &str, mut events: Value) -> &mut Value {
+        events["ping"] = json!({ "type": "object" });
+        events["failure"] = self.schema::<Failure>();
+        let response = json!({
+            "description": "Server-sent events with JSON data. A `failure` event ends the stream.",
+            "content": { "text/event-stream": { "schema": { "type": "string" }, "x-events": events } },
+        });
+        self.add("get", path, summary, "200", response)
+    }
+
+    fn add(&mut self, method: &str, path: &str, summary: &str, status: &str, response: Value) -> &mut Value {
+        let failure = json!({ "description": "An error.", "content": json_content(&self.schema::<Failure>()) });
+        let responses = Map::from_iter([(status.to_owned(), response), ("default".to_owned(), failure)]);
+        let name = json!({ "name": "name", "in": "path", "required": true, "schema": { "type": "string" } });
+        let parameters = Vec::from_iter(path.contains("{name}").then_some(name));
+        let operation = &mut self.paths[format!("/api/v1{path}")][method];
+        *operation = json!({ "summary": summary, "parameters": parameters, "responses": responses });
+        operation
+    }
+}
+
+fn json_content(schema: &Value) -> Value {
+    json!({ "application/json": { "schema": schema } })
+}
+
+/// Adds a query parameter to an operation, and returns the parameter.
+fn query<'o>(operation: &'o mut Value, name: &str, kind: &str, description: &str) -> &'o mut Value {
+    let parameters = operation["parameters"].as_array_mut().expect("every operation has a list of parameters");
+    let index = parameters.len();
+    parameters.push(json!({ "name": name, "in": "query", "description": description, "schema": { "type": kind } }));
+    &mut parameters[index]
+}

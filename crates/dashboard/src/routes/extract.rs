@@ -1,0 +1,51 @@
+//! Extractors that report bad input as a [`Failure`].
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use http::StatusCode;
+use http::request::Parts;
+use serde::de::DeserializeOwned;
+
+use crate::failure::Failure;
+
+/// The time that a client has to send a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A JSON body. Its content type is required, because an HTML form on another site cannot set it.
+pub(super) struct Body<T>(pub T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Failure> {
+        let read = tokio::time::timeout(BODY_TIMEOUT, Json::<T>::from_request(request, state)).await;
+        let read = read.map_err(|_| Failure::invalid(StatusCode::REQUEST_TIMEOUT, "the body is incomplete".into()))?;
+        read.map(|Json(body)| Self(body)).map_err(|error| Failure::invalid(error.status(), error.body_text()))
+    }
+}
+
+/// The query parameters.
+pub(super) struct Params<T>(pub T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+        let query = Query::try_from_uri(&parts.uri).map(|Query(params)| Self(params));
+        query.map_err(|error| Failure::invalid(error.status(), error.body_text()))
+    }
+}
+
+/// The topology's name in the path.
+pub(super) struct Name(pub String);
+
+impl<S: Send + Sync> FromRequestParts<S> for Name {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
+        let path = Path::from_request_parts(parts, state).await.map(|Path(name)| Self(name));
+        path.map_err(|error| Failure::invalid(error.status(), error.body_text()))
+    }
+}

@@ -1,0 +1,45 @@
+//! The HTTP routes. [`crate::openapi`] describes them.
+
+mod actions;
+mod extract;
+mod reads;
+mod session;
+mod streams;
+
+use std::sync::Arc;
+
+use axum::extract::DefaultBodyLimit;
+use axum::routing::{get, post};
+use axum::{Json, Router, middleware};
+use http::{Method, StatusCode};
+
+use crate::failure::Failure;
+use crate::{App, assets, guard};
+
+/// The size limit of a request body.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+pub(crate) fn router(app: Arc<App>) -> Router {
+    let wrong_method = async |method: Method| {
+        Failure::invalid(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed"))
+    };
+    Router::new()
+        .route("/api/v1/openapi.json", get(async || Json(crate::openapi())))
+        .route("/api/v1/session", get(session::show).post(session::sign_in).delete(session::sign_out))
+        .route("/api/v1/cluster", get(reads::cluster))
+        .route("/api/v1/topologies/{name}", get(reads::topology))
+        .route("/api/v1/topologies/{name}/history", get(reads::history))
+        .route("/api/v1/topologies/{name}/versions", get(reads::versions))
+        .route("/api/v1/actions", post(actions::apply))
+        .route("/api/v1/actions/preview", post(actions::preview))
+        .route("/api/v1/stream", get(streams::state))
+        .route("/api/v1/events", get(streams::events))
+        .route("/api/v1/topologies/{name}/logs", get(streams::logs))
+        .route("/api/v1/topologies/{name}/views", get(streams::views))
+        .route("/api/v1/topologies/{name}/tap", get(streams::tap))
+        .method_not_allowed_fallback(wrong_method)
+        .fallback(assets::serve)
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(middleware::from_fn_with_state(app.clone(), guard::protect))
+        .with_state(app)
+}

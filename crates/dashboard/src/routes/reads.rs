@@ -1,0 +1,60 @@
+//! Returns the current state and its history.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::response::{IntoResponse as _, Response};
+use http::StatusCode;
+use serde::Deserialize;
+use squall_api::model::Versions;
+use squall_proto::v1;
+
+use super::extract::{Name, Params};
+use crate::auth::Viewer;
+use crate::failure::Failure;
+use crate::state::Snapshot;
+use crate::types::History;
+
+pub(super) async fn cluster(viewer: Viewer) -> Result<Response, Failure> {
+    Ok(Json(&viewer.app.sampler.current(&viewer.credentials).await?.cluster).into_response())
+}
+
+/// Returns a recent snapshot that has the topology. One that was just submitted needs a new sample.
+pub(super) async fn snapshot_with(viewer: &Viewer, name: &str) -> Result<Arc<Snapshot>, Failure> {
+    let sampler = &viewer.app.sampler;
+    let mut snapshot = sampler.current(&viewer.credentials).await?;
+    if !snapshot.topologies.contains_key(name) {
+        sampler.invalidate();
+        snapshot = sampler.current(&viewer.credentials).await?;
+    }
+    Some(snapshot).filter(|it| it.topologies.contains_key(name)).ok_or_else(|| Failure::unknown_topology(name))
+}
+
+pub(super) async fn topology(viewer: Viewer, Name(name): Name) -> Result<Response, Failure> {
+    Ok(Json(&snapshot_with(&viewer, &name).await?.topologies[&name]).into_response())
+}
+
+#[derive(Deserialize)]
+pub(super) struct HistoryParams {
+    component: Option<String>,
+}
+
+pub(super) async fn history(
+    viewer: Viewer,
+    Name(name): Name,
+    Params(params): Params<HistoryParams>,
+) -> Result<Json<History>, Failure> {
+    let snapshot = snapshot_with(&viewer, &name).await?;
+    let component = params.component.as_deref().filter(|component| !component.is_empty());
+    let is_declared =
+        |component: &&str| snapshot.topologies[&name].graph.nodes.iter().any(|it| it.component == *component);
+    if let Some(unknown) = component.filter(|component| !is_declared(component)) {
+        return Err(Failure::invalid(StatusCode::NOT_FOUND, format!("topology {name} has no component {unknown:?}")));
+    }
+    Ok(Json(viewer.app.sampler.history(&name, component)))
+}
+
+pub(super) async fn versions(viewer: Viewer, Name(name): Name) -> Result<Json<Versions>, Failure> {
+    let versions = viewer.channel()?.topologies().versions(v1::VersionsRequest { name }).await?;
+    Ok(Json(versions.get_ref().into()))
+}

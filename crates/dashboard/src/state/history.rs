@@ -1,0 +1,203 @@
+//! Keeps an hour of metrics per topology and component, in bounded memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use squall_api::rates::{Component, Topology};
+use squall_types::Spread;
+
+use crate::types::History;
+
+/// The interval between points.
+pub(super) const STEP: Duration = Duration::from_secs(5);
+/// The points of one hour.
+const POINTS: usize = 720;
+/// The points of a sparkline.
+const SPARKLINE: usize = 60;
+/// The most topologies, and the most components, that have a history. A series takes 23 KB.
+const MAX_SERIES: usize = 1_000;
+
+/// A value that may be missing, in four bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Reading(f32);
+
+impl Default for Reading {
+    fn default() -> Self {
+        Self(f32::NAN)
+    }
+}
+
+impl Reading {
+    fn of(value: impl Into<Option<f64>>) -> Self {
+        // Adding zero turns the negative zero of an empty sum positive.
+        value.into().map(|value| Self(value as f32 + 0.0)).unwrap_or_default()
+    }
+
+    fn quantile(spread: &Spread, share: f64) -> Self {
+        Self::of(spread.quantile(share).map(|ns| ns as f64))
+    }
+
+    pub fn get(self) -> Option<f32> {
+        Some(self.0).filter(|value| value.is_finite())
+    }
+}
+
+/// The metrics of a topology or component during one step. The default is a gap.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Point {
+    pub emitted: Reading,
+    executed: Reading,
+    pub failed: Reading,
+    p50_ns: Reading,
+    pub p99_ns: Reading,
+    busy: Reading,
+    blocked: Reading,
+    lag: Reading,
+}
+
+impl Point {
+    fn of_component(it: &Component) -> Self {
+        let latency = if it.is_spout { &it.complete } else { &it.execute };
+        Self {
+            emitted: Reading::of(it.emitted),
+            executed: Reading::of((!it.is_spout).then_some(it.executed)),
+            failed: Reading::of(it.failed),
+            p50_ns: Reading::quantile(latency, 0.5),
+            p99_ns: Reading::quantile(latency, 0.99),
+            busy: Reading::of(it.busy),
+            blocked: Reading::of(it.blocked),
+            lag: Reading::of(it.lag().map(|lag| lag as f64)),
+        }
+    }
+
+    pub fn of_topology(topology: &Topology) -> Self {
+        let all = || topology.components.iter();
+        let spouts = || all().filter(|it| it.is_spout);
+        let mut complete = Spread::default();
+        spouts().for_each(|spout| complete.merge(&spout.complete));
+        Self {
+            emitted: Reading::of(spouts().map(|it| it.emitted).sum::<f64>()),
+            executed: Reading::of(all().filter(|it| !it.is_spout).map(|it| it.executed).sum::<f64>()),
+            failed: Reading::of(spouts().map(|it| it.failed).sum::<f64>()),
+            p50_ns: Reading::quantile(&complete, 0.5),
+            p99_ns: Reading::quantile(&complete, 0.99),
+            busy: Reading::of(all().map(|it| it.busy).reduce(f64::max)),
+            blocked: Reading::of(all().map(|it| it.blocked).reduce(f64::max)),
+            lag: Reading::of(all().filter_map(Component::lag).map(|lag| lag as f64).reduce(|a, b| a + b)),
+        }
+    }
+}
+
+/// Points from a series' first report up to the latest step.
+type Series = VecDeque<Point>;
+
+/// The history of all topologies.
+#[derive(Default)]
+pub(super) struct Recorder {
+    times: VecDeque<u64>,
+    topologies: BTreeMap<String, Series>,
+    components: BTreeMap<(String, String), Series>,
+}
+
+impl Recorder {
+    /// Appends one step. Series that are missing from `topologies` get a gap.
+    pub fn record(&mut self, at_ms: u64, topologies: &[Topology]) {
+        // The charts need ascending times, even if the clock is set back.
+        let at_ms = self.times.back().map_or(at_ms, |last| at_ms.max(last + 1));
+        push(&mut self.times, at_ms);
+        append(&mut self.topologies, topologies.iter().map(|it| (it.name.clone(), Point::of_topology(it))));
+        let components = topologies.iter().flat_map(|topology| {
+            topology.components.iter().map(|it| ((topology.name.clone(), it.id.clone()), Point::of_component(it)))
+        });
+        append(&mut self.components, components);
+    }
+
+    /// Drops the history of topologies that no longer exist.
+    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.topologies.retain(|name, _| exists(name));
+        self.components.retain(|(name, _), _| self.topologies.contains_key(name));
+    }
+
+    pub fn sparkline(&self, topology: &str) -> Vec<Option<f32>> {
+        let Some(series) = self.topologies.get(topology) else { return Vec::new() };
+        series.iter().skip(series.len().saturating_sub(SPARKLINE)).map(|point| point.emitted.get()).collect()
+    }
+
+    pub fn history(&self, topology: &str, component: Option<&str>) -> History {
+        let series = match component {
+            Some(component) => self.components.get(&(topology.to_owned(), component.to_owned())),
+            None => self.topologies.get(topology),
+        };
+        let column = |of: fn(&Point) -> Reading| series.into_iter().flatten().map(|point| of(point).get()).collect();
+        History {
+            step_ms: STEP.as_secs() * 1_000,
+            at_ms: self.times.iter().skip(self.times.len() - series.map_or(0, Series::len)).copied().collect(),
+            emitted_per_s: column(|it| it.emitted),
+            executed_per_s: column(|it| it.executed),
+            failed_per_s: column(|it| it.failed),
+            p50_ns: column(|it| it.p50_ns),
+            p99_ns: column(|it| it.p99_ns),
+            busy: column(|it| it.busy),
+            blocked: column(|it| it.blocked),
+            lag: column(|it| it.lag),
+        }
+    }
+}
+
+fn append<K: Ord>(all: &mut BTreeMap<K, Series>, points: impl Iterator<Item = (K, Point)>) {
+    let mut points: BTreeMap<K, Point> = points.collect();
+    all.retain(|key, series| {
+        push(series, points.remove(key).unwrap_or_default());
+        series.iter().rev().any(|point| point.emitted.get().is_some())
+    });
+    for (key, point) in points.into_iter().take(MAX_SERIES - all.len()) {
+        all.entry(key).or_insert_with(|| Series::with_capacity(POINTS)).push_back(point);
+    }
+}
+
+fn push<T>(ring: &mut VecDeque<T>, item: T) {
+    if ring.len() == POINTS {
+        ring.pop_front();
+    }
+    ring.push_back(item);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topology(name: &str, emitted: f64, bolts: usize) -> Topology {
+        let spout = Component { id: "spout".to_owned(), is_spout: true, emitted, ..Component::default() };
+        let bolt = |index: usize| Component { id: index.to_string(), executed: emitted, ..Component::default() };
+        let components = [spout].into_iter().chain((0..bolts).map(bolt)).collect();
+        Topology { name: name.to_owned(), components, ..Topology::default() }
+    }
+
+    #[test]
+    fn a_series_starts_with_its_first_report_and_has_gaps_for_silence() {
+        let mut recorder = Recorder::default();
+        recorder.record(10, &[]);
+        recorder.record(20, &[topology("t", 5.0, 2)]);
+        recorder.record(30, &[]);
+        recorder.record(25, &[topology("t", 7.0, 2)]);
+        let history = recorder.history("t", None);
+        assert_eq!((history.at_ms, history.executed_per_s), (vec![20, 30, 31], vec![Some(10.0), None, Some(14.0)]));
+        assert_eq!(recorder.history("t", Some("1")).executed_per_s, [Some(5.0), None, Some(7.0)]);
+        assert_eq!(recorder.sparkline("t"), [Some(5.0), None, Some(7.0)]);
+        recorder.retain(|name| name != "t");
+        assert!(recorder.history("t", None).at_ms.is_empty() && recorder.components.is_empty());
+    }
+
+    #[test]
+    fn memory_is_bounded_in_time_and_in_series() {
+        let mut recorder = Recorder::default();
+        recorder.record(0, &[topology("wide", 1.0, 2 * MAX_SERIES)]);
+        assert_eq!(recorder.components.len(), MAX_SERIES);
+        recorder.retain(|_| false);
+        recorder.record(1, &[topology("silent", 1.0, 1)]);
+        (2..1_000).for_each(|at| recorder.record(at, &[topology("t", at as f64, 0)]));
+        let history = recorder.history("t", None);
+        assert_eq!((history.at_ms.len(), history.at_ms[0], history.emitted_per_s[0]), (POINTS, 280, Some(280.0)));
+        assert_eq!((recorder.topologies.len(), recorder.sparkline("t").len()), (1, SPARKLINE));
+    }
+}

@@ -1,0 +1,168 @@
+//! Samples the backend once for all viewers, and keeps history and grouped errors.
+//!
+//! While anyone is watching, the whole state is sampled every second. Otherwise only the metrics are, for the history.
+
+mod errors;
+mod graph;
+mod history;
+mod sample;
+mod snapshot;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use squall_api::rates;
+use squall_daemon::{Clock as _, Machine};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::errors::ErrorLog;
+use self::history::Recorder;
+use self::sample::Sample;
+pub(crate) use self::snapshot::Snapshot;
+use crate::backend::{Backend, Credentials};
+use crate::failure::Failure;
+use crate::types::History;
+
+/// The interval between samples while anyone is watching.
+const LIVE: Duration = Duration::from_secs(1);
+/// A sample is served for this long after it completes.
+const FRESH: Duration = Duration::from_millis(1_200);
+/// Live sampling continues for this long after the last request.
+const LINGER: Duration = Duration::from_secs(3);
+/// The shortest pause between samples, however many requests ask for one.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+
+/// The outcome of one sample.
+#[derive(Clone)]
+struct Published {
+    started: Instant,
+    completed: Instant,
+    result: Result<Arc<Snapshot>, Failure>,
+}
+
+/// The sampling task's shared state.
+#[derive(Default)]
+pub(crate) struct Sampler {
+    latest: watch::Sender<Option<Published>>,
+    wake: Notify,
+    demand: Mutex<Demand>,
+    recorder: Mutex<Recorder>,
+}
+
+#[derive(Default)]
+struct Demand {
+    /// The latest viewer, and when it asked. Its credentials are used if the master has none of its own.
+    viewer: Option<(Instant, Credentials)>,
+    /// Samples that started before this are out of date.
+    changed: Option<Instant>,
+}
+
+/// The state that only the sampling task uses.
+#[derive(Default)]
+struct Trackers {
+    /// Reports from consecutive samples, for current rates.
+    live: rates::History,
+    /// Reports from consecutive history steps, so that a point averages its whole step.
+    stepped: rates::History,
+    errors: ErrorLog,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Sampler {
+    /// Returns a recent snapshot, sampling first if there is none.
+    pub async fn current(&self, viewer: &Credentials) -> Result<Arc<Snapshot>, Failure> {
+        let changed = self.note(viewer);
+        let is_fresh = |it: &Published| it.completed.elapsed() < FRESH && changed.is_none_or(|at| it.started >= at);
+        if !self.latest.borrow().as_ref().is_some_and(is_fresh) {
+            self.wake.notify_one();
+        }
+        self.wait_for(is_fresh).await
+    }
+
+    /// Waits for a snapshot other than `seen`.
+    pub async fn next(&self, viewer: &Credentials, seen: &Arc<Snapshot>) -> Result<Arc<Snapshot>, Failure> {
+        self.note(viewer);
+        let is_new = |it: &Published| !it.result.as_ref().is_ok_and(|snapshot| Arc::ptr_eq(snapshot, seen));
+        // A slow sample can outlast the viewer's demand, which then needs renewing.
+        match tokio::time::timeout(LINGER, self.wait_for(is_new)).await {
+            Ok(result) => result,
+            Err(_) => self.current(viewer).await,
+        }
+    }
+
+    /// Marks all samples so far as out of date, and starts another.
+    pub fn invalidate(&self) {
+        lock(&self.demand).changed = Some(Instant::now());
+        self.wake.notify_one();
+    }
+
+    /// Returns the history of a topology or one of its components.
+    pub fn history(&self, topology: &str, component: Option<&str>) -> History {
+        lock(&self.recorder).history(topology, component)
+    }
+
+    fn note(&self, viewer: &Credentials) -> Option<Instant> {
+        let mut demand = lock(&self.demand);
+        demand.viewer = Some((Instant::now(), viewer.clone()));
+        demand.changed
+    }
+
+    async fn wait_for(&self, is_wanted: impl Fn(&Published) -> bool) -> Result<Arc<Snapshot>, Failure> {
+        let mut latest = self.latest.subscribe();
+        let found = latest.wait_for(|it| it.as_ref().is_some_and(&is_wanted)).await.ok().and_then(|it| it.clone());
+        found.map_or_else(|| Err(Failure::unavailable("the server is stopping")), |it| it.result)
+    }
+
+    /// Samples until the future is dropped.
+    pub async fn run(&self, backend: &Backend) {
+        let mut trackers = Trackers::default();
+        let mut next_step = Instant::now();
+        loop {
+            let started = Instant::now();
+            let viewer = {
+                let mut demand = lock(&self.demand);
+                demand.viewer.take_if(|(asked, _)| asked.elapsed() > LINGER);
+                demand.viewer.as_ref().map(|(_, credentials)| credentials.clone())
+            };
+            let is_step = started >= next_step;
+            while next_step <= started {
+                next_step += history::STEP;
+            }
+            let sample = Sample::take(backend, viewer.as_ref()).await;
+            let at_ms = Machine.now().get();
+            self.track(&mut trackers, sample.as_ref().ok(), at_ms, is_step);
+            if viewer.is_some() {
+                let build =
+                    |sample| Snapshot::new(&sample, &trackers.live, &trackers.errors, &lock(&self.recorder), at_ms);
+                let result = sample.map(build).map(Arc::new);
+                self.latest.send_replace(Some(Published { started, completed: Instant::now(), result }));
+            }
+            sleep(MIN_PAUSE).await;
+            // A live sample that falls just before a step waits for it, so that samples stay evenly spaced.
+            let is_live = viewer.is_some() && started + LIVE + LIVE / 4 < next_step;
+            tokio::select! {
+                () = sleep_until(if is_live { started + LIVE } else { next_step }) => {}
+                () = self.wake.notified() => {}
+            }
+        }
+    }
+
+    fn track(&self, trackers: &mut Trackers, sample: Option<&Sample>, at_ms: u64, is_step: bool) {
+        let slots = || sample.map(|it| it.slots.clone()).unwrap_or_default();
+        trackers.live.take(slots());
+        if let Some(sample) = sample {
+            let exists = |name: &str| sample.summaries.iter().any(|it| it.name == name);
+            trackers.errors.observe(&sample.slots, at_ms, exists);
+            lock(&self.recorder).retain(exists);
+        }
+        if is_step {
+            trackers.stepped.take(slots());
+            let topologies = rates::topologies(&trackers.stepped);
+            lock(&self.recorder).record(at_ms, &topologies);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Reads the backend's state once.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use squall_proto::v1;
+use tonic::{Request, Response};
+
+use crate::backend::{Backend, Channel, Credentials, LocalRun};
+use crate::failure::Failure;
+
+/// Only a leader has metrics. Without one, the rest of the sample does not wait for longer than this.
+const STATS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of topologies that are read at once.
+const CONCURRENCY: usize = 32;
+
+/// The backend's responses at one moment. Only `summaries` and `slots` are read while nobody is watching.
+#[derive(Default)]
+pub(super) struct Sample {
+    pub summaries: Vec<v1::TopologySummary>,
+    pub slots: Vec<v1::SlotStats>,
+    pub status: v1::StatusResponse,
+    pub workers: Vec<v1::Worker>,
+    pub masters: Vec<v1::Master>,
+    pub topologies: Vec<v1::Topology>,
+}
+
+impl Sample {
+    /// Takes a sample. It is complete if there is a `viewer`.
+    pub async fn take(backend: &Backend, viewer: Option<&Credentials>) -> Result<Self, Failure> {
+        let gateway = match backend {
+            Backend::Cluster(gateway) => gateway,
+            Backend::Local(run) => return Ok(Self::local(&**run)),
+        };
+        let credentials = gateway.own_credentials().or_else(|| viewer.cloned());
+        let channel = backend.channel(&credentials.ok_or_else(|| Failure::unavailable("the master is not ready"))?)?;
+        let sample = if viewer.is_some() { Self::complete(&channel).await } else { Self::metrics(&channel).await };
+        // All viewers share the result, so one viewer's revoked token must not sign the others out.
+        sample.map_err(|it| if matches!(it.status, 401 | 403) { Failure::unavailable(&it.cause) } else { it })
+    }
+
+    async fn metrics(channel: &Channel) -> Result<Self, Failure> {
+        let summaries = channel.topologies().list(v1::ListTopologiesRequest {}).await?.into_inner().topologies;
+        let slots = if summaries.is_empty() { Vec::new() } else { stats(channel).await };
+        Ok(Self { summaries, slots, ..Self::default() })
+    }
+
+    async fn complete(channel: &Channel) -> Result<Self, Failure> {
+        let (slots, topologies, status, workers, masters) = tokio::join!(
+            stats(channel),
+            topologies(channel),
+            async { channel.cluster().status(v1::StatusRequest {}).await.map(Response::into_inner) },
+            async { channel.cluster().workers(v1::WorkersRequest {}).await.map(Response::into_inner) },
+            async { channel.cluster().masters(v1::MastersRequest {}).await.map(Response::into_inner) },
+        );
+        let topologies = topologies?;
+        let summaries = topologies.iter().filter_map(|it| it.summary.clone()).collect();
+        Ok(Self { summaries, slots, status: status?, workers: workers?.workers, masters: masters?.masters, topologies })
+    }
+
+    fn local(run: &dyn LocalRun) -> Self {
+        let mut topology = run.topology();
+        let mut summary = topology.summary.take().unwrap_or_default();
+        let slots: Vec<_> =
+            run.stats().map(|it| v1::SlotStats { topology: summary.name.clone(), ..it }).into_iter().collect();
+        let components = slots.iter().flat_map(|slot| &slot.components);
+        topology.concerns = components.filter_map(|component| concern(&summary.name, component)).collect();
+        topology.concerns.sort_by_key(|concern| -concern.health);
+        summary.health = topology.concerns.first().map_or(v1::Health::Green.into(), |worst| worst.health);
+        let status = v1::StatusResponse {
+            health: summary.health,
+            concerns: topology.concerns.clone(),
+            topologies: 1,
+            executors: summary.executors,
+            executors_placed: summary.executors,
+            ..v1::StatusResponse::default()
+        };
+        topology.summary = Some(summary.clone());
+        Self { summaries: vec![summary], slots, status, topologies: vec![topology], ..Self::default() }
+    }
+}
+
+/// Returns the metrics of all slots, or none if the leader does not answer.
+async fn stats(channel: &Channel) -> Vec<v1::SlotStats> {
+    let mut request = Request::new(v1::StatsRequest::default());
+    request.set_timeout(STATS_TIMEOUT);
+    channel.topologies().stats(request).await.map(|it| it.into_inner().slots).unwrap_or_default()
+}
+
+async fn topologies(channel: &Channel) -> Result<Vec<v1::Topology>, Failure> {
+    let listed = channel.topologies().list(v1::ListTopologiesRequest {}).await?.into_inner().topologies;
+    let get = |summary: v1::TopologySummary| {
+        let mut client = channel.topologies();
+        async move { client.get(v1::GetTopologyRequest { name: summary.name }).await.map(Response::into_inner) }
+    };
+    let results: Vec<_> = stream::iter(listed).map(get).buffered(CONCURRENCY).collect().await;
+    // A topology can be removed between the two calls.
+    let found = results.into_iter().filter(|it| !it.as_ref().is_err_and(|error| error.code() == tonic::Code::NotFound));
+    Ok(found.collect::<Result<_, _>>()?)
+}
+
+/// Turns a task's problem in a local run into a health issue, as a master would.
+fn concern(topology: &str, component: &v1::ComponentStats) -> Option<v1::Concern> {
+    let problem = component.problem.as_ref()?;
+    let (health, code) = if problem.fatal {
+        (v1::Health::Red, squall_types::codes::COMPONENT_FAILED)
+    } else {
+        (v1::Health::Amber, squall_types::codes::COMPONENT_PROBLEM)
+    };
+    Some(v1::Concern {
+        health: health.into(),
+        subject: format!("topology {topology}"),
+        code: code.to_string(),
+        cause: format!("{}: {}", component.component, problem.cause),
+        next_step: "see the terminal's output for details".to_owned(),
+    })
+}

@@ -1,0 +1,96 @@
+//! Builds the API's responses from a sample.
+
+use std::collections::BTreeMap;
+
+use squall_api::bottleneck::bottleneck;
+use squall_api::model::{TopologyMetrics, Upgrade, all};
+use squall_api::names::{optional_utc, slot_state};
+use squall_api::rates;
+use squall_proto::v1;
+
+use super::errors::ErrorLog;
+use super::graph::Declared;
+use super::history::{Point, Recorder};
+use super::sample::Sample;
+use crate::types::{Assignment, Cluster, TopologyDetail, TopologyOverview};
+
+/// The state that all viewers share.
+pub(crate) struct Snapshot {
+    pub cluster: Cluster,
+    pub topologies: BTreeMap<String, TopologyDetail>,
+}
+
+impl Snapshot {
+    pub(super) fn new(
+        sample: &Sample,
+        live: &rates::History,
+        errors: &ErrorLog,
+        recorder: &Recorder,
+        at_ms: u64,
+    ) -> Self {
+        let measured = rates::topologies(live);
+        let (mut overviews, mut topologies) = (Vec::new(), BTreeMap::new());
+        for (topology, summary) in sample.topologies.iter().filter_map(|it| Some((it, it.summary.as_ref()?))) {
+            let rates = measured.iter().find(|it| it.name == summary.name);
+            let Declared { delivery, graph, views } = Declared::of(topology);
+            let total = rates.map(Point::of_topology).unwrap_or_default();
+            overviews.push(TopologyOverview {
+                summary: summary.into(),
+                emitted_per_s: total.emitted.get().map(f64::from),
+                failed_per_s: total.failed.get().map(f64::from),
+                complete_p99_ns: total.p99_ns.get().map(f64::from),
+                sparkline: recorder.sparkline(&summary.name),
+                views: views.clone(),
+            });
+            let detail = TopologyDetail {
+                at_ms,
+                summary: summary.into(),
+                delivery,
+                concerns: all(&topology.concerns),
+                graph,
+                metrics: rates.map(TopologyMetrics::from),
+                bottleneck: rates.and_then(bottleneck).map(|component| component.id.clone()),
+                errors: errors.groups(&summary.name),
+                executors: all(&topology.executors),
+                slots: all(&topology.slots),
+                moving: topology.moving,
+                upgrade: topology.beside.as_ref().map(Upgrade::from),
+                stops_at: optional_utc(topology.stops_at_ms),
+                checkpoints: None,
+                views,
+                stale: topology.stale,
+            };
+            topologies.insert(summary.name.clone(), detail);
+        }
+        let cluster = Cluster {
+            at_ms,
+            status: (&sample.status).into(),
+            topologies: overviews,
+            workers: all(&sample.workers),
+            assignments: sample.topologies.iter().flat_map(assignments).collect(),
+            masters: all(&sample.masters),
+        };
+        Self { cluster, topologies }
+    }
+}
+
+/// Returns the slots of a topology, including those of a standby version.
+fn assignments(topology: &v1::Topology) -> Vec<Assignment> {
+    let name = topology.summary.as_ref().map(|it| it.name.clone()).unwrap_or_default();
+    let standby = topology.beside.iter().map(|it| (&it.executors, &it.slots));
+    let mut found = BTreeMap::new();
+    for (executors, statuses) in [(&topology.executors, &topology.slots)].into_iter().chain(standby) {
+        for (executor, slot) in executors.iter().filter_map(|it| Some((it, it.slot.as_ref()?))) {
+            let assignment = found.entry((&slot.worker, slot.number)).or_insert_with(|| {
+                let status = statuses.iter().find(|it| it.slot.as_ref() == Some(slot)).cloned().unwrap_or_default();
+                let (topology, state) = (name.clone(), slot_state(&status));
+                Assignment { slot: slot.into(), topology, state, executors: 0, components: Vec::new() }
+            });
+            assignment.executors += 1;
+            if !assignment.components.contains(&executor.component) {
+                assignment.components.push(executor.component.clone());
+            }
+        }
+    }
+    found.into_values().collect()
+}

@@ -1,0 +1,689 @@
+// Generated from the API's Rust types. To update: SQUALL_WRITE_GOLDEN=1 cargo xtask test dashboard
+// /api/v1/openapi.json lists the routes.
+
+export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
+
+/** A change to the cluster. Each has the effect of the CLI command of the same name. */
+export type Action =
+  | { action: "activate"; topology: string }
+  | { action: "deactivate"; topology: string }
+  | { action: "rebalance"; evenly?: boolean; parallelism?: { [key: string]: number }; topology: string }
+  | { action: "rollback"; topology: string; version?: number | null }
+  | { action: "kill"; topology: string; wait_ms?: number | null }
+  | { action: "drain"; worker: string }
+  | { action: "undrain"; worker: string };
+
+/** A request to apply an action. */
+export interface ActionRequest {
+  action: Action;
+  expected_revision?: number | null;
+  request_id?: string | null;
+}
+
+/** The executors of one topology in one slot. */
+export interface Assignment {
+  components: string[];
+  executors: number;
+  slot: Slot;
+  /** The state of the slot's process, as in `SlotStatus`. */
+  state: string;
+  topology: string;
+}
+
+/** A topology's latest checkpoint. */
+export interface Checkpoints {
+  age_ms: number;
+  bytes: number;
+  duration_ms: number;
+  generation: number;
+  /** A task that delays the next checkpoint. */
+  late_task: string | null;
+  number: number;
+  /** The time for which processing paused. */
+  pause_ms: number;
+  rollbacks: number;
+}
+
+/** The state of the whole cluster. */
+export interface Cluster {
+  assignments: Assignment[];
+  /** The time of the sample on the server's clock, in Unix milliseconds. */
+  at_ms: number;
+  masters: Master[];
+  status: Status;
+  topologies: TopologyOverview[];
+  workers: Worker[];
+}
+
+/** A component's metrics over all slots. */
+export interface ComponentMetrics {
+  /** Rows acked; for a spout, roots. */
+  acked_per_s: number;
+  /** The share of time that it is blocked by back-pressure. */
+  blocked: number;
+  /** The share of time that its tasks spend in its code. Storm calls this capacity. */
+  busy: number;
+  /** Time from a root's emission to its ack. */
+  complete_ns: Percentiles;
+  /** The component's name. */
+  component: string;
+  /** User-defined counters. */
+  counters: { [key: string]: number };
+  /** Rows emitted. */
+  emitted_per_s: number;
+  /** Errors and panics since its processes started. */
+  errors: number;
+  /** Time in `execute` per row. */
+  execute_ns: Percentiles;
+  /** Rows received. */
+  executed_per_s: number;
+  /** Rows failed; for a spout, roots that failed, timed out or were lost. */
+  failed_per_s: number;
+  /** User-defined gauges. */
+  gauges: { [key: string]: number };
+  /** The component does not hold back event time. */
+  idle: boolean;
+  /** The component is a spout. */
+  is_spout: boolean;
+  /** A source's unread records or bytes. */
+  lag: number | null;
+  /** The latest error, or empty. */
+  last_error: string;
+  /** Late rows since its processes started. */
+  late: number;
+  /** The age of the oldest pending root. */
+  oldest_pending_ms: number;
+  /** The number of pending roots. */
+  pending: number;
+  /** The most severe problem that a task reports. */
+  problem: TaskProblem | null;
+  /** Time from a row's delivery to its ack. */
+  process_ns: Percentiles;
+  /** Its input queues. */
+  queue: Queue;
+  /** Records rejected since its processes started. */
+  rejected: number;
+  /** Bad records skipped since its processes started. */
+  skipped: number;
+  /** The number of reporting tasks. */
+  tasks: number;
+  /** User-defined text metrics. */
+  texts: { [key: string]: string };
+  /** The watermark in RFC 3339, or `end`. */
+  watermark: string | null;
+}
+
+/** A health issue. */
+export interface Concern {
+  /** The description of the issue. */
+  cause: string;
+  /** The error code, or empty. */
+  code: string;
+  /** The severity. */
+  health: Health;
+  /** A command or action that fixes it. */
+  next_step: string;
+  /** The affected object, such as `topology word-count`. */
+  subject: string;
+}
+
+/** An applied action. */
+export interface Done {
+  done: string;
+  /** An earlier request with the same ID had already applied it. */
+  repeated: boolean;
+  revision: number;
+}
+
+/** The metrics of a subscription. */
+export interface EdgeMetrics {
+  /** The emitting component. */
+  from: string;
+  /** The receiver's queues. */
+  queue: Queue;
+  /** Rows received. */
+  rows_per_s: number;
+  /** The stream. */
+  stream: string;
+  /** The receiving component. */
+  to: string;
+}
+
+/** Errors or rejected records whose messages differ only in numbers and quoted text. */
+export interface ErrorGroup {
+  component: string;
+  /** An estimate: slots report only their latest message, which is credited with all since the previous sample. */
+  count: number;
+  first_seen_ms: number;
+  kind: ErrorKind;
+  last_seen_ms: number;
+  /** The latest message. */
+  message: string;
+}
+
+/** The kind of an `ErrorGroup`. */
+export type ErrorKind =
+  | "error"
+  | "rejected";
+
+/** An entry of the cluster's event log. */
+export interface Event {
+  /** The user who caused it, or empty. */
+  actor: string;
+  /** The time, in RFC 3339. */
+  at: string;
+  /** The kind, such as `worker-dead`. */
+  kind: string;
+  /** The address of the request, or empty. */
+  origin: string;
+  /** The ID of the request, or empty. */
+  request_id: string;
+  /** The revision that caused it. Several events can share one. */
+  revision: number;
+  /** The affected object, such as `worker node-1`. */
+  subject: string;
+  /** A description. */
+  text: string;
+}
+
+/** An executor and its placement. */
+export interface Executor {
+  /** The executor's component. */
+  component: string;
+  /** Its first task. */
+  first_task: number;
+  /** Its last task, inclusive. */
+  last_task: number;
+  /** The reason that it is unplaced. */
+  reason: Concern | null;
+  /** Its slot, unless it is unplaced. */
+  slot: Slot | null;
+}
+
+/** The body of every error response, and of a `failure` event. */
+export interface Failure {
+  cause: string;
+  /** A stable code, such as `SQ5001`. */
+  code: string;
+  next_step: string;
+  /** The same request may succeed later. */
+  retry: boolean;
+  /** The HTTP status, also inside a stream. */
+  status: number;
+}
+
+/** The declared graph. It exists even when no slot reports. */
+export interface Graph {
+  edges: GraphEdge[];
+  nodes: GraphNode[];
+}
+
+/** A subscription. */
+export interface GraphEdge {
+  from: string;
+  /** Such as `shuffle` or `fields(word)`. */
+  grouping: string;
+  stream: string;
+  to: string;
+}
+
+/** A component. */
+export interface GraphNode {
+  component: string;
+  executors: number;
+  is_spout: boolean;
+  streams: GraphStream[];
+  tasks: number;
+  /** The name of the view, if the component is one. */
+  view: string | null;
+}
+
+/** An output stream. */
+export interface GraphStream {
+  fields: string[];
+  name: string;
+}
+
+/** The health of a cluster or one of its parts. */
+export type Health =
+  | "green"
+  | "amber"
+  | "red"
+  | "unknown";
+
+/** Up to an hour of averages, as columns of equal length. Null marks a gap. */
+export interface History {
+  at_ms: number[];
+  blocked: (number | null)[];
+  /** For the whole topology: the highest of its components. The same holds for `blocked`. */
+  busy: (number | null)[];
+  /** For the whole topology: rows that its spouts emit. */
+  emitted_per_s: (number | null)[];
+  /** For the whole topology: rows that all its bolts execute. */
+  executed_per_s: (number | null)[];
+  /** For the whole topology: roots that fail or time out. */
+  failed_per_s: (number | null)[];
+  lag: (number | null)[];
+  /** Complete latency for a spout or the whole topology, and execute latency for a bolt. */
+  p50_ns: (number | null)[];
+  p99_ns: (number | null)[];
+  step_ms: number;
+}
+
+/** Log lines of one slot. */
+export interface LogBatch {
+  lines: string[];
+  /** The reason that this slot's lines are unavailable, or empty. */
+  notice: string;
+  slot: Slot | null;
+  /** `stdout` or `stderr`. */
+  source: string;
+}
+
+/** A master daemon. */
+export interface Master {
+  /** The gRPC address. */
+  address: string;
+  /** The leader can reach it. */
+  alive: boolean;
+  /** The last revision that it has applied. */
+  applied: number;
+  /** The highest feature level that it enables. */
+  feature_level: number;
+  /** The number of committed entries that it lacks. */
+  lag: number;
+  /** The number of packages that it lacks. */
+  missing_blobs: number;
+  /** The master's name. */
+  name: string;
+  /** The Raft ID, in hexadecimal. */
+  raft_id: string;
+  /** `leader`, `follower`, `learner` or `unknown`. */
+  role: string;
+}
+
+/** `local` is `squall run --ui`: one topology, and no workers, masters, events, logs, versions or actions. */
+export type Mode =
+  | "cluster"
+  | "local";
+
+/** A planned change in an executor's placement. */
+export interface Move {
+  /** Its component. */
+  component: string;
+  /** Its first task. */
+  first_task: number;
+  /** Its current slot, if any. */
+  from: Slot | null;
+  /** Its last task, inclusive. */
+  last_task: number;
+  /** The reason for the move. */
+  reason: string;
+  /** Its new slot, if any. */
+  to: Slot | null;
+  /** The executor's topology. */
+  topology: string;
+}
+
+/** Percentiles of the values since the previous report. They are null if there were none. */
+export interface Percentiles {
+  /** The number of values. */
+  count: number;
+  /** The maximum. */
+  max: number | null;
+  /** The median. */
+  p50: number | null;
+  /** The 99th percentile. */
+  p99: number | null;
+  /** The 99.9th percentile. */
+  p999: number | null;
+}
+
+/** The predicted effect of an action. */
+export interface Preview {
+  /** The equivalent CLI command. */
+  command: string;
+  concerns: Concern[];
+  /** Effects on running topologies and keyed state. */
+  effects: string[];
+  /** Send this with the action, so that it is refused if its target has changed since the preview. */
+  expected_revision: number | null;
+  moves: Move[];
+  /** Send this with the action, so that it is applied at most once. It is valid for 100 s. */
+  request_id: string;
+  /** One sentence that describes the action. */
+  summary: string;
+  unplaced: Executor[];
+}
+
+/** A component's input queues. */
+export interface Queue {
+  /** The capacity, or 0 if the component is chained and has no queue. */
+  bound: number;
+  /** The number of queued rows. */
+  rows: number;
+  /** The average number of blocked senders. */
+  senders_waiting: number;
+}
+
+/** An amount of CPU and memory. */
+export interface Resources {
+  /** Hundredths of a core. */
+  cpu_percent: number;
+  /** Mebibytes of memory. */
+  memory_mib: number;
+}
+
+/** A caller's permissions. Each role includes those before it. */
+export type Role =
+  | "read"
+  | "operate"
+  | "admin";
+
+/** The caller and the server. */
+export interface Session {
+  /** The cluster requires a token or certificate. */
+  auth_required: boolean;
+  mode: Mode;
+  /** The server's software version. */
+  release: string;
+  role: Role;
+  /** Null if the caller is anonymous. */
+  user: string | null;
+}
+
+/** A request to sign in. */
+export interface SignIn {
+  token: string;
+}
+
+/** A slot on a worker. */
+export interface Slot {
+  /** The slot's number on that worker. */
+  number: number;
+  /** The worker's name. */
+  worker: string;
+}
+
+/** A slot's process. */
+export interface SlotStatus {
+  /** The address on which it accepts tuples. */
+  address: string;
+  /** The assignment that it runs. */
+  assignment_version: number;
+  /** The number of consecutive failures. */
+  failures: number;
+  /** Increases with each restart. */
+  incarnation: number;
+  /** The process ID, or 0. */
+  pid: number;
+  /** The slot. */
+  slot: Slot | null;
+  /** `unheard`, `starting`, `running`, `stopping`, `exited`, `waiting` or `kept`. */
+  state: string;
+  /** Details, such as the reason that it is not running. */
+  text: string;
+}
+
+/** The cluster's health and size. */
+export interface Status {
+  /** The master that answered. */
+  answered_by: string;
+  /** The cluster's ID. */
+  cluster_id: string;
+  /** Health issues, most severe first. */
+  concerns: Concern[];
+  /** The cluster epoch, which increases with each restore. */
+  epoch: number;
+  /** The number of executors. */
+  executors: number;
+  /** The number of executors that have a slot. */
+  executors_placed: number;
+  /** The cluster's feature level. */
+  feature_level: number;
+  /** The worst health of any part. */
+  health: Health;
+  /** The leader's name, or empty if there is none. */
+  leader: string;
+  /** The number of masters. */
+  masters: number;
+  /** The number of reachable masters. */
+  masters_alive: number;
+  /** The position in the replicated log. */
+  revision: number;
+  /** The number of assigned slots. */
+  slots: number;
+  /** The number of slots with a running process. */
+  slots_running: number;
+  /** The masters have no quorum, so the data may be out of date. */
+  stale: boolean;
+  /** The Raft term. */
+  term: number;
+  /** The number of topologies. */
+  topologies: number;
+  /** The number of workers. */
+  workers: number;
+  /** The number of live workers. */
+  workers_alive: number;
+}
+
+/** Sampled rows of one slot. */
+export interface TapBatch {
+  fields: string[];
+  /** The reason that this slot cannot be tapped, or empty. */
+  notice: string;
+  rows: TapRow[];
+  /** Rows that were emitted but not sampled since this slot's previous batch. */
+  skipped: number;
+  slot: Slot | null;
+}
+
+/** A sampled row. */
+export interface TapRow {
+  at_ms: number;
+  task: number;
+  /** Timestamps, bytes and integers beyond 2^53 are strings. */
+  values: Json[];
+}
+
+/** A problem that a task reports. */
+export interface TaskProblem {
+  /** The description of the problem. */
+  cause: string;
+  /** The task needs an operator. Otherwise it is retrying. */
+  fatal: boolean;
+  /** The task. */
+  task: number;
+}
+
+/** A topology's graph, metrics and placement. */
+export interface TopologyDetail {
+  /** The time of the sample on the server's clock, in Unix milliseconds. */
+  at_ms: number;
+  /** The component that limits throughput. */
+  bottleneck: string | null;
+  /** Null if the topology takes no checkpoints. */
+  checkpoints: Checkpoints | null;
+  concerns: Concern[];
+  /** `at-least-once` or `at-most-once`. */
+  delivery: string;
+  /** Most recent first. */
+  errors: ErrorGroup[];
+  executors: Executor[];
+  graph: Graph;
+  /** Null if no slot reports. */
+  metrics: TopologyMetrics | null;
+  /** Executors are migrating. */
+  moving: boolean;
+  slots: SlotStatus[];
+  /** The masters have no quorum, so the data may be out of date. */
+  stale: boolean;
+  /** The time at which a killed topology stops, in RFC 3339. */
+  stops_at: string | null;
+  summary: TopologySummary;
+  upgrade: Upgrade | null;
+  views: ViewSpec[];
+}
+
+/** A topology's metrics. */
+export interface TopologyMetrics {
+  /** The components, in the order in which rows flow. */
+  components: ComponentMetrics[];
+  /** The subscriptions, by receiver. */
+  edges: EdgeMetrics[];
+  /** The number of reporting slots. */
+  processes: number;
+  /** The number of peers and streams that its slots rejected. */
+  refused: number;
+  /** The number of times that a slot lost a peer. */
+  slots_lost: number;
+  /** The topology's name. */
+  topology: string;
+}
+
+/** A topology and its throughput. Rates are null if no slot reports. */
+export interface TopologyOverview {
+  complete_p99_ns: number | null;
+  /** Rows that its spouts emit. */
+  emitted_per_s: number | null;
+  /** Roots that fail or time out. */
+  failed_per_s: number | null;
+  /** Up to 60 values of `emitted_per_s`, 5 s apart, oldest first. */
+  sparkline: (number | null)[];
+  summary: TopologySummary;
+  views: ViewSpec[];
+}
+
+/** A topology's state and size. */
+export interface TopologySummary {
+  /** The number of components. */
+  components: number;
+  /** The number of executors. */
+  executors: number;
+  /** The topology's health. */
+  health: Health;
+  /** The topology's name. */
+  name: string;
+  /** The number of executors that have a slot. */
+  placed: number;
+  /** The revision of the last change. */
+  revision: number;
+  /** `active`, `inactive`, `killed` or `unknown`. */
+  state: string;
+  /** The time of submission, in RFC 3339. */
+  submitted_at: string;
+  /** The submitting user, or empty. */
+  submitted_by: string;
+  /** The number of tasks. */
+  tasks: number;
+  /** The current version. */
+  version: number;
+  /** The number of workers that run it. */
+  workers: number;
+}
+
+/** The standby version of a topology during an upgrade. */
+export interface Upgrade {
+  /** The time at which the old version stops, if known. */
+  ends_at: string | null;
+  /** The standby version's executors. */
+  executors: Executor[];
+  /** The start of the stage, in RFC 3339. */
+  since: string;
+  /** The standby version's processes. */
+  slots: SlotStatus[];
+  /** `prepare`, `drain`, `hand`, `wait` or `return`. */
+  stage: string;
+  /** The standby version. */
+  version: number;
+}
+
+/** A version of a topology. */
+export interface Version {
+  /** This version is running. */
+  current: boolean;
+  /** The SHA-256 of its package. */
+  package: string;
+  /** The revision that created it. */
+  revision: number;
+  /** The time of submission, in RFC 3339. */
+  submitted_at: string;
+  /** The submitting user, or empty. */
+  submitted_by: string;
+  /** The version number. */
+  version: number;
+}
+
+/** The retained versions of a topology. */
+export interface Versions {
+  /** The masters have no quorum, so the data may be out of date. */
+  stale: boolean;
+  /** The versions. */
+  versions: Version[];
+}
+
+/** The way in which a view is drawn. */
+export type ViewKind =
+  | "line"
+  | "bar"
+  | "table"
+  | "number";
+
+/** The definition of a view. */
+export interface ViewSpec {
+  kind: ViewKind;
+  name: string;
+  /** A line chart has one line per distinct value of this column. */
+  series: string | null;
+  title: string;
+  /** The horizontal axis of a line chart, or the label of a bar. */
+  x: string | null;
+  /** The columns to draw. A bar chart and a number have one. */
+  y: string[];
+}
+
+/** The complete content of a view. It replaces the view's previous update. */
+export interface ViewUpdate {
+  columns: string[];
+  /** Rows that the view has received since its task started. */
+  received: number;
+  /** A line chart's rows ascend by `x`, a bar chart's descend by `y`, and a table's are oldest first. */
+  rows: Json[][];
+  /** The time of the last change in Unix milliseconds, or null before the first row. */
+  updated_ms: number | null;
+  view: string;
+}
+
+/** A worker daemon. */
+export interface Worker {
+  /** The daemon's address. */
+  address: string;
+  /** The resources that the worker offers. */
+  capacity: Resources;
+  /** The worker gets no new executors. */
+  draining: boolean;
+  /** The number of executors. */
+  executors: number;
+  /** Increases with each restart of the daemon. */
+  incarnation: number;
+  /** The worker's name. */
+  name: string;
+  /** The end of a quarantine, in RFC 3339. */
+  quarantined_until: string | null;
+  /** The revision of the last change. */
+  revision: number;
+  /** The age of the last heartbeat. */
+  silent_ms: number;
+  /** The number of slots. */
+  slots: number;
+  /** The number of assigned slots. */
+  slots_used: number;
+  /** `alive`, `suspect`, `cut-off`, `dead`, `left` or `unknown`. */
+  state: string;
+  /** Tags that components can require. */
+  tags: string[];
+  /** The resources that its executors request. */
+  used: Resources;
+  /** The availability zone. */
+  zone: string;
+}
