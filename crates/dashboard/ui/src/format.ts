@@ -78,7 +78,7 @@ export function sentence(text: string): string {
 }
 
 export function slotName(slot: Slot | null): string {
-  return slot ? `${slot.worker}:${slot.number}` : NONE;
+  return slot ? `${slot.worker}/${slot.number}` : NONE;
 }
 
 export function executorName({ component, first_task, last_task }: Omit<Executor, "slot" | "reason">): string {

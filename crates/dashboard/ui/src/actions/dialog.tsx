@@ -114,10 +114,10 @@ export function ActionDialog({ proposal, onDone, onClose }: ActionDialogProps) {
 
   return (
     <Dialog label={title} onClose={onClose}>
-      <header>
+      <div class="dialog-header">
         <h2>{title}</h2>
         <IconButton icon="close" label="Close" onClick={onClose} />
-      </header>
+      </div>
       <form onSubmit={confirm}>
         <div class="dialog-body">
           <ActionOptions action={action} nodes={proposal.nodes} onChange={change} />

@@ -5,7 +5,6 @@ import { useContext, useEffect, useState } from "preact/hooks";
 import type { Action, GraphNode } from "../api/types";
 import { Icon, type IconName } from "../components/icon";
 import { Message, Notice } from "../components/notice";
-import { sentence } from "../format";
 import { useCanOperate } from "../shell/session";
 import { ActionDialog, type Proposal, VERBS } from "./dialog";
 
@@ -30,7 +29,7 @@ export function ActionProvider({ children }: { children: ComponentChildren }) {
       {children}
       {proposal && <ActionDialog proposal={proposal} onDone={onDone} onClose={() => setProposal(null)} />}
       <div class="toast" role="status">
-        {toast && <Notice tone="green" title={<Message text={sentence(toast.text)} />} />}
+        {toast && <Notice tone="green" title={<Message text={toast.text} />} />}
       </div>
     </Propose.Provider>
   );

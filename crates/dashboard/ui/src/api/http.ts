@@ -50,20 +50,11 @@ export async function request<T>(method: string, url: string, body?: unknown): P
   try {
     const json = body !== undefined && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
     const response = await fetch(url, { method, signal: AbortSignal.timeout(TIMEOUT_MS), ...json });
-    if (response.ok) return { value: response.status === 204 ? null : parseJson(await response.text()) } as Result<T>;
+    if (response.ok) return { value: response.status === 204 ? null : await response.json() } as Result<T>;
     const failure = await failureOf(response);
     reportSignOut(failure);
     return { failure };
   } catch {
     return { failure: UNREACHABLE };
   }
-}
-
-/** Parses JSON. Integers that a `number` would round become strings, if the browser exposes their source text. */
-export function parseJson(text: string, exactIntegers = false): unknown {
-  if (!exactIntegers || !/\d{16}/.test(text)) return JSON.parse(text);
-  return JSON.parse(text, (_key, value, context?: { source?: string }) => {
-    const rounded = typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source ?? "");
-    return rounded ? context?.source : value;
-  });
 }

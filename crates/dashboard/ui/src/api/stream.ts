@@ -1,9 +1,9 @@
-// Server-sent events with reconnection. `EventSource` hides error responses and keep-alives, so this uses `fetch`.
+// Server-sent events with reconnection. `EventSource` hides error responses and has no back-off, so this uses `fetch`.
 
-import { failureOf, parseJson, reportSignOut, UNREACHABLE } from "./http";
+import { failureOf, reportSignOut, UNREACHABLE } from "./http";
 import type { Cluster, Event as ClusterEvent, Failure, LogBatch, TapBatch, TopologyDetail, ViewUpdate } from "./types";
 
-/** A connection that sends nothing for this long, not even a keep-alive, is replaced. */
+/** A connection that sends nothing for this long, not even a ping, is replaced. */
 const STALL_MS = 12_000;
 const FIRST_RETRY_MS = 250;
 const LONGEST_RETRY_MS = 3000;
@@ -18,7 +18,7 @@ interface Payloads {
 }
 
 export type Handlers = { [Name in keyof Payloads]?: (data: Payloads[Name]) => void } & {
-  /** Called for each new connection, before its first event. */
+  /** Called for each new connection, before its first data. */
   open?: () => void;
   failure?: (failure: Failure) => void;
 };
@@ -26,9 +26,9 @@ export type Handlers = { [Name in keyof Payloads]?: (data: Payloads[Name]) => vo
 /** Follows a stream until `signal` aborts or the server sends a failure that a retry cannot fix. */
 export async function follow(url: string, handlers: () => Handlers, signal: AbortSignal): Promise<void> {
   let delay = FIRST_RETRY_MS;
-  while (!signal.aborted) {
+  for (let isRetry = false; !signal.aborted; isRetry = true) {
     const start = performance.now();
-    const failure = await connect(url, handlers, signal);
+    const failure = await connect(url, receiver(handlers, isRetry), signal);
     if (signal.aborted) return;
     reportSignOut(failure);
     handlers().failure?.(failure);
@@ -38,15 +38,30 @@ export async function follow(url: string, handlers: () => Handlers, signal: Abor
   }
 }
 
+type Receiver = (name: string, data: unknown) => void;
+
+/** A stream starts with a ping even if it is about to fail, so a retry counts as open only at its second event. */
+function receiver(handlers: () => Handlers, isRetry: boolean): Receiver {
+  let [events, isOpen] = [0, false];
+  return (name, data) => {
+    events++;
+    if (!isOpen && (!isRetry || events > 1 || name !== "ping")) {
+      isOpen = true;
+      handlers().open?.();
+    }
+    handlers()[name as keyof Payloads]?.(data as never);
+  };
+}
+
 /** Reads one connection, and returns the reason it ended. */
-async function connect(url: string, handlers: () => Handlers, signal: AbortSignal): Promise<Failure> {
+async function connect(url: string, receive: Receiver, signal: AbortSignal): Promise<Failure> {
   const connection = new AbortController();
   const close = () => connection.abort();
+  signal.addEventListener("abort", close, { signal: connection.signal });
   let watchdog = setTimeout(close, STALL_MS);
   try {
-    const response = await fetch(url, { cache: "no-store", signal: AbortSignal.any([signal, connection.signal]) });
+    const response = await fetch(url, { cache: "no-store", signal: connection.signal });
     if (!response.ok || !response.body) return await failureOf(response);
-    handlers().open?.();
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let buffer = "";
     for (let chunk = await reader.read(); !chunk.done && !signal.aborted; chunk = await reader.read()) {
@@ -55,8 +70,9 @@ async function connect(url: string, handlers: () => Handlers, signal: AbortSigna
       const messages = (buffer + chunk.value).split("\n\n");
       buffer = messages.pop() ?? "";
       for (const message of messages) {
-        const failure = dispatch(message, handlers());
-        if (failure) return failure;
+        const name = field(message, "event");
+        if (name === "failure") return JSON.parse(field(message, "data"));
+        if (name) receive(name, JSON.parse(field(message, "data")));
       }
     }
     return UNREACHABLE;
@@ -68,14 +84,7 @@ async function connect(url: string, handlers: () => Handlers, signal: AbortSigna
   }
 }
 
-/** Passes a message to its handler, or returns it if it is a failure. */
-function dispatch(message: string, handlers: Handlers): Failure | null {
-  const lines = message.split("\n");
-  const field = (name: string) => lines.filter((line) => line.startsWith(name)).map((line) => line.slice(name.length));
-  const name = field("event:")[0]?.trim();
-  if (!name) return null;
-  const data = parseJson(field("data:").join("\n"), name === "view" || name === "tap");
-  if (name === "failure") return data as Failure;
-  handlers[name as keyof Payloads]?.(data as never);
-  return null;
+function field(message: string, name: string): string {
+  const lines = message.split("\n").filter((line) => line.startsWith(`${name}:`));
+  return lines.map((line) => line.slice(name.length + 1).trim()).join("\n");
 }

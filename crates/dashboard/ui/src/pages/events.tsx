@@ -9,11 +9,10 @@ import { Empty, Loading, PageHeader } from "../components/layout";
 import { FailureNotice, Message } from "../components/notice";
 import { Ago, Badge, LiveBadge, type Tone } from "../components/status";
 import { type Column, Table } from "../components/table";
-import { dateTime, sentence } from "../format";
+import { dateTime } from "../format";
 import { setQuery, subjectHref } from "../router";
 
-/** The number of events that the masters retain. */
-const KEPT = 8192;
+const KEPT = 5000;
 
 function toneOf(kind: string): Tone {
   if (/dead|lost|denied|fail|crash|quarantin/.test(kind)) return "red";
@@ -41,7 +40,7 @@ function columns(now: number): Column<Event>[] {
         return link ? <a href={link}>{subject}</a> : subject;
       },
     },
-    { title: "Event", kind: "text", cell: (it) => <Message text={sentence(it.text)} /> },
+    { title: "Event", kind: "text", cell: (it) => <Message text={it.text} /> },
     {
       title: "Actor",
       cell: (it) => (
@@ -72,7 +71,15 @@ export function Events({ now, query }: { now: number; query: URLSearchParams }) 
   const shown = events?.filter(matches);
   return (
     <>
-      <PageHeader title="Events" badges={<LiveBadge connection={connection} />}>
+      <PageHeader
+        title="Events"
+        note={
+          <>
+            Recent events, newest first. <code>squall events</code> also lists older ones.
+          </>
+        }
+        badges={<LiveBadge connection={connection} />}
+      >
         <SearchBox label="Filter events" value={filter} onChange={(q) => setQuery({ q })} />
       </PageHeader>
       {!connection.failure?.retry && <FailureNotice failure={connection.failure} />}

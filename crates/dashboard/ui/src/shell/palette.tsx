@@ -32,7 +32,7 @@ export function Palette({ destinations, onClose }: { destinations: Destination[]
 
   return (
     <Dialog label="Go to" class="palette" onClose={onClose}>
-      <header>
+      <div class="dialog-header">
         <Icon name="search" />
         <input
           type="text"
@@ -50,7 +50,7 @@ export function Palette({ destinations, onClose }: { destinations: Destination[]
           }}
         />
         <IconButton icon="close" label="Close" onClick={onClose} />
-      </header>
+      </div>
       <div id="destinations" role="listbox" aria-label="Results" hidden={shown.length === 0}>
         {shown.map((it, index) => (
           <a

@@ -85,10 +85,10 @@ function SignOut() {
       <IconButton icon="leave" label="Sign out" onClick={signOut} />
       {failure && (
         <Dialog label="Sign-out failed" onClose={() => setFailure(null)}>
-          <header>
+          <div class="dialog-header">
             <h2>You are still signed in</h2>
             <IconButton icon="close" label="Close" onClick={() => setFailure(null)} />
-          </header>
+          </div>
           <div class="dialog-body">
             <FailureNotice failure={failure} />
           </div>
@@ -144,7 +144,7 @@ export function Sidebar(props: SidebarProps) {
           </div>
         </div>
         <IconButton icon={dark ? "sun" : "moon"} label={dark ? "Light theme" : "Dark theme"} onClick={toggleTheme} />
-        {session.user && <SignOut />}
+        {session.auth_required && <SignOut />}
       </div>
     </header>
   );
