@@ -59,7 +59,7 @@ test("views show rows as they arrive", async ({ page, cluster }) => {
 test("an edge can be tapped, and the tap ends when its panel closes", async ({ page, cluster }) => {
   await page.goto(`${cluster.url}/#/topologies/shop`);
   const edge = page.getByRole("link", { name: "Tap orders → priced" });
-  await edge.locator("rect").click({ position: { x: 30, y: 3 } });
+  await edge.locator("rect").click({ position: { x: 28, y: 3 } });
   const tap = card(page, "Tap: orders → priced");
   // A tap sees only the rows that are emitted after it has reached the slot.
   await expect(async () => {

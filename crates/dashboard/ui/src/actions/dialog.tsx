@@ -37,14 +37,14 @@ function PreviewDetails({ preview }: { preview: Preview }) {
   const { summary, effects, concerns, unplaced, moves, command } = preview;
   return (
     <>
-      <p>
-        <Message text={sentence(summary)} />
+      <p class="strong">
+        <Message text={summary} />
       </p>
       {effects.length > 0 && (
         <ul class="effects">
           {effects.map((effect) => (
             <li key={effect}>
-              <Message text={sentence(effect)} />
+              <Message text={effect} />
             </li>
           ))}
         </ul>

@@ -59,8 +59,8 @@ function drag(event: PointerEvent) {
 
 interface GraphProps {
   detail: TopologyDetail;
-  component: string | undefined;
-  edge: GraphEdge | undefined;
+  component?: string;
+  edge?: GraphEdge;
 }
 
 function Shapes({ detail, component, edge, layout }: GraphProps & { layout: Layout }) {

@@ -3,8 +3,11 @@
 import { type EdgeLabel, type GraphLabel, Graph as LayoutGraph, layout, type NodeLabel } from "@dagrejs/dagre";
 import type { Graph, GraphEdge, GraphNode } from "../api/types";
 
-export const NODE = { width: 148, height: 80 };
-export const LABEL = { width: 60, height: 24 };
+export const NODE = { width: 140, height: 80 };
+export const LABEL = { width: 56, height: 24 };
+
+/** The extra length of an edge that must bend because it shares a component's side with others. */
+const BEND = 44;
 
 interface Point {
   x: number;
@@ -59,16 +62,14 @@ function centre({ x = 0, y = 0 }: Partial<Point>): Point {
 
 export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
   const graph = new LayoutGraph<GraphLabel, NodeLabel, EdgeLabel>({ multigraph: true });
-  // Edges need room to bend if a component has several inputs or outputs.
-  const branches = (["from", "to"] as const).some((end) => new Set(edges.map((it) => it[end])).size < edges.length);
   graph.setGraph({
     rankdir: vertical ? "TB" : "LR",
     // The default ranker gives slightly shorter edges, but is slow on large graphs.
     ranker: nodes.length > 50 ? "tight-tree" : "network-simplex",
     nodesep: 28,
     edgesep: 12,
-    ranksep: branches ? 68 : 36,
-    marginx: 20,
+    ranksep: 32,
+    marginx: 16,
     marginy: 28,
   });
   // dagre keeps ids as keys of plain objects, where a name such as `constructor` is not safe.
@@ -77,7 +78,9 @@ export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
   const drawn = edges.filter(({ from, to }) => ids.has(from) && ids.has(to));
   for (const { component } of nodes) graph.setNode(id(component), { ...NODE });
   for (const [index, { from, to }] of drawn.entries()) {
-    graph.setEdge(id(from), id(to), { ...LABEL, labelpos: "c" }, `e${index}`);
+    const room = drawn.some((it, other) => other !== index && (it.from === from || it.to === to)) ? BEND : 0;
+    const size = vertical ? { ...LABEL, height: LABEL.height + room } : { ...LABEL, width: LABEL.width + room };
+    graph.setEdge(id(from), id(to), { ...size, labelpos: "c" }, `e${index}`);
   }
   layout(graph);
 

@@ -9,8 +9,8 @@ import { LABEL, type Layout, NODE } from "./layout";
 const BLOCKED = 0.1;
 /** A queue that is this full is marked as the cause of back-pressure. */
 const FULL = 0.8;
-const NAME_LENGTH = 14;
-const PADDING = 12;
+const NAME_LENGTH = 13;
+const PADDING = 10;
 
 export interface Mark {
   text: string;

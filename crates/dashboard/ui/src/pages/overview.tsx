@@ -37,7 +37,11 @@ function columns(now: number): Column<TopologyOverview>[] {
       ),
     },
     numberColumn("Throughput", (it) => it.emitted_per_s, rate, "Rows that the spouts emit"),
-    { title: "Last 5 minutes", cell: (it) => <Sparkline values={it.sparkline} label="Throughput history" /> },
+    {
+      title: "Trend",
+      hint: "Throughput over up to five minutes",
+      cell: (it) => <Sparkline values={it.sparkline} label="Throughput history" />,
+    },
     numberColumn("Failed", (it) => it.failed_per_s, rate),
     numberColumn("Latency p99", (it) => it.complete_p99_ns, nanos, "Time from a spout's emit to its ack"),
     {

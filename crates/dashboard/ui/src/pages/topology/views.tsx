@@ -11,8 +11,12 @@ import { FailureNotice } from "../../components/notice";
 import { Ago, LiveBadge } from "../../components/status";
 import { Table } from "../../components/table";
 import { compact, number, valueText } from "../../format";
+import { TopologyGraph } from "../../graph/graph";
 import { linesOf, numberOf } from "./lines";
 import { valueColumns } from "./values";
+
+/** A graph with at most this many components is shown under the views. */
+const SMALL_GRAPH = 20;
 
 const EXAMPLE = `[view.speed]
 input = "roads"
@@ -42,8 +46,12 @@ function LineView({ spec, update }: ViewProps) {
   const axisFormat = (value: number) => (Math.abs(value) < 1000 ? number : compact)(value);
   return (
     <>
-      <Chart label={spec.title} {...lines} format={number} axisFormat={axisFormat} height={270} />
-      {hidden > 0 && <footer class="muted small">{hidden} more lines are not shown.</footer>}
+      <Chart label={spec.title} {...lines} format={number} axisFormat={axisFormat} height={250} />
+      {hidden > 0 && (
+        <footer class="muted small">
+          Showing the {lines.series.length} most recent of {lines.series.length + hidden} lines
+        </footer>
+      )}
     </>
   );
 }
@@ -127,6 +135,7 @@ export function Views({ detail }: { detail: TopologyDetail }) {
       {!connection.failure?.retry && <FailureNotice failure={connection.failure} />}
       <div class="tiles">{ofKind(true)}</div>
       <div class="charts">{ofKind(false)}</div>
+      {detail.graph.nodes.length <= SMALL_GRAPH && <TopologyGraph detail={detail} />}
     </>
   );
 }
