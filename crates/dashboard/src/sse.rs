@@ -90,3 +90,19 @@ async fn revoked(viewer: &Viewer) -> Failure {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_stops_reading_is_dropped_after_a_bounded_backlog() {
+        let (sender, queue) = mpsc::channel(QUEUE);
+        let events = Events(sender);
+        for _ in 0..QUEUE {
+            events.send("tap", &1).await.unwrap();
+        }
+        let failure = events.send("tap", &1).await.unwrap_err();
+        assert_eq!((failure.code.as_str(), failure.retry, queue.len()), ("SQ7104", true, QUEUE));
+    }
+}

@@ -29,7 +29,8 @@ pub struct TapArgs {
     #[arg(long, value_name = "NAME", default_value = "default")]
     stream: String,
     /// Maximum rows per second
-    #[arg(long, value_name = "N", default_value_t = DEFAULT_TAP_RATE, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_TAP_RATE)))]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_TAP_RATE)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_TAP_RATE)))]
     rate: u32,
     /// Exit after this many rows
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]

@@ -61,7 +61,8 @@ impl View for Workers {
     }
 
     fn json(&self) -> Value {
-        json!({ "workers": self.0.workers.iter().map(model::Worker::from).collect::<Vec<_>>(), "revision": self.0.revision, "stale": self.0.stale })
+        let workers: Vec<model::Worker> = model::all(&self.0.workers);
+        json!({ "workers": workers, "revision": self.0.revision, "stale": self.0.stale })
     }
 
     fn notice(&self) -> &'static str {

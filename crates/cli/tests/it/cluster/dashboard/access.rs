@@ -76,7 +76,8 @@ fn actions_apply_once_to_the_previewed_state_and_bad_requests_change_nothing() {
     let api = site.sign_in(&site.admin);
     let previewed = |action: Value| {
         let preview = api.post("/actions/preview", &action).json(200);
-        json!({ "action": action, "request_id": preview["request_id"], "expected_revision": preview["expected_revision"] })
+        let (id, revision) = (&preview["request_id"], &preview["expected_revision"]);
+        json!({ "action": action, "request_id": id, "expected_revision": revision })
     };
     let kill = previewed(json!({ "action": "kill", "topology": "trending" }));
     let deactivate = previewed(json!({ "action": "deactivate", "topology": "trending" }));

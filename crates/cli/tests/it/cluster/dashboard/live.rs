@@ -54,6 +54,10 @@ async fn a_follower_serves_live_data_through_failures() {
     assert_eq!(view["rows"].as_array().unwrap().len(), 1, "an update replaces the row of its key");
     let tap = "/topologies/letters/tap?component=source&rate=2";
     api.watch(tap, "tap", |it| it["rows"][0]["values"] == json!(["<b>"]) && it["skipped"].as_u64() > Some(0));
+    // A component has room for 16 taps, so this passes only if a tap closes when its viewer leaves.
+    for _ in 0..20 {
+        api.watch("/topologies/letters/tap?component=counts", "tap", |it| it["fields"][0] == "letter");
+    }
     let rejected = cluster.json(&["tap", "letters", "broken", "--stream", "rejected", "-n", "1"]).unwrap();
     assert!(rejected["row"]["record"].as_str().unwrap().contains("<b>"), "{rejected}");
     api.watch("/topologies/letters/logs?grep=rejected", "logs", |it| it["lines"][0].is_string());

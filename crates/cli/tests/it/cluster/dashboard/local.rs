@@ -20,7 +20,11 @@ fields = { id = "int", item = "text", at = "timestamp" }
 event_time = { field = "at", max_delay = "0s" }
 
 [bolt.per_minute]
-sql = "SELECT window_start, item, count(*) AS n FROM TUMBLE(orders, at, INTERVAL '1 minute') GROUP BY window_start, item"
+sql = """
+SELECT window_start, item, count(*) AS n
+FROM TUMBLE(orders, at, INTERVAL '1 minute')
+GROUP BY window_start, item
+"""
 
 [view.best]
 type = "bar"
