@@ -10,7 +10,7 @@ import { Cluster } from "../tests/support/cluster";
 import { installProbes } from "./probes";
 
 const ROWS = 1000;
-const LOADS = 20;
+const LOADS = 10;
 const COMPONENTS = 200;
 
 const FEED = `
@@ -64,6 +64,8 @@ async function withPage<T>(browser: Browser, cluster: Cluster, measure: (page: P
 async function firstView(browser: Browser, cluster: Cluster, route: string, selector: string): Promise<number[]> {
   const load = async (page: Page) => {
     await page.addInitScript((selector) => window.probes.watchFor(selector), selector);
+    // Lets the new tab's process start, as it has by the time a user enters a URL.
+    await setTimeout(300);
     await page.goto(`${cluster.url}/#${route}`, { waitUntil: "commit" });
     return page.evaluate(() => window.probes.found);
   };

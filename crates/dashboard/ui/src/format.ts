@@ -10,8 +10,6 @@ type Maybe = number | null | undefined;
 const grouped = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
 const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
 const significant = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
-const clockFormat = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
-const dateFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
 
 function known(format: (value: number) => string): (value: Maybe) => string {
   return (value) => (value === null || value === undefined || Number.isNaN(value) ? NONE : format(value));
@@ -53,8 +51,17 @@ export const bytes = scaled([
   ["GiB", 1024],
   ["TiB", 1024],
 ]);
-export const clock = known((ms) => clockFormat.format(ms));
-export const dateTime = known((ms) => dateFormat.format(ms));
+
+// Times are local. `Intl.DateTimeFormat` would add tens of milliseconds to the first view.
+const padded = (parts: number[], separator: string) => parts.map((it) => String(it).padStart(2, "0")).join(separator);
+export const clock = known((ms) => {
+  const at = new Date(ms);
+  return padded([at.getHours(), at.getMinutes(), at.getSeconds()], ":");
+});
+export const dateTime = known((ms) => {
+  const at = new Date(ms);
+  return `${padded([at.getFullYear(), at.getMonth() + 1, at.getDate()], "-")} ${clock(ms)}`;
+});
 
 /** Formats an age in whole units, such as `3 min ago`. */
 export function ago(ms: number): string {

@@ -36,7 +36,7 @@ function RebalanceOptions({ action, nodes, onChange }: OptionsProps<Extract<Acti
           ))}
         </div>
       </fieldset>
-      <label class="row">
+      <label class="badges">
         <input
           type="checkbox"
           checked={action.evenly}

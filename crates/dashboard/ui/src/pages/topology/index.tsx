@@ -1,5 +1,6 @@
 // A topology's header, actions and tabs.
 
+import { useEffect, useRef } from "preact/hooks";
 import { ActionButton } from "../../actions/provider";
 import type { TopologyDetail } from "../../api/types";
 import { Empty, PageHeader } from "../../components/layout";
@@ -75,6 +76,12 @@ export function Topology(props: TopologyProps) {
   const { name, health, state, version, submitted_at, submitted_by } = detail.summary;
   const local = useIsLocal();
   const tabs = tabsOf(props, local);
+  // On a narrow screen, the current tab may be outside the visible part of the row.
+  const row = useRef<HTMLElement>(null);
+  useEffect(() => {
+    const link = row.current?.querySelector<HTMLElement>("[aria-current]");
+    if (link && tab) row.current?.scrollTo({ left: link.offsetLeft - row.current.clientWidth / 2 });
+  }, [tab]);
   const badges = (
     <>
       <HealthBadge health={health} />
@@ -94,7 +101,7 @@ export function Topology(props: TopologyProps) {
       <PageHeader title={name} badges={badges} note={note}>
         {!local && <Actions detail={detail} />}
       </PageHeader>
-      <nav class="tabs" aria-label="Topology">
+      <nav ref={row} class="tabs" aria-label="Topology">
         {tabs.map(({ path, title, count }) => (
           <a key={path} href={topologyHref(name, path)} aria-current={path === tab ? "page" : undefined}>
             {title}

@@ -120,7 +120,7 @@ export function Summary({ detail, query }: { detail: TopologyDetail; query: URLS
       {node && <ComponentPanel key={node.component} detail={detail} node={node} />}
       {edge && <Tap key={edgeKey(edge)} detail={detail} edge={edge} />}
       {detail.checkpoints && <CheckpointsCard checkpoints={detail.checkpoints} />}
-      <Card title="Components" note={plural(nodes.length, "component")}>
+      <Card title="Components" class="deferred" note={plural(nodes.length, "component")}>
         {detail.metrics ? (
           <Table
             label="Components"
