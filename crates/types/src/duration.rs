@@ -6,20 +6,21 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 
 /// Units and their nanoseconds, those that are written first, coarse before fine.
-const UNITS: [(&str, u128); 6] = [
+const UNITS: [(&str, u128); 7] = [
     ("s", 1_000_000_000),
     ("ms", 1_000_000),
     ("us", 1_000),
     ("ns", 1),
     ("m", 60_000_000_000),
     ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
 ];
 
 /// An error parsing a duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotADuration {
-    /// The text is not an integer with a unit.
-    #[error("invalid duration {0:?}; expected an integer and a unit (ns, us, ms, s, m, h), such as 30s or 1500ms")]
+    /// The text is not a sequence of numbers with units.
+    #[error("invalid duration {0:?}; expected a number and a unit (ns, us, ms, s, m, h, d), such as 1.5s or 1m30s")]
     Malformed(String),
     /// The value overflows a `Duration`.
     #[error("duration {0:?} is too long")]
@@ -33,23 +34,37 @@ pub fn format(duration: Duration) -> String {
     format!("{}{unit}", nanos / size)
 }
 
-/// Parses a duration such as `30s`.
+/// Parses a duration such as `30s`, `1.5s` or `1m30s`.
 ///
 /// # Errors
-/// Fails if the text is not an integer with a unit, or overflows a `Duration`.
+/// Fails if a part is not a number with a unit, or the sum overflows a `Duration`.
 pub fn parse(text: &str) -> Result<Duration, NotADuration> {
     let malformed = || NotADuration::Malformed(text.to_owned());
     let too_long = || NotADuration::TooLong(text.to_owned());
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    if number.is_empty() {
-        return Err(malformed());
+    let (mut rest, mut nanos) = (text, 0_u128);
+    loop {
+        let (number, tail) = split_while(rest, |it| it.is_ascii_digit() || it == '.');
+        let (unit, tail) = split_while(tail.trim_start(), char::is_alphabetic);
+        let (_, size) = UNITS.into_iter().find(|&(name, _)| name == unit).ok_or_else(malformed)?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+        let fraction: u128 =
+            format!("{fraction:0<9}").parse().ok().filter(|_| fraction.len() <= 9).ok_or_else(malformed)?;
+        if whole.is_empty() {
+            return Err(malformed());
+        }
+        let part = whole.parse::<u128>().ok().and_then(|whole| whole.checked_mul(size));
+        let part = part.and_then(|part| part.checked_add(fraction * size / 1_000_000_000));
+        nanos = part.and_then(|part| part.checked_add(nanos)).ok_or_else(too_long)?;
+        rest = tail.trim_start();
+        if rest.is_empty() {
+            let seconds = u64::try_from(nanos / 1_000_000_000).map_err(|_| too_long())?;
+            return Ok(Duration::new(seconds, (nanos % 1_000_000_000) as u32));
+        }
     }
-    let (_, size) = UNITS.into_iter().find(|&(name, _)| name == unit).ok_or_else(malformed)?;
-    let nanos = number.parse::<u128>().ok().and_then(|number| number.checked_mul(size)).ok_or_else(too_long)?;
-    let seconds = u64::try_from(nanos / 1_000_000_000).map_err(|_| too_long())?;
-    let rest = u32::try_from(nanos % 1_000_000_000).map_err(|_| too_long())?;
-    Ok(Duration::new(seconds, rest))
+}
+
+fn split_while(text: &str, accept: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|it| !accept(it)).unwrap_or(text.len()))
 }
 
 /// Writes a duration as text.
@@ -122,8 +137,35 @@ mod tests {
     }
 
     #[test]
+    fn fractions_and_several_units_add_up() {
+        let known = [
+            ("1.5s", 1_500),
+            ("0.25m", 15_000),
+            ("1m30s", 90_000),
+            ("1h 30m", 5_400_000),
+            ("30 s", 30_000),
+            ("2d", 172_800_000),
+            ("1s500ms", 1_500),
+            ("0.001s", 1),
+        ];
+        for (text, millis) in known {
+            assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        assert_eq!(parse("0.000000001s"), Ok(Duration::from_nanos(1)));
+    }
+
+    #[test]
+    fn a_sum_that_overflows_is_too_long() {
+        let text = format!("{}s1s", u64::MAX);
+        assert_eq!(parse(&text), Err(NotADuration::TooLong(text)));
+    }
+
+    #[test]
     fn what_is_no_duration_is_refused() {
-        for text in ["", "s", "30", "1.5s", "-1s", "+1s", "30 s", "30sec", "30S", "s30"] {
+        for text in ["", "s", "30", "-1s", "+1s", "30sec", "30S", "s30", "1M", "1m30", "1m-30s"] {
+            assert_eq!(parse(text), Err(NotADuration::Malformed(text.to_owned())));
+        }
+        for text in [".s", ".5s", "1.2.3s", "1,5s", "0.0000000001s", "1µ", "1 2s"] {
             assert_eq!(parse(text), Err(NotADuration::Malformed(text.to_owned())));
         }
         for text in ["18446744073709551616s", "340282366920938463463374607431768211456ns"] {
@@ -170,7 +212,7 @@ mod tests {
             assert!(read(broken).is_err(), "{broken}");
         }
         let error = read(r#"{"timeout":"1s","tick":"soon"}"#).unwrap_err().to_string();
-        assert!(error.starts_with("invalid duration \"soon\"; expected an integer"), "{error}");
+        assert!(error.starts_with("invalid duration \"soon\"; expected a number"), "{error}");
     }
 
     proptest! {

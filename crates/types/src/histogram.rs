@@ -54,6 +54,11 @@ impl Spread {
         self.counts.iter().map(|(size, count)| (*size, *count))
     }
 
+    /// Returns the middle value of each bucket that is not empty, with its count, in ascending order.
+    pub fn values(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.sizes().map(|(size, count)| (middle_of(size), count))
+    }
+
     /// Adds another one's values.
     pub fn merge(&mut self, other: &Self) {
         other.sizes().for_each(|(size, count)| self.put(size, count));
@@ -107,6 +112,12 @@ mod tests {
         assert_eq!(size_of(u64::MAX), Spread::SIZES - 1);
         assert_eq!(of(&[]).quantile(0.5), None);
         assert_eq!(of(&[7]).quantile(0.0), Some(7));
+    }
+
+    #[test]
+    fn values_are_the_middles_of_their_buckets() {
+        let values: Vec<_> = of(&[1_000, 3, 3, 1_001]).values().collect();
+        assert_eq!(values, [(3, 2), (992, 2)]);
     }
 
     #[test]

@@ -80,10 +80,13 @@ impl Settings {
             let variable = lookup(&format!("SQUALL_{}", key.to_uppercase())).filter(|value| !value.is_empty());
             variable.or_else(|| file.get(key)?.as_str().map(str::to_owned))
         };
-        let path = |flag: &Option<PathBuf>, key| flag.clone().or_else(|| of(key).map(PathBuf::from));
+        // A path that cannot be expanded is reported when it is read.
+        let expand =
+            |path: PathBuf| squall_daemon::config::expand_home(&path, lookup("HOME").as_deref()).unwrap_or(path);
+        let path = |flag: &Option<PathBuf>, key| flag.clone().or_else(|| of(key).map(PathBuf::from)).map(expand);
         let output = match (flags.output, of("output")) {
             (Some(output), _) => output,
-            (None, Some(text)) => Output::from_str(&text, false).map_err(|_| SettingsError::Output)?,
+            (None, Some(text)) => Output::from_str(&text, true).map_err(|_| SettingsError::Output)?,
             (None, None) => Output::default(),
         };
         let connect = flags.connect.clone().or_else(|| of("connect"));

@@ -9,8 +9,10 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigError, ConfigErrors};
+use super::home::expand_home;
 use super::raw::Raw;
 use super::settings::{Configured, Setting};
+use super::value::{InvalidValue, SettingValue as _};
 
 const PREFIX: &str = "SQUALL_";
 
@@ -75,6 +77,11 @@ pub struct Shown {
 }
 
 impl<C: Configured> Effective<C> {
+    /// Returns `true` if no file, variable or flag sets this key.
+    pub fn is_default(&self, key: &str) -> bool {
+        !self.origins.contains_key(key)
+    }
+
     /// Every setting, in their order.
     pub fn shown(&self) -> impl Iterator<Item = Shown> {
         C::settings().iter().map(|setting| Shown {
@@ -110,6 +117,7 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
     let mut loading = Loading {
         effective: Effective { config: C::defaults(data_dir.unwrap_or_default()), origins: BTreeMap::new() },
         errors: Vec::new(),
+        home: layers.environment.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.clone()),
     };
     if let Some((path, text)) = &layers.file {
         loading.file(path, text);
@@ -134,6 +142,7 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
 struct Loading<C> {
     effective: Effective<C>,
     errors: Vec<ConfigError>,
+    home: Option<String>,
 }
 
 impl<C: Configured> Loading<C> {
@@ -143,7 +152,7 @@ impl<C: Configured> Loading<C> {
             self.errors.push(ConfigError::Unknown { origin, key: key.to_owned(), nearest });
             return;
         };
-        match (setting.set)(&mut self.effective.config, raw) {
+        match self.expand(setting, raw).and_then(|raw| (setting.set)(&mut self.effective.config, &raw)) {
             Ok(()) => {
                 self.effective.origins.insert(setting.key, origin);
             }
@@ -151,6 +160,11 @@ impl<C: Configured> Loading<C> {
                 self.errors.push(ConfigError::Malformed { origin, key: setting.key, value: raw.clone(), source });
             }
         }
+    }
+
+    fn expand(&self, setting: &Setting<C>, raw: &Raw) -> Result<Raw, InvalidValue> {
+        let Some(path) = raw.text().filter(|_| setting.kind == PathBuf::KIND) else { return Ok(raw.clone()) };
+        Ok(Raw::Text(expand_home(path.as_ref(), self.home.as_deref())?.to_string_lossy().into_owned()))
     }
 
     fn file(&mut self, path: &std::path::Path, text: &str) {

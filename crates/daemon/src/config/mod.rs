@@ -7,6 +7,7 @@
 //! returned by [`load`] violates none of the rules in [`Violation`].
 
 mod error;
+mod home;
 mod host;
 mod layers;
 mod parts;
@@ -18,6 +19,7 @@ mod size;
 mod value;
 
 pub use error::{ConfigError, ConfigErrors};
+pub use home::{NoHome, expand_home};
 pub use host::{HostPort, NotAHostPort};
 pub use layers::{Effective, Layers, Origin, SECRET_PREFIX, Shown, default_data_dir, load, variable};
 pub use parts::{Http, Log, LogFormat, LogLevel, Tls, TlsFiles, name_of};

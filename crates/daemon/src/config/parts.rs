@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::host::HostPort;
 
@@ -13,7 +14,7 @@ pub struct Http {
 }
 
 /// The files of a certificate. All are set, or none is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
     /// The certificate in PEM, with those between it and the authority.
     pub cert: Option<PathBuf>,
@@ -21,6 +22,14 @@ pub struct Tls {
     pub key: Option<PathBuf>,
     /// The authority that signs for this cluster, in PEM.
     pub ca: Option<PathBuf>,
+    /// The number of days before a certificate expires from which health is amber.
+    pub warn_days: u32,
+}
+
+impl Default for Tls {
+    fn default() -> Self {
+        Self { cert: None, key: None, ca: None, warn_days: 30 }
+    }
 }
 
 /// The files of a certificate, all of them.
@@ -37,8 +46,13 @@ pub struct TlsFiles {
 impl Tls {
     /// The certificate's files, if TLS is spoken.
     pub fn files(&self) -> Option<TlsFiles> {
-        let Self { cert, key, ca } = self.clone();
+        let Self { cert, key, ca, .. } = self.clone();
         Some(TlsFiles { cert: cert?, key: key?, ca: ca? })
+    }
+
+    /// Returns `warn_days` as a duration.
+    pub const fn warn_before(&self) -> Duration {
+        crate::certs::DAY.saturating_mul(self.warn_days)
     }
 }
 

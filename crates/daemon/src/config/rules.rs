@@ -164,7 +164,7 @@ impl Exposure<'_> {
         if address.ip().is_loopback() || self.insecure {
             return None;
         }
-        if *self.tls == Tls::default() {
+        if [&self.tls.cert, &self.tls.key, &self.tls.ca].iter().all(|file| file.is_none()) {
             return Some(Violation::OffLoopbackPlain { key, address });
         }
         self.tokenless.then_some(Violation::OffLoopbackTokenless { key, address })

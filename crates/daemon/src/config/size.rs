@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use bytesize::ByteSize;
+
 /// Units and their bytes, coarse before fine.
 const UNITS: [(&str, u64); 5] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
@@ -44,8 +46,8 @@ impl fmt::Display for Size {
 /// The text is not a size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotASize {
-    /// It is not a whole number with a unit.
-    #[error("invalid size {0:?}; expected an integer and a unit (B, KiB, MiB, GiB, TiB), such as 64MiB")]
+    /// The text is not a number with a unit.
+    #[error("invalid size {0:?}; expected a number and a unit, such as 64MiB, 512Mi or 1GB")]
     Malformed(String),
     /// It is more than 64 bits can count.
     #[error("size {0:?} is too large")]
@@ -56,12 +58,14 @@ impl FromStr for Size {
     type Err = NotASize;
 
     fn from_str(text: &str) -> Result<Self, NotASize> {
-        let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, unit) = text.split_at(digits);
-        let known = UNITS.into_iter().find(|&(name, _)| name == unit).filter(|_| !number.is_empty());
-        let (_, bytes) = known.ok_or_else(|| NotASize::Malformed(text.to_owned()))?;
-        let size = number.parse().ok().and_then(|number: u64| number.checked_mul(bytes));
-        size.map(Self).ok_or_else(|| NotASize::TooLarge(text.to_owned()))
+        // The unit is required, because a bare `512` is more often meant as mebibytes than as bytes.
+        let size = text.parse::<ByteSize>().ok().filter(|_| text.ends_with(char::is_alphabetic));
+        let size = Self(size.ok_or_else(|| NotASize::Malformed(text.to_owned()))?.as_u64());
+        // `ByteSize` saturates.
+        if size.0 == u64::MAX && size.to_string() != text {
+            return Err(NotASize::TooLarge(text.to_owned()));
+        }
+        Ok(size)
     }
 }
 
@@ -81,8 +85,17 @@ mod tests {
     }
 
     #[test]
+    fn binary_and_decimal_units_are_read() {
+        let known =
+            [("512Mi", 512 << 20), ("1GB", 1_000_000_000), ("1.5GiB", 3 << 29), ("64 mib", 64 << 20), ("2k", 2_000)];
+        for (text, bytes) in known {
+            assert_eq!(text.parse(), Ok(Size(bytes)), "{text}");
+        }
+    }
+
+    #[test]
     fn what_is_no_size_is_refused_with_the_text() {
-        for text in ["", "64", "MiB", "64MB", "64 MiB", "-1B", "1.5GiB", "64mib"] {
+        for text in ["", "64", "MiB", "64MiBs", "-1B", "1,5GiB", "1.2.3GB"] {
             assert_eq!(text.parse::<Size>(), Err(NotASize::Malformed(text.to_owned())));
         }
         for text in ["18446744073709551616B", "16777216TiB"] {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use squall_types::cluster::{IllegalName, MasterName, WorkerName};
 use squall_types::duration::{self, NotADuration};
 
+use super::home::NoHome;
 use super::host::{HostPort, NotAHostPort};
 use super::parts::{LogFormat, LogLevel};
 use super::raw::Raw;
@@ -36,6 +37,9 @@ pub enum InvalidValue {
     /// It is no address with a port.
     #[error("expected an IP address and a port, such as 127.0.0.1:7400")]
     Address(#[from] AddrParseError),
+    /// A path starts with a `~` that cannot be expanded.
+    #[error(transparent)]
+    Home(#[from] NoHome),
 }
 
 /// A type that a setting can have.
@@ -67,7 +71,7 @@ impl SettingValue for bool {
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         match raw {
             Raw::Bool(truth) => Ok(*truth),
-            Raw::Word(word) => word.parse().map_err(|_| InvalidValue::Type(Self::KIND)),
+            Raw::Word(word) => word.to_ascii_lowercase().parse().map_err(|_| InvalidValue::Type(Self::KIND)),
             Raw::Text(_) | Raw::Number(_) | Raw::List(_) | Raw::Other(_) => Err(InvalidValue::Type(Self::KIND)),
         }
     }
@@ -119,6 +123,23 @@ impl SettingValue for PathBuf {
     }
 }
 
+/// `localhost` stands for `127.0.0.1`. Other names are refused, so that the rules for exposed addresses need no DNS.
+impl SettingValue for SocketAddr {
+    const KIND: &'static str = "an IP address and a port";
+
+    fn take(raw: &Raw) -> Result<Self, InvalidValue> {
+        let text = word::<Self>(raw)?;
+        match text.split_once(':') {
+            Some((host, port)) if host.eq_ignore_ascii_case("localhost") => Ok(format!("127.0.0.1:{port}").parse()?),
+            _ => Ok(text.parse()?),
+        }
+    }
+
+    fn show(&self) -> Option<String> {
+        Some(quoted(&self.to_string()))
+    }
+}
+
 macro_rules! take_parsed {
     ($($type:ty, $kind:literal;)*) => {$(
         impl SettingValue for $type {
@@ -137,7 +158,6 @@ macro_rules! take_parsed {
 
 take_parsed! {
     Size, "a size such as \"64MiB\"";
-    SocketAddr, "an IP address and a port";
     HostPort, "a host and a port";
     MasterName, "a name";
     WorkerName, "a name";
@@ -149,7 +169,7 @@ macro_rules! take_choice {
             const KIND: &'static str = $kind;
 
             fn take(raw: &Raw) -> Result<Self, InvalidValue> {
-                match word::<Self>(raw)? {
+                match word::<Self>(raw)?.to_ascii_lowercase().as_str() {
                     $($word => Ok($value),)*
                     _ => Err(InvalidValue::Choice($kind)),
                 }

@@ -4,6 +4,7 @@
 //! other endpoints reveal only success or failure. A slow or hostile client holds a bounded number of connections for a
 //! bounded time and cannot lock others out.
 
+mod exposition;
 #[cfg(test)]
 mod tests;
 
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use squall_types::{Code, codes};
@@ -176,7 +177,7 @@ impl Monitoring {
         match request.uri().path() {
             "/healthz" => self.health(|readiness| !matches!(readiness, Readiness::Failed { .. })),
             "/readyz" => self.health(|readiness| *readiness == Readiness::Ready),
-            "/metrics" => self.metrics(request.headers().get(AUTHORIZATION), peer),
+            "/metrics" => self.metrics(request.headers(), peer),
             _ => text(StatusCode::NOT_FOUND, "not found; try /metrics, /healthz or /readyz\n"),
         }
     }
@@ -191,13 +192,14 @@ impl Monitoring {
         }
     }
 
-    fn metrics(&self, authorization: Option<&HeaderValue>, peer: &Peer) -> Response<Body> {
+    fn metrics(&self, headers: &HeaderMap, peer: &Peer) -> Response<Body> {
         // A header that is no text is no token either.
-        let authorization = authorization.map(|value| value.to_str().unwrap_or_default());
+        let authorization = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
         match (self.guard)(authorization, peer) {
             Ok(()) => {
-                let mut response = text(StatusCode::OK, &(self.metrics)());
-                let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+                let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+                let (kind, body) = exposition::negotiate(accept, (self.metrics)());
+                let mut response = text(StatusCode::OK, &body);
                 response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
                 response
             }

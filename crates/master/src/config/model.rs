@@ -94,7 +94,11 @@ impl MasterConfig {
 
     /// Where others reach it, given the address that it got when it bound [`MasterConfig::listen`].
     pub fn advertised(&self, bound: SocketAddr) -> HostPort {
-        self.advertise.clone().unwrap_or_else(|| bound.into())
+        // `listen = "localhost:7400"` is read as an IP address, but `masters` keeps the name.
+        let is_own =
+            |it: &&HostPort| it.host() == "localhost" && bound == SocketAddr::from(([127, 0, 0, 1], it.port()));
+        let by_name = self.masters.iter().find(is_own).filter(|_| !self.masters.contains(&bound.into()));
+        self.advertise.as_ref().or(by_name).cloned().unwrap_or_else(|| bound.into())
     }
 
     /// What it is called: unless it is given, the host where others reach it, with the port if that isn't the usual one.

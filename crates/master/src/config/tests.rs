@@ -55,6 +55,22 @@ fn the_commented_file_is_the_defaults() {
 }
 
 #[test]
+fn values_are_accepted_as_other_tools_write_them() {
+    let file = "data_dir = \"~/squall\"\nlisten = \"localhost:7400\"\nmasters = [\"localhost:7400\"]\n\
+        [log]\nlevel = \"INFO\"\n[limits]\nmessage = \"512Mi\"\n[workers]\nheartbeat = \"1.5s\"\n";
+    let environment = [("HOME", "/home/a"), ("SQUALL_LOG_FORMAT", "JSON"), ("SQUALL_INSECURE", "True")];
+    let config = loaded(file, &environment, &[("workers.dead_after", "1m30s")]).config;
+    assert_eq!(config.data_dir, Path::new("/home/a/squall"));
+    assert_eq!(config.listen.to_string(), "127.0.0.1:7400");
+    assert_eq!(config.advertised(config.listen).to_string(), "localhost:7400");
+    assert_eq!((config.log.level, config.log.format, config.insecure), (LogLevel::Info, LogFormat::Json, true));
+    assert_eq!(config.limits.message, Size::mib(512));
+    assert_eq!((config.workers.heartbeat.as_millis(), config.workers.dead_after.as_secs()), (1_500, 90));
+    let homeless = refused(file, &[], &[]);
+    assert!(homeless.len() == 1 && homeless[0].contains("cannot expand `~`"), "{homeless:?}");
+}
+
+#[test]
 fn every_example_in_the_commented_file_is_taken() {
     let uncommented: String = sample::<MasterConfig>().lines().map(|line| uncomment(line) + "\n").collect();
     let effective = loaded(&uncommented, &[], &[]);
@@ -159,7 +175,7 @@ fn a_value_of_the_wrong_kind_is_refused_with_what_would_be_right() {
         ("masters = [\"a\"]\n", "invalid address \"a\"; expected HOST:PORT"),
         ("[workers]\nheartbeat = 500\n", "expected a duration such as \"500ms\""),
         ("[workers]\nheartbeat = \"500\"\n", "such as 30s or 1500ms"),
-        ("[limits]\nmessage = \"8MB\"\n", "such as 64MiB"),
+        ("[limits]\nmessage = \"8 megs\"\n", "such as 64MiB"),
         ("[limits]\nstreams = 0\n", "an integer from 1"),
         ("[limits]\nstreams = 99999999999999999999\n", "an integer from 1"),
         ("[log]\nformat = \"xml\"\n", "expected one of `text`, `json`"),
