@@ -187,6 +187,12 @@ pub struct Identity {
     /// True if the cluster has never committed anything. A founding master then waits to be seeded.
     #[prost(bool, tag = "15")]
     pub undecided: bool,
+    /// Health issues of this master's certificate.
+    #[prost(message, repeated, tag = "16")]
+    pub certificate_issues: ::prost::alloc::vec::Vec<super::super::v1::Concern>,
+    /// This master's wall clock, in Unix milliseconds. 0 if not reported.
+    #[prost(uint64, tag = "17")]
+    pub now_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Denial {
@@ -1961,6 +1967,9 @@ pub struct Beat {
     /// Problems to show in the cluster's status.
     #[prost(message, repeated, tag = "11")]
     pub issues: ::prost::alloc::vec::Vec<SlotIssue>,
+    /// True if the spouts may emit. Unset until the topology runs.
+    #[prost(bool, optional, tag = "12")]
+    pub active: ::core::option::Option<bool>,
 }
 /// A problem that a slot has detected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -34,6 +34,19 @@ fn generate(into: &Path) {
     }
     let all = protox::compile(MASTERS.into_iter().chain(SLOTS), [&root]).unwrap();
     tonic_prost_build::configure().bytes(".").out_dir(into).compile_fds(all).unwrap();
+    raise_response_limit(&into.join("squall.v1.rs"));
+}
+
+/// Lets every client of the public API receive the largest response that a master can send. Responses grow with the
+/// cluster's state, and tonic's default of 4 MiB can only be changed per client.
+fn raise_response_limit(file: &Path) {
+    let code = fs::read_to_string(file).unwrap();
+    let constructors = ["Grpc::new(inner)", "Grpc::with_origin(inner, origin)"];
+    let raised = constructors.iter().fold(code, |code, constructor| {
+        assert!(code.contains(constructor), "tonic no longer generates {constructor}");
+        code.replace(constructor, &format!("{constructor}.max_decoding_message_size(crate::MAX_RESPONSE_BYTES)"))
+    });
+    fs::write(file, raised).unwrap();
 }
 
 #[test]

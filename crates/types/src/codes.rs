@@ -237,6 +237,10 @@ codes! {
     TLS_FAILED = Code::new(6110);
     /// A certificate can't be made, or can't be written.
     CERT_NOT_MADE = Code::new(6111);
+    /// A certificate expires soon.
+    CERT_EXPIRING = Code::new(6112);
+    /// A daemon cannot load its changed TLS files.
+    CERT_NOT_RELOADED = Code::new(6113);
     /// A caller said nothing of who it is.
     NO_CREDENTIALS = Code::new(6201);
     /// A token isn't known, or its time is over.
@@ -313,6 +317,8 @@ codes! {
     NO_PROGRAM = Code::new(6528);
     /// A master has no such call.
     NO_SUCH_CALL = Code::new(6529);
+    /// A clock differs from the masters' clocks.
+    CLOCK_SKEW = Code::new(6530);
     /// No master answers.
     NO_MASTER = Code::new(7001);
     /// The time for a call is over, and what came of it isn't known.
@@ -387,6 +393,12 @@ codes! {
     COMPONENT_PROBLEM = Code::new(8024);
     /// A component reports a fatal error.
     COMPONENT_FAILED = Code::new(8025);
+    /// A topology has input but completes no tuples.
+    NO_PROGRESS = Code::new(8026);
+    /// A worker has not applied its desired state.
+    WORKER_BEHIND = Code::new(8027);
+    /// A program is built for another operating system or CPU architecture.
+    WRONG_PLATFORM = Code::new(8028);
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod moment;
 mod names;
 mod numbers;
 mod placement;
+mod platform;
 mod refusal;
 mod request;
 mod role;
@@ -26,6 +27,7 @@ pub use numbers::{
     TopologyVersion, UnixMillis, WorkerIncarnation,
 };
 pub use placement::{Change, Peer, Placement, Step};
+pub use platform::{InvalidPlatform, Platform};
 pub use refusal::Refusal;
 pub use request::{NotARequestId, RequestId};
 pub use role::{NotARole, Role};
