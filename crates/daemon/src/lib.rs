@@ -9,7 +9,9 @@
 
 pub mod certs;
 pub mod config;
+mod connector;
 mod digest;
+mod dns;
 mod handshake;
 pub mod http;
 mod machine;
@@ -18,9 +20,10 @@ mod pending;
 mod probe;
 pub mod redact;
 
+pub use connector::Connector;
 pub use digest::Sha256;
 pub use handshake::{ClientConnection, accept_connections};
-pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Random};
+pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Lookup, Machine, Network, Random};
 pub use peers::Peers;
 pub use probe::Prober;
 

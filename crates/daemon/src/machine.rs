@@ -1,7 +1,7 @@
 //! Abstracts the clock, randomness and network, so that the same daemon code runs on a host and in a simulation.
 
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -49,6 +49,9 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// Connections as they come in, each with where from.
 pub type Incoming = Pin<Box<dyn Stream<Item = std::io::Result<(Connection, SocketAddr)>> + Send>>;
 
+/// A DNS lookup in progress.
+pub type Lookup = BoxFuture<std::io::Result<Vec<IpAddr>>>;
+
 /// A network of bytes; what is spoken on it is up to the daemon.
 pub trait Network: Send + Sync + 'static {
     /// Listens. Says where, for a port that the system chooses.
@@ -62,6 +65,11 @@ pub trait Network: Send + Sync + 'static {
     /// # Errors
     /// If nobody answers there.
     fn connect(&self, address: String) -> BoxFuture<std::io::Result<Connection>>;
+
+    /// Looks up a host name. Returns `None` if the network has no DNS, and [`connect`](Self::connect) takes the name.
+    fn lookup(&self, _host: &str) -> Option<Lookup> {
+        None
+    }
 }
 
 /// The machine that this process runs on.
@@ -101,6 +109,11 @@ impl Network for Machine {
 
     fn connect(&self, address: String) -> BoxFuture<std::io::Result<Connection>> {
         Box::pin(async move { Ok(nodelay(tokio::net::TcpStream::connect(address).await?)) })
+    }
+
+    fn lookup(&self, host: &str) -> Option<Lookup> {
+        let name = (host.to_owned(), 0);
+        Some(Box::pin(async move { Ok(tokio::net::lookup_host(name).await?.map(|it| it.ip()).collect()) }))
     }
 }
 

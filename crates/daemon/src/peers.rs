@@ -8,11 +8,11 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::certs::{Client, Secured};
+use crate::certs::Client;
 use crate::config::HostPort;
-use crate::{Connection, Network};
+use crate::{Connector, Network};
 
-/// How long a connection may take to come about.
+/// The time allowed for the TCP and TLS handshakes. Name resolution has its own deadline.
 const CONNECT: Duration = Duration::from_secs(1);
 /// After what silence a connection is asked whether it lives, and how long it may take to say so.
 const KEEPALIVE: Duration = Duration::from_secs(1);
@@ -20,8 +20,7 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 /// Channels by address. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers {
-    network: Arc<dyn Network>,
-    client: Client,
+    connector: Connector,
     channels: Arc<Mutex<BTreeMap<String, Channel>>>,
 }
 
@@ -31,7 +30,12 @@ const MOST: usize = 64;
 impl Peers {
     /// No channel yet; each is secured by `client`.
     pub fn new(network: Arc<dyn Network>, client: Client) -> Self {
-        Self { network, client, channels: Arc::default() }
+        Self { connector: Connector::new(network, client), channels: Arc::default() }
+    }
+
+    /// Returns an empty set of channels that are secured by `client`. It shares this one's DNS cache.
+    pub fn with_client(&self, client: Client) -> Self {
+        Self { connector: self.connector.with_client(client), channels: Arc::default() }
     }
 
     /// The same, over connections of their own: what goes over these never stands before what goes over those.
@@ -54,13 +58,12 @@ impl Peers {
     }
 
     fn lazy(&self, address: &str) -> Channel {
-        let (network, client, address) = (self.network.clone(), self.client.clone(), address.to_owned());
+        let (connector, address) = (self.connector.clone(), address.parse::<HostPort>());
         let connector = tower::service_fn(move |_| {
-            let (network, client, address) = (network.clone(), client.clone(), address.clone());
+            let (connector, address) = (connector.clone(), address.clone());
             async move {
-                let connecting = connect(&*network, &client, address);
-                let connected = tokio::time::timeout(CONNECT, connecting).await;
-                connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(TokioIo::new)
+                let address = address.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+                connector.connect(&address, CONNECT).await.map(TokioIo::new)
             }
         });
         // The name is of no consequence: the connector knows where to go, and TLS whom to expect there.
@@ -70,10 +73,4 @@ impl Peers {
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(connector)
     }
-}
-
-async fn connect(network: &dyn Network, client: &Client, address: String) -> io::Result<Secured<Connection>> {
-    let host: HostPort = address.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let plain = network.connect(address).await?;
-    client.secure(plain, &host).await.map_err(io::Error::other)
 }

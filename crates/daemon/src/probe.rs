@@ -13,7 +13,6 @@ use crate::{Network, Peers};
 /// Probes daemons and slots. Cheap to clone.
 #[derive(Clone)]
 pub struct Prober {
-    network: Arc<dyn Network>,
     client: Client,
     daemons: Peers,
 }
@@ -22,7 +21,7 @@ impl Prober {
     /// Probes as `client` says.
     pub fn new(network: &Arc<dyn Network>, client: Client) -> Self {
         let daemons = Peers::new(network.clone(), client.clone());
-        Self { network: network.clone(), client, daemons }
+        Self { client, daemons }
     }
 
     /// Whether a program answers there, whatever it answers: a kernel alone speaks no HTTP/2. `slot`: it has to be the slot that is known by
@@ -32,7 +31,7 @@ impl Prober {
             match slot {
                 None => answers(&self.daemons, address).await,
                 // Each slot is another's business: no connection is kept.
-                Some(known) => answers(&Peers::new(self.network.clone(), self.client.to_slot(known)), address).await,
+                Some(known) => answers(&self.daemons.with_client(self.client.to_slot(known)), address).await,
             }
         };
         tokio::time::timeout(within, asked).await.unwrap_or(false)

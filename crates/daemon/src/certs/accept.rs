@@ -3,17 +3,19 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use rustls::time_provider::TimeProvider;
+use squall_types::cluster::UnixMillis;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
 
+use super::expiry::not_after;
 use super::fault::{End, TlsFault};
 use super::identity::{Identity, Shown};
 use super::material::Material;
@@ -42,11 +44,13 @@ pub struct Peer {
     pub address: Option<SocketAddr>,
     /// Who it is by its certificate.
     pub identity: Shown,
+    /// The time at which its certificate expires. A connection can outlast it.
+    pub expires_at: Option<UnixMillis>,
 }
 
 /// An acceptor for either plain-text or TLS connections.
 #[derive(Clone)]
-pub struct Server(Option<TlsAcceptor>);
+pub struct Server(Option<Arc<RwLock<TlsAcceptor>>>);
 
 impl Server {
     /// In plain text.
@@ -69,7 +73,18 @@ impl Server {
             .with_single_cert(material.chain.clone(), material.key.clone_key())
             .expect("material has a key that was found to match its certificate");
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Self(Some(TlsAcceptor::from(Arc::new(config))))
+        Self(Some(Arc::new(RwLock::new(TlsAcceptor::from(Arc::new(config))))))
+    }
+
+    fn acceptor(&self) -> Option<TlsAcceptor> {
+        self.0.as_ref().map(|it| it.read().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    /// Makes this server and its clones use the TLS configuration of `other` for new connections.
+    pub(super) fn replace(&self, other: &Self) {
+        if let Some((current, new)) = self.0.as_ref().zip(other.acceptor()) {
+            *current.write().unwrap_or_else(PoisonError::into_inner) = new;
+        }
     }
 
     /// Takes a connection: finds out who is there. A client that speaks the wrong way is told so in its own.
@@ -89,16 +104,17 @@ impl Server {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut stream = Prefixed::peek(stream, 1).await.map_err(TlsFault::Broken)?;
-        match (&self.0, stream.ahead().first().copied()) {
+        match (self.acceptor(), stream.ahead().first().copied()) {
             (_, None) => Err(TlsFault::Broken(io::ErrorKind::UnexpectedEof.into())),
             (None, Some(HANDSHAKE)) => {
                 farewell(&mut stream, SPEAK_PLAIN).await;
                 Err(TlsFault::TlsClient)
             }
             (None, Some(_)) => {
-                Ok(Accepted { stream: Stream::Plain(stream), peer: Peer { address, identity: Ok(None) } })
+                let peer = Peer { address, identity: Ok(None), expires_at: None };
+                Ok(Accepted { stream: Stream::Plain(stream), peer })
             }
-            (Some(acceptor), Some(HANDSHAKE)) => encrypted(acceptor, stream, address).await,
+            (Some(acceptor), Some(HANDSHAKE)) => encrypted(&acceptor, stream, address).await,
             (Some(_), Some(_)) => {
                 farewell(&mut stream, &go_away(SPEAK_TLS)).await;
                 Err(TlsFault::PlainClient)
@@ -118,7 +134,8 @@ where
     let stream = acceptor.accept(stream).await.map_err(|error| TlsFault::of_handshake(error, End::Server))?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let identity = certificate.map(|certificate| Identity::of(certificate)).transpose();
-    Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer: Peer { address, identity } })
+    let expires_at = certificate.and_then(|certificate| not_after(certificate));
+    Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer: Peer { address, identity, expires_at } })
 }
 
 /// Says why, and takes a little of what still comes: to close on unread bytes would reset the connection, and the words with it.

@@ -4,14 +4,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    SanType,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
 };
+use rustls::pki_types::pem;
 use squall_types::cluster::UnixMillis;
 use squall_types::{Code, codes};
 use time::OffsetDateTime;
 
+use super::expiry::not_after;
 use super::identity::Identity;
+use super::signer::Signer;
 
 /// 24 hours.
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -44,9 +46,27 @@ pub struct Request {
 /// An error issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertError {
-    /// The authority's files aren't one.
-    #[error("invalid CA certificate or key")]
-    NoAuthority(#[source] rcgen::Error),
+    /// The CA's certificate cannot be parsed.
+    #[error("ca.crt contains no valid PEM certificate")]
+    NoCertificate(#[source] Option<pem::Error>),
+    /// The CA's key cannot be parsed.
+    #[error("ca.key contains no PEM private key")]
+    NoKey(#[source] pem::Error),
+    /// The CA's key needs a passphrase.
+    #[error("ca.key is encrypted")]
+    EncryptedKey,
+    /// The CA's key has an unsupported algorithm or size.
+    #[error("the type of ca.key is not supported")]
+    UnsupportedKey,
+    /// The key belongs to another certificate.
+    #[error("ca.key does not match any certificate in ca.crt")]
+    KeyMismatch,
+    /// The certificate may not sign others.
+    #[error("ca.crt is not a CA certificate: its basic constraints lack CA:TRUE")]
+    NotACa,
+    /// The CA's validity period has ended.
+    #[error("the CA expired at {}", .0.utc())]
+    CaExpired(UnixMillis),
     /// It can't be signed.
     #[error("cannot sign the certificate")]
     NotSigned(#[source] rcgen::Error),
@@ -67,8 +87,13 @@ impl CertError {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::NoAuthority(_) => {
-                "use the directory created by `squall certs init`, which contains ca.crt and ca.key"
+            Self::NoCertificate(_) | Self::NoKey(_) | Self::KeyMismatch | Self::NotACa => {
+                "use a directory with a CA's ca.crt and ca.key, such as one created by `squall certs init`"
+            }
+            Self::EncryptedKey => "decrypt a copy of the key: openssl pkey -in ENCRYPTED.key -out ca.key",
+            Self::UnsupportedKey => "use a CA with an RSA key of 2048 to 4096 bits, or a P-256, P-384 or Ed25519 key",
+            Self::CaExpired(_) => {
+                "check this machine's clock, or create a new CA and rotate to it, as `squall explain SQ6112` describes"
             }
             Self::NotSigned(_) => "this CA's key cannot sign; create a new CA with `squall certs init`",
             Self::NotAHost(_) => "write --host as master-1.example.org or 10.0.0.1, without a port",
@@ -79,7 +104,7 @@ impl CertError {
 
 /// A cluster's CA. Its key grants full access to the cluster, so keep the key off the daemons' machines.
 pub struct Authority {
-    issuer: Issuer<'static, KeyPair>,
+    signer: Signer,
 }
 
 impl Authority {
@@ -97,20 +122,27 @@ impl Authority {
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
 
-    /// The authority with this certificate and key, in PEM.
+    /// Loads a CA from PEM. The key may be in PKCS #8, PKCS #1 or SEC 1 form.
     ///
     /// # Errors
-    /// If they are none.
+    /// Fails unless `cert` contains a CA certificate for `key`.
     pub fn from_pem(cert: &str, key: &str) -> Result<Self, CertError> {
-        let key = KeyPair::from_pem(key).map_err(CertError::NoAuthority)?;
-        Ok(Self { issuer: Issuer::from_ca_cert_pem(cert, key).map_err(CertError::NoAuthority)? })
+        Ok(Self { signer: Signer::from_pem(cert, key)? })
     }
 
-    /// Makes a certificate, and a key for it.
+    /// Returns the end of the CA's validity period.
+    pub fn expires_at(&self) -> UnixMillis {
+        not_after(&self.signer.certificate).unwrap_or(UnixMillis::ZERO)
+    }
+
+    /// Issues a certificate with a new key.
     ///
     /// # Errors
-    /// If a host is none, it would be good for too long, or it can't be signed.
+    /// Fails if the CA has expired, a host is invalid, or the validity period is too long.
     pub fn issue(&self, request: &Request) -> Result<Issued, CertError> {
+        if self.expires_at() < request.now {
+            return Err(CertError::CaExpired(self.expires_at()));
+        }
         let mut params = dated(request.now, request.valid_for)?;
         params.distinguished_name.push(DnType::CommonName, request.identity.name());
         params.distinguished_name.push(DnType::OrganizationalUnitName, request.identity.kind());
@@ -119,15 +151,14 @@ impl Authority {
         if !matches!(request.identity, Identity::User { .. }) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        params.use_authority_key_identifier_extension = true;
         let uri = request.identity.to_string().try_into().map_err(CertError::NotSigned)?;
         params.subject_alt_names.push(SanType::URI(uri));
         for host in &request.hosts {
             params.subject_alt_names.push(san(host)?);
         }
         let key = KeyPair::generate().map_err(CertError::NotSigned)?;
-        let cert = params.signed_by(&key, &self.issuer).map_err(CertError::NotSigned)?;
-        Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
+        let cert = self.signer.issue(params, &key).map_err(CertError::NotSigned)?;
+        Ok(Issued { cert, key: key.serialize_pem() })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 
 use rustls::client::WebPkiServerVerifier;
@@ -22,7 +22,7 @@ use squall_types::cluster::Fingerprint;
 
 /// A connector for either plain-text or TLS connections.
 #[derive(Clone)]
-pub struct Client(Option<TlsConnector>);
+pub struct Client(Option<Arc<RwLock<TlsConnector>>>);
 
 impl Client {
     /// In plain text.
@@ -58,13 +58,24 @@ impl Client {
 
     fn of(mut config: ClientConfig) -> Self {
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Self(Some(TlsConnector::from(Arc::new(config))))
+        Self(Some(Arc::new(RwLock::new(TlsConnector::from(Arc::new(config))))))
+    }
+
+    fn connector(&self) -> Option<TlsConnector> {
+        self.0.as_ref().map(|it| it.read().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    /// Makes this client and its clones use the TLS configuration of `other` for new connections.
+    pub(super) fn replace(&self, other: &Self) {
+        if let Some((current, new)) = self.0.as_ref().zip(other.connector()) {
+            *current.write().unwrap_or_else(PoisonError::into_inner) = new;
+        }
     }
 
     /// The same towards a slot: one that shows the certificate that is known of it, and no other.
     #[must_use]
     pub fn to_slot(&self, known: Fingerprint) -> Self {
-        let Some(connector) = &self.0 else { return Self::plain() };
+        let Some(connector) = self.connector() else { return Self::plain() };
         let mut config = ClientConfig::clone(connector.config());
         let provider = config.crypto_provider().clone();
         config.dangerous().set_certificate_verifier(Arc::new(SlotVerifier { known, provider }));
@@ -84,7 +95,7 @@ impl Client {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let Some(connector) = &self.0 else {
+        let Some(connector) = self.connector() else {
             return Ok(Secured::Plain(stream));
         };
         let name = ServerName::try_from(host.host().to_owned())

@@ -12,6 +12,7 @@ use squall_types::cluster::UnixMillis;
 use squall_types::{Code, codes};
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate};
 
+use super::expiry::{Expiry, not_after};
 use super::identity::{Identity, NotAnIdentity};
 use crate::config::TlsFiles;
 
@@ -23,6 +24,7 @@ pub struct Material {
     pub(super) roots: RootCertStore,
     authorities: Vec<CertificateDer<'static>>,
     identity: Identity,
+    expiry: Expiry,
 }
 
 /// An error loading or validating TLS files.
@@ -96,6 +98,32 @@ pub enum MaterialError {
         /// Whose it should be.
         wanted: &'static str,
     },
+    /// The certificate's extended key usage excludes a purpose that its holder needs.
+    #[error("certificate {} lacks the extended key usage {usage}", path.display())]
+    MissingUsage {
+        /// The certificate's file.
+        path: PathBuf,
+        /// `clientAuth` or `serverAuth`.
+        usage: &'static str,
+    },
+    /// Every peer would reject the certificate for another reason.
+    #[error("peers would reject certificate {}", path.display())]
+    Rejected {
+        /// The certificate's file.
+        path: PathBuf,
+        /// The verifier's error.
+        source: rustls::Error,
+    },
+    /// A renewed certificate names another daemon.
+    #[error("certificate {} identifies {found}, but this daemon runs as {wanted}", path.display())]
+    OtherIdentity {
+        /// The certificate's file.
+        path: PathBuf,
+        /// The new identity.
+        found: String,
+        /// The identity that the daemon started with.
+        wanted: String,
+    },
 }
 
 impl MaterialError {
@@ -103,12 +131,12 @@ impl MaterialError {
     pub const fn code(&self) -> Code {
         match self {
             Self::Unreadable { .. } => codes::CERT_UNREADABLE,
-            Self::Malformed { .. } | Self::Nobody { .. } => codes::CERT_MALFORMED,
+            Self::Malformed { .. } | Self::Nobody { .. } | Self::Rejected { .. } => codes::CERT_MALFORMED,
             Self::KeyMismatch { .. } => codes::CERT_KEY_MISMATCH,
             Self::Expired { .. } => codes::CERT_EXPIRED,
             Self::Stranger { .. } => codes::CERT_UNKNOWN_CA,
             Self::WrongHost { .. } => codes::CERT_WRONG_HOST,
-            Self::WrongKind { .. } => codes::CERT_WRONG_KIND,
+            Self::WrongKind { .. } | Self::MissingUsage { .. } | Self::OtherIdentity { .. } => codes::CERT_WRONG_KIND,
         }
     }
 
@@ -117,7 +145,9 @@ impl MaterialError {
         match self {
             Self::Unreadable { .. } => "check the file's path and permissions",
             Self::Malformed { .. } => "check that the cert, key and ca files are not swapped",
-            Self::Nobody { .. } => "create a certificate with `squall certs issue`",
+            Self::Nobody { .. } | Self::Rejected { .. } => "create a certificate with `squall certs issue`",
+            Self::MissingUsage { .. } => "reissue the certificate with clientAuth, and for a daemon also serverAuth",
+            Self::OtherIdentity { .. } => "install this daemon's own certificate, or restart it to change its identity",
             Self::KeyMismatch { .. } => "use the key that was issued with the certificate",
             Self::Expired { .. } => "renew the certificate with `squall certs issue`, or correct this machine's clock",
             Self::Stranger { .. } => "use the ca.crt that signed the certificate, or reissue it with this cluster's CA",
@@ -141,7 +171,7 @@ impl Material {
     pub fn read(files: &TlsFiles, now: UnixMillis, wanted: &'static str) -> Result<Self, MaterialError> {
         let chain = certificates(&files.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&bytes(&files.key)?)
-            .map_err(|_| MaterialError::Malformed { path: files.key.clone(), what: "private key" })?;
+            .map_err(|_| MaterialError::Malformed { path: files.key.clone(), what: "unencrypted private key" })?;
         let identity =
             Identity::of(&chain[0]).map_err(|source| MaterialError::Nobody { path: files.cert.clone(), source })?;
         if identity.kind() != wanted {
@@ -149,10 +179,29 @@ impl Material {
         }
         matches(&chain[0], &key, files)?;
         timely(&chain[0], now, &files.cert)?;
+        usages(&chain[0], &identity, &files.cert)?;
         let roots = roots(&files.ca)?;
-        signed(&chain, &roots, now, files)?;
         let authorities = certificates(&files.ca)?;
-        Ok(Self { chain, key, roots, authorities, identity })
+        verify(&chain, &authorities, now).map_err(|source| match source {
+            rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer
+                | CertificateError::BadSignature
+                | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+            ) => MaterialError::Stranger { cert: files.cert.clone(), ca: files.ca.clone() },
+            source => MaterialError::Rejected { path: files.cert.clone(), source },
+        })?;
+        // During a rotation, the file also holds a CA that this certificate does not depend on.
+        let signers = authorities.iter().filter(|ca| verify(&chain, std::slice::from_ref(*ca), now).is_ok());
+        let expiry = Expiry {
+            certificate: chain.iter().filter_map(|it| not_after(it)).min().unwrap_or(UnixMillis::ZERO),
+            ca: signers.filter_map(|it| not_after(it)).max().unwrap_or(UnixMillis::ZERO),
+        };
+        Ok(Self { chain, key, roots, authorities, identity, expiry })
+    }
+
+    /// Returns the times at which the certificate and its CA expire.
+    pub const fn expiry(&self) -> Expiry {
+        self.expiry
     }
 
     /// Whether those who call this host find that the certificate is its own. `path` is where it was read.
@@ -210,7 +259,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MaterialErr
 }
 
 fn matches(cert: &CertificateDer<'_>, key: &PrivateKeyDer<'_>, files: &TlsFiles) -> Result<(), MaterialError> {
-    let malformed = || MaterialError::Malformed { path: files.key.clone(), what: "private key" };
+    let what = "private key of a supported type (RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519)";
+    let malformed = || MaterialError::Malformed { path: files.key.clone(), what };
     let signing = rustls::crypto::ring::sign::any_supported_type(key).map_err(|_| malformed())?;
     let certified = rustls::sign::CertifiedKey::new(vec![cert.clone().into_owned()], signing);
     certified.keys_match().map_err(|_| MaterialError::KeyMismatch { key: files.key.clone(), cert: files.cert.clone() })
@@ -222,24 +272,31 @@ fn covers(name: &str, host: &str) -> bool {
     name.eq_ignore_ascii_case(host) || name.starts_with("*.") && rest(name) == rest(host)
 }
 
-/// Whether one of the authorities has signed it: who checks that any other way refuses it in each handshake.
-fn signed(
+/// Verifies a chain as a peer that trusts `authorities` does in a handshake.
+fn verify(
     chain: &[CertificateDer<'_>],
-    roots: &RootCertStore,
+    authorities: &[CertificateDer<'_>],
     now: UnixMillis,
-    files: &TlsFiles,
-) -> Result<(), MaterialError> {
+) -> Result<(), rustls::Error> {
+    let mut roots = RootCertStore::empty();
+    authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider).build();
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    let verifier = verifier.map_err(|error| rustls::Error::General(error.to_string()))?;
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_millis(now.get()));
-    let verified = verifier.map(|it| it.verify_client_cert(&chain[0], &chain[1..], now));
-    match verified {
-        Ok(Err(rustls::Error::InvalidCertificate(
-            CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        ))) => Err(MaterialError::Stranger { cert: files.cert.clone(), ca: files.ca.clone() }),
-        // What else there is to say is said in the handshake, by whoever minds.
-        _ => Ok(()),
-    }
+    verifier.verify_client_cert(&chain[0], &chain[1..], now).map(drop)
+}
+
+/// Checks the extended key usage. Daemons both call and serve. A certificate without the extension may do either.
+fn usages(cert: &CertificateDer<'_>, identity: &Identity, path: &Path) -> Result<(), MaterialError> {
+    let malformed = || MaterialError::Malformed { path: path.to_owned(), what: "certificate" };
+    let (_, parsed) = X509Certificate::from_der(cert).map_err(|_| malformed())?;
+    let usage = match parsed.extended_key_usage().map_err(|_| malformed())? {
+        Some(usage) if !usage.value.client_auth => "clientAuth",
+        Some(usage) if !usage.value.server_auth && !matches!(identity, Identity::User { .. }) => "serverAuth",
+        _ => return Ok(()),
+    };
+    Err(MaterialError::MissingUsage { path: path.to_owned(), usage })
 }
 
 fn timely(cert: &CertificateDer<'_>, now: UnixMillis, path: &Path) -> Result<(), MaterialError> {

@@ -10,10 +10,13 @@
 mod accept;
 mod authority;
 mod connect;
+mod expiry;
 mod fault;
 mod identity;
 mod material;
 mod prefixed;
+mod reload;
+mod signer;
 mod slot;
 #[cfg(test)]
 mod tests;
@@ -22,9 +25,11 @@ mod verify;
 pub use accept::{Accepted, HANDSHAKE_TIMEOUT, Peer, Server};
 pub use authority::{Authority, CertError, DAY, Issued, Request};
 pub use connect::{Client, Secured};
+pub use expiry::{CertificateIssue, Expiry};
 pub use fault::{End, TlsFault};
 pub use identity::{Identity, NotAnIdentity, Shown};
 pub use material::{Material, MaterialError};
 pub(crate) use prefixed::Prefixed;
+pub use reload::DaemonCertificate;
 pub use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 pub use slot::SlotCredential;

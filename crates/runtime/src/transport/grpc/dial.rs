@@ -1,11 +1,13 @@
 //! Connects to a peer, retrying with backoff until a deadline.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::resolve::resolve;
 use super::security::{Line, Security};
 
 /// The first pause; each is twice as long as the one before, up to [`LONGEST`].
@@ -23,11 +25,12 @@ fn pause(attempt: u32, dice: u32) -> Duration {
     Duration::from_nanos(nanos + u64::try_from(more).unwrap_or(u64::MAX))
 }
 
-/// Connects within so long.
+/// Connects within `reach`, which starts once the name is resolved.
 ///
 /// # Errors
 /// The last attempt's, or that there was no time for one.
 pub(super) async fn dial(address: &str, security: &Security, reach: Duration) -> io::Result<Line> {
+    let resolved = resolve(address, async { lookup_host(address).await.map(Vec::from_iter) }).await?;
     let until = Instant::now() + reach;
     let mut attempt = 0;
     let mut failed = io::Error::from(io::ErrorKind::TimedOut);
@@ -36,7 +39,7 @@ pub(super) async fn dial(address: &str, security: &Security, reach: Duration) ->
         if now >= until {
             return Err(failed);
         }
-        match timeout_at(until.min(now + ATTEMPT), once(address, security)).await {
+        match timeout_at(until.min(now + ATTEMPT), once(address, &resolved, security)).await {
             Ok(Ok(line)) => return Ok(line),
             Ok(Err(error)) => failed = error,
             Err(_) => failed = io::ErrorKind::TimedOut.into(),
@@ -48,8 +51,8 @@ pub(super) async fn dial(address: &str, security: &Security, reach: Duration) ->
     }
 }
 
-async fn once(address: &str, security: &Security) -> io::Result<Line> {
-    let stream = TcpStream::connect(address).await?;
+async fn once(address: &str, resolved: &[SocketAddr], security: &Security) -> io::Result<Line> {
+    let stream = TcpStream::connect(resolved).await?;
     stream.set_nodelay(true)?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     security.call(stream, host.trim_start_matches('[').trim_end_matches(']')).await

@@ -19,6 +19,7 @@ mod outbound;
 mod pinned;
 mod queue;
 mod receive;
+mod resolve;
 mod security;
 mod serve;
 mod service;

@@ -2,27 +2,18 @@
 //!
 //! Ambiguous values are redacted. Every removal is marked, so readers can tell that the text is incomplete.
 
-/// What stands in a secret's place.
+mod names;
+mod settings;
+
+use names::is_secret;
+pub use settings::Redaction;
+
+/// The text that replaces a secret.
 const GONE: &str = "REDACTED";
 
-/// A key that has one of these in its name has a secret for a value.
-const SECRET: [&str; 10] =
-    ["password", "passwd", "passphrase", "secret", "token", "credential", "apikey", "api_key", "api-key", "private"];
-
-/// The text without its secrets.
+/// Returns `text` without the secrets that it can recognize.
 pub fn text(text: &str) -> String {
-    values(&urls(&after(&after(&pem(text), "sqt_"), "Bearer ")))
-}
-
-/// The value of a setting without its secrets: none of it, if the setting's name says that it is one.
-pub fn setting(name: &str, value: &str) -> String {
-    if is_secret(name) { GONE.to_owned() } else { text(value) }
-}
-
-/// Whether a setting of this name has a secret for a value.
-pub fn is_secret(name: &str) -> bool {
-    let lower = name.to_ascii_lowercase();
-    SECRET.iter().any(|it| lower.contains(it))
+    values(&map_words(&after(&after(&pem(text), "sqt_"), "Bearer "), credentials))
 }
 
 /// Private keys in PEM.
@@ -58,24 +49,28 @@ const fn is_of_a_secret(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.' | '~' | '+' | '/' | '=')
 }
 
-/// Passwords in addresses, as in `amqp://user:password@host`.
-fn urls(text: &str) -> String {
-    let (mut kept, mut rest) = (String::new(), text);
-    while let Some(at) = rest.find("://") {
-        let (before, address) = rest.split_at(at + 3);
-        kept.push_str(before);
-        let end = address.find(|it: char| it.is_whitespace() || "/\"'\\,<>?#".contains(it)).unwrap_or(address.len());
-        let authority = &address[..end];
-        match authority.rsplit_once('@') {
-            Some((user, host)) => {
-                let user = user.split_once(':').map_or(user, |(user, _)| user);
-                kept.push_str(&format!("{user}:{GONE}@{host}"));
-            }
-            None => kept.push_str(authority),
+/// Applies `change` to each run of characters between white space, quotes and backslashes.
+fn map_words(text: &str, change: impl Fn(&str) -> String) -> String {
+    let is_separator = |it: char| it.is_whitespace() || "\"\\".contains(it);
+    let piece = |piece: &str| {
+        let word = piece.trim_end_matches(is_separator);
+        change(word) + &piece[word.len()..]
+    };
+    text.split_inclusive(is_separator).map(piece).collect()
+}
+
+/// Redacts the credentials in `amqp://user:password@host`, `nats://token@host` and `user:password@tcp(host)`.
+fn credentials(word: &str) -> String {
+    let part = |(index, part): (usize, &str)| {
+        // Passwords are often not escaped, so everything up to the last `@` counts.
+        let Some((login, host)) = part.rsplit_once('@') else { return part.to_owned() };
+        match login.split_once(':') {
+            Some((user, password)) if !password.is_empty() => format!("{user}:{GONE}@{host}"),
+            _ if index > 0 => format!("{GONE}@{host}"),
+            _ => part.to_owned(),
         }
-        rest = &address[end..];
-    }
-    kept + rest
+    };
+    word.split("://").enumerate().map(part).collect::<Vec<_>>().join("://")
 }
 
 /// Values of keys that say that they are secret.
@@ -85,14 +80,16 @@ fn values(text: &str) -> String {
     while let Some(start) = rest.find(is_name) {
         let length = rest[start..].find(|it| !is_name(it)).unwrap_or(rest.len() - start);
         let (name, after) = (&rest[start..start + length], &rest[start + length..]);
+        let is_in_query = rest[..start].ends_with(['?', '&']);
         kept.push_str(&rest[..start + length]);
         rest = after;
-        if !is_secret(name) {
+        if !(is_secret(name) || is_in_query && ["key", "code"].contains(&name)) {
             continue;
         }
         // What may stand between a key and its value: quotes, escaped ones too, and blanks.
         let between = after.find(|it: char| !it.is_whitespace() && !"\\\"'".contains(it)).unwrap_or(after.len());
-        let Some(value) = after[between..].strip_prefix([':', '=']) else { continue };
+        let of_flag = || after.strip_prefix(' ').filter(|value| name.starts_with("--") && !value.starts_with('-'));
+        let Some(value) = after[between..].strip_prefix([':', '=']).or_else(of_flag) else { continue };
         let value = value.trim_start_matches([' ', '\t', '>']);
         let given = value_length(value);
         if given == 0 {
@@ -108,6 +105,9 @@ fn values(text: &str) -> String {
 
 /// The quote that a value opens with, with what escapes it; empty if there is none.
 fn opening(value: &str) -> &str {
+    if value.starts_with("\"\"\"") || value.starts_with("'''") {
+        return &value[..3];
+    }
     let escapes = value.len() - value.trim_start_matches('\\').len();
     match value[escapes..].chars().next() {
         Some('"' | '\'') => &value[..=escapes],
@@ -135,7 +135,13 @@ fn value_length(value: &str) -> usize {
         }
         return value.len();
     }
-    value.find(|it: char| it.is_whitespace() || ",;&}])\"'\\".contains(it)).unwrap_or(value.len())
+    // A value in a connection string, such as `Pwd=a b;`, runs up to the semicolon.
+    if let Some((end, ';')) = value.char_indices().take(512).find(|(_, it)| ";\n\"".contains(*it)) {
+        return end;
+    }
+    let scheme = ["Basic ", "Bearer ", "Token "].iter().find(|it| value.starts_with(**it)).map_or(0, |it| it.len());
+    let end = value[scheme..].find(|it: char| it.is_whitespace() || ",;&}])\"'\\".contains(it));
+    end.map_or(value.len(), |end| scheme + end)
 }
 
 /// Up to the same quote again that isn't escaped any deeper.
@@ -189,6 +195,7 @@ mod tests {
 
     #[test]
     fn settings_are_known_by_their_names_and_by_what_they_hold() {
+        let setting = |name, value| Redaction::LikelySecrets.setting(name, value);
         assert_eq!(setting("db.password", "hunter2"), "REDACTED");
         assert_eq!(setting("sink.url", "amqp://me:x@host/q"), "amqp://me:REDACTED@host/q");
         assert_eq!(setting("rate", "5"), "5");
@@ -219,6 +226,7 @@ mod tests {
         fn any_text_can_be_looked_through(text in "\\PC{0,80}") {
             let _ = super::text(&text);
             let _ = super::text(&format!("token{text}"));
+            let _ = Redaction::LikelySecrets.setting("url", &format!("a://{text}@b?pwd={text}"));
         }
     }
 }

@@ -1,3 +1,6 @@
+mod external;
+mod renewal;
+
 use std::error::Error as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
