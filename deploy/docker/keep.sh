@@ -16,6 +16,8 @@ tell() {
 }
 trap 'tell TERM' TERM
 trap 'tell INT' INT
+# SIGHUP reloads the daemon's TLS files and does not stop it.
+trap 'kill -s HUP "$program" 2>/dev/null' HUP
 
 # A background process would otherwise lose stdin.
 exec 3<&0

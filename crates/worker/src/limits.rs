@@ -1,6 +1,7 @@
 //! Enforces slot CPU and memory limits with one cgroup (v2) per slot, if the host allows it.
 
-use std::io;
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use squall_daemon::config::Size;
@@ -78,6 +79,7 @@ impl Cgroups {
             let daemon = base.join(DAEMON);
             make(&daemon)?;
             write(&daemon.join("cgroup.procs"), &std::process::id().to_string())?;
+            empty_container_group(&base, &daemon)?;
         }
         let enabled: Vec<_> = wanted.iter().map(|name| format!("+{name}")).collect();
         write(&base.join("cgroup.subtree_control"), &enabled.join(" "))?;
@@ -132,6 +134,33 @@ fn group(root: &Path, own: &str) -> Option<PathBuf> {
     own.lines().find_map(|line| line.strip_prefix("0::/")).map(|own| root.join(own))
 }
 
+/// Moves a container's other processes, such as its init, out of `base`: cgroup v2 enables controllers only below a
+/// group without processes. Outside a container, other processes are not the worker's to move.
+fn empty_container_group(base: &Path, to: &Path) -> Result<(), LimitError> {
+    /// A process can fork while the others are moved.
+    const ROUNDS: usize = 8;
+    let members = || std::fs::read_to_string(base.join("cgroup.procs")).unwrap_or_default();
+    // The host's root group has no `cgroup.type`, and the rule does not apply to it.
+    if !base.join("cgroup.type").exists() || !members().lines().any(|pid| pid == "1") {
+        return Ok(());
+    }
+    let (path, mut moved) = (to.join("cgroup.procs"), BTreeSet::new());
+    for _ in 0..ROUNDS {
+        // Processes of other PID namespaces are listed as 0.
+        for pid in members().lines().filter(|pid| *pid != "0" && moved.insert((*pid).to_owned())) {
+            let file = std::fs::File::options().append(true).open(&path);
+            match file.and_then(|mut file| file.write_all(format!("{pid}\n").as_bytes())) {
+                Err(source) if source.raw_os_error() != Some(rustix::io::Errno::SRCH.raw_os_error()) => {
+                    return Err(LimitError::Refused { path, source });
+                }
+                // A process that has exited needs no move.
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+    Ok(())
+}
+
 fn make(group: &Path) -> Result<(), LimitError> {
     std::fs::create_dir_all(group).map_err(|source| LimitError::Refused { path: group.to_owned(), source })
 }
@@ -174,6 +203,26 @@ mod tests {
             let events = "low 0\nhigh 0\nmax 47\noom 1\noom_kill 2\noom_group_kill 1\n";
             std::fs::write(root.path().join(base).join("slot-3/memory.events"), events).unwrap();
             assert_eq!(groups.starved(3), 2);
+        }
+    }
+
+    #[test]
+    fn only_in_a_container_do_other_processes_leave_the_parent_group() {
+        for (group, is_host_root, members, moved) in [
+            ("", false, "1\n0\n7\n", "1\n7\n"),
+            ("docker-1.scope", false, "1\n7\n", "1\n7\n"),
+            ("", true, "1\n7\n", ""),
+            ("session-1.scope", false, "7\n", ""),
+        ] {
+            let root = host(group, "cpu memory");
+            let base = root.path().join(group);
+            std::fs::write(base.join("cgroup.procs"), members).unwrap();
+            if !is_host_root {
+                std::fs::write(base.join("cgroup.type"), "domain\n").unwrap();
+            }
+            Cgroups::at(root.path(), &format!("0::/{group}\n"), BOTH).unwrap();
+            let written = std::fs::read_to_string(base.join("daemon/cgroup.procs")).unwrap();
+            assert_eq!(written, format!("{}{moved}", std::process::id()), "{group:?}");
         }
     }
 

@@ -13,6 +13,8 @@ masters:
 
 workers:
   replicas: 3
+  # Number or percentage of workers that may be evicted at once.
+  maxUnavailable: 1
   # Maximum number of slots per worker.
   slots: 4
   # User that slots run as, so that they cannot read the worker's key. Requires workers to run as root with a few
@@ -23,8 +25,13 @@ workers:
   resources:
     requests: { cpu: "1", memory: 1Gi }
 
-# Secret containing ca.crt, and POD.crt and POD.key for each pod, such as RELEASE-squall-master-0.crt. Create them with
-# `squall certs issue`, passing the pod's headless service name as --host. Without a secret, traffic is plain text and
-# anyone who can reach a pod has full access to the cluster.
+# Secrets containing ca.crt, and POD.crt and POD.key for each pod, such as RELEASE-squall-master-0.crt. Create them with
+# `squall certs issue`, passing the pod's headless service name as --host. Daemons reload a secret that changes. Without
+# secrets, traffic is plain text and anyone who can reach a pod has full access to the cluster.
 tls:
+  # One secret per role. Never put ca.key or the other role's keys in them.
+  masterSecretName: ""
+  workerSecretName: ""
+  # Alternatively, one secret for both. Each role's pods then mount a list of their own files, which depends on
+  # `replicas`: scale with Helm, and expect that role's pods to restart.
   secretName: ""

@@ -62,6 +62,7 @@ fn units_start_commands_that_there_are_with_flags_that_they_take() {
         let said = String::from_utf8(output.stderr).unwrap();
         // The verb and its flag are known: what is missing is the file.
         assert!(said.contains(file) && said.contains("cannot read"), "{said}");
+        assert!(unit.contains("\nExecReload=/bin/kill -HUP $MAINPID\n"), "{}", path.display());
         let slots_outlive = unit.contains("\nKillMode=process\n");
         assert_eq!(slots_outlive, verb != "master", "{}", path.display());
     }
@@ -156,4 +157,17 @@ fn in_the_image_a_worker_is_told_to_stop_and_has_the_time_that_it_takes() {
     assert!(Command::new("kill").arg(keep.id().to_string()).status().unwrap().success());
     assert_eq!(said.collect::<Vec<_>>(), ["leaving", "left"]);
     assert_eq!(keep.wait().unwrap().code(), Some(0));
+}
+
+#[test]
+fn in_the_image_sighup_reaches_the_worker_and_does_not_stop_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let killed_after_reload = "if [ -e once ]; then exit 7; fi; touch once; \
+                               trap 'echo reloaded; kill -KILL $$' HUP; echo up; while :; do sleep 0.02; done";
+    let mut keep = kept(killed_after_reload, dir.path()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(keep.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "up");
+    assert!(Command::new("kill").args(["-HUP", &keep.id().to_string()]).status().unwrap().success());
+    assert_eq!(lines.next().unwrap(), "reloaded");
+    assert_eq!(keep.wait().unwrap().code(), Some(7), "a later crash is still followed by a restart");
 }

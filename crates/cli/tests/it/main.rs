@@ -6,5 +6,6 @@ mod cluster;
 mod commands;
 mod demo;
 mod deploy;
+mod helm;
 mod new;
 mod pipeline;

@@ -1,8 +1,11 @@
 {{- $root := . -}}
 {{- $name := include "squall.name" . -}}
+{{- include "squall.checkTls" .Values.tls -}}
 {{- range $role := list "master" "worker" }}
 {{- $values := ternary $root.Values.masters $root.Values.workers (eq $role "master") }}
 {{- $grpc := ternary 7400 7500 (eq $role "master") }}
+{{- $ownSecret := get $root.Values.tls (printf "%sSecretName" $role) }}
+{{- $secret := $ownSecret | default $root.Values.tls.secretName }}
 {{- /* Running slots as another user requires root with a few capabilities. */}}
 {{- $apart := and (eq $role "worker") $root.Values.workers.slotsRunAs }}
 ---
@@ -27,10 +30,14 @@ spec:
         app.kubernetes.io/component: {{ $role }}
     spec:
       terminationGracePeriodSeconds: 30
+      # Squall does not call the Kubernetes API, and slots run user code.
+      automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: {{ not $apart }}
         runAsUser: {{ ternary 0 10001 (not (empty $apart)) }}
         fsGroup: 10001
+        # Otherwise each restart would make the daemon's private files accessible to the group.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
@@ -71,7 +78,7 @@ spec:
             - name: SQUALL_SLOTS_RUN_AS
               value: {{ $apart | quote }}
             {{- end }}
-            {{- if $root.Values.tls.secretName }}
+            {{- if $secret }}
             - name: SQUALL_INSECURE
               value: "false"
             - name: SQUALL_TLS_CA
@@ -89,19 +96,39 @@ spec:
             tcpSocket: { port: grpc }
             periodSeconds: 5
             failureThreshold: 6
+          readinessProbe:
+            # A master is ready once it knows a leader, and a worker once it reaches a master. This does not block
+            # bootstrap, because pods start in parallel and their names resolve before they are ready.
+            httpGet: { path: /readyz, port: http, scheme: {{ if $secret }}HTTPS{{ else }}HTTP{{ end }} }
+            periodSeconds: 5
+            timeoutSeconds: 3
           resources: {{- toYaml $values.resources | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/squall }
             - { name: config, mountPath: "/etc/squall/{{ $role }}.toml", subPath: "{{ $role }}.toml" }
-            {{- if $root.Values.tls.secretName }}
+            {{- if $secret }}
             - { name: tls, mountPath: /etc/squall/tls, readOnly: true }
             {{- end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
-        {{- if $root.Values.tls.secretName }}
+        {{- if $secret }}
         - name: tls
-          secret: { secretName: {{ $root.Values.tls.secretName }}, defaultMode: 0440 }
+          secret:
+            secretName: {{ $secret }}
+            defaultMode: 0440
+            {{- if not $ownSecret }}
+            # The secret is shared, so mount only this role's files.
+            items:
+              - key: ca.crt
+                path: ca.crt
+              {{- range $pod := until (int $values.replicas) }}
+              {{- range $extension := list "crt" "key" }}
+              - key: {{ $name }}-{{ $role }}-{{ $pod }}.{{ $extension }}
+                path: {{ $name }}-{{ $role }}-{{ $pod }}.{{ $extension }}
+              {{- end }}
+              {{- end }}
+            {{- end }}
         {{- end }}
   volumeClaimTemplates:
     - metadata: { name: data }

@@ -18,16 +18,17 @@ spec:
       port: {{ if eq $role "master" }}7400{{ else }}7500{{ end }}
     - name: http
       port: {{ if eq $role "master" }}7401{{ else }}7501{{ end }}
-{{- end }}
 ---
-# Evict at most one master at a time.
+# Limits evictions, so that masters keep their quorum and a worker's executors have somewhere to go.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "squall.name" . }}-master
+  name: {{ include "squall.name" $root }}-{{ $role }}
+  labels: {{- include "squall.labels" $root | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  maxUnavailable: {{ if eq $role "master" }}1{{ else }}{{ $root.Values.workers.maxUnavailable }}{{ end }}
   selector:
     matchLabels:
-      {{- include "squall.labels" . | nindent 6 }}
-      app.kubernetes.io/component: master
+      {{- include "squall.labels" $root | nindent 6 }}
+      app.kubernetes.io/component: {{ $role }}
+{{- end }}

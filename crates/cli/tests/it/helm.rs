@@ -1,0 +1,61 @@
+//! Tests the manifests that Helm renders from the chart.
+
+use std::path::Path;
+
+use squall_test_servers::helm_template;
+
+fn render(values: &[&str]) -> Result<String, String> {
+    helm_template(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/helm/squall"), values)
+}
+
+/// Returns the manifest of this kind for a role.
+fn manifest<'a>(rendered: &'a str, kind: &str, role: &str) -> &'a str {
+    let head = format!("\nkind: {kind}\nmetadata:\n  name: test-squall-{role}\n");
+    rendered.split("\n---").find(|it| it.contains(&head)).unwrap_or_else(|| panic!("no {head} in {rendered}"))
+}
+
+/// Returns the values of all entries with this key.
+fn values<'a>(manifest: &'a str, key: &str) -> Vec<&'a str> {
+    let value = |line: &'a str| line.trim_start_matches([' ', '-']).strip_prefix(key)?.strip_prefix(": ");
+    manifest.lines().filter_map(value).collect()
+}
+
+#[test]
+fn each_role_gets_only_its_own_keys() {
+    let shared = render(&["tls.secretName=all", "masters.replicas=1", "workers.replicas=2"]).unwrap();
+    let separate = render(&["tls.masterSecretName=of-master", "tls.workerSecretName=of-worker"]).unwrap();
+    for (role, replicas) in [("master", 1), ("worker", 2)] {
+        let files = (0..replicas).flat_map(|pod| ["crt", "key"].map(|it| format!("test-squall-{role}-{pod}.{it}")));
+        let files: Vec<_> = ["ca.crt".to_owned()].into_iter().chain(files).collect();
+        let pods = manifest(&shared, "StatefulSet", role);
+        assert_eq!(values(pods, "secretName"), ["all"]);
+        assert_eq!(values(pods, "key"), files, "{pods}");
+        let pods = manifest(&separate, "StatefulSet", role);
+        assert_eq!(values(pods, "secretName"), [format!("of-{role}")]);
+        assert_eq!(values(pods, "automountServiceAccountToken"), ["false"]);
+        // Kubernetes does not update a file that is mounted with `subPath`, so a renewal would never arrive.
+        assert!(pods.contains("- { name: tls, mountPath: /etc/squall/tls, readOnly: true }\n"), "{pods}");
+    }
+    assert!(render(&["tls.masterSecretName=one"]).unwrap_err().contains("both roles need a secret"));
+    let same = render(&["tls.masterSecretName=one", "tls.workerSecretName=one"]);
+    assert!(same.unwrap_err().contains("must not contain the other role's keys"));
+    assert!(render(&["tls.secretName=one", "tls.workerSecretName=one"]).is_err());
+}
+
+#[test]
+fn readiness_probes_do_not_block_bootstrap_and_each_role_has_a_disruption_budget() {
+    for (settings, scheme) in [(&[][..], "HTTP"), (&["tls.secretName=all"][..], "HTTPS")] {
+        let rendered = render(settings).unwrap();
+        for role in ["master", "worker"] {
+            let pods = manifest(&rendered, "StatefulSet", role);
+            let probe = pods.split_once("readinessProbe:").unwrap().1;
+            assert_eq!(values(probe, "httpGet"), [format!("{{ path: /readyz, port: http, scheme: {scheme} }}")]);
+            // Masters become ready only once they have found each other.
+            assert_eq!(values(pods, "podManagementPolicy"), ["Parallel"]);
+            assert_eq!(values(manifest(&rendered, "Service", role), "publishNotReadyAddresses"), ["true"]);
+            let budget = manifest(&rendered, "PodDisruptionBudget", role);
+            assert_eq!(values(budget, "maxUnavailable"), ["1"]);
+            assert_eq!(values(budget, "app.kubernetes.io/component"), [role]);
+        }
+    }
+}
