@@ -130,6 +130,12 @@ impl<R: Send + 'static> Raft<R> {
         let _ = self.inputs.send(Input::Fence).await;
     }
 
+    /// Sends a member's messages to `address` from now on. The address is not stored.
+    pub async fn set_address(&self, id: RaftId, address: String) {
+        // A host that has stopped sends nothing.
+        let _ = self.inputs.send(Input::Address { id, address }).await;
+    }
+
     /// Stops the host as it is, without handing anything over, and waits until it has.
     pub async fn halt(self) {
         self.stop.send_replace(true);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use squall_types::cluster::{ClusterId, Epoch};
 
 use super::LocalMaster;
+use super::addresses::moved;
 use super::core::Identity;
 use super::search::ask;
 use crate::core::Core;
@@ -21,7 +22,7 @@ const LED: Duration = Duration::from_secs(5);
 /// So many have to say the same: of two that differ, neither can tell which is the stray.
 const FEWEST: usize = 2;
 
-/// Asks for as long as the master runs; ends if the listed masters belong to another cluster.
+/// Polls the other masters and follows those that have moved. Returns if the listed masters belong to another cluster.
 pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
     loop {
         let asked = others(core, me).into_iter().map(|at| async move { (ask(&core.peers, &at, me).await, at) });
@@ -34,6 +35,7 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
             core.log.fence().await;
             return std::future::pending().await;
         }
+        follow_moves(core, &answers).await;
         // With a leader there is nothing to doubt.
         let led = core.log.status().borrow().leader.is_some();
         let listed = me.listed.iter().filter(|at| **at != me.address).count();
@@ -45,11 +47,23 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
     }
 }
 
-/// Where other masters are, or were: as they are listed, and as the cluster has them.
+/// Tells Raft the new address of each member that has moved.
+async fn follow_moves(core: &Core, answers: &[(String, Identity)]) {
+    let status = core.log.status().borrow().clone();
+    let known = |id| status.members.get(id).filter(|_| id != core.me.id).and(status.address(id));
+    for (id, address) in moved(core.me.cluster, known, answers) {
+        tracing::info!("the master that was at {} is now at {address}", status.address(id).unwrap_or_default());
+        core.log.set_address(id, address).await;
+    }
+}
+
+/// Returns the other masters' addresses from the configuration, the replicated state and Raft.
 fn others(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
+    let status = core.log.status().borrow().clone();
+    let dialled = status.members.iter().filter(|(it, _)| it.id != me.id).filter_map(|(it, _)| status.address(it.id));
     let state = core.read();
     let members = state.members().values().map(|it| it.seat.address.to_string());
-    members.chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
+    members.chain(dialled.map(str::to_owned)).chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
 }
 
 /// Who is of a later life of this cluster, and which. A master that has yet to learn its cluster's state knows of no life.

@@ -1,5 +1,6 @@
 //! Cluster bootstrap: a new master forms a cluster, receives its seed, or is added to an existing one.
 
+mod addresses;
 mod cluster_check;
 mod core;
 mod search;

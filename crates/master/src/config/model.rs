@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use squall_control::Supported;
-use squall_types::cluster::{FeatureLevel, MasterName};
+use squall_types::cluster::{FeatureLevel, MasterName, Role};
 
 use super::{HostPort, Http, Log, LogFormat, LogLevel, Size, Tls, TlsFiles, name_of};
 
@@ -48,6 +48,15 @@ pub struct MasterConfig {
 pub struct Tokens {
     /// Unset: off loopback they must, unless `insecure` is set.
     pub required: Option<bool>,
+    /// Whether the `read` role may see the values of settings and download attachments.
+    pub read_settings: bool,
+}
+
+impl Tokens {
+    /// Returns the lowest role that may see the values of settings and download attachments.
+    pub const fn settings_role(&self) -> Role {
+        if self.read_settings { Role::Read } else { Role::Operate }
+    }
 }
 
 /// How workers are watched over.
@@ -107,6 +116,13 @@ impl MasterConfig {
             let name = name_of(&self.advertised(bound), PORT);
             MasterName::new(&name).expect("a sanitised, truncated host is a valid name")
         })
+    }
+
+    /// Returns `true` if `name` can be the default name from an address that this master has left. If the address is
+    /// still listed, the data directory is a copy of that master's.
+    pub(crate) fn was_named(&self, name: &MasterName) -> bool {
+        let is_listed = self.masters.iter().any(|listed| name_of(listed, PORT) == name.as_str());
+        self.name.is_none() && !self.masters.is_empty() && !is_listed
     }
 
     /// The feature level that it takes part in.

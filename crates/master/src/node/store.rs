@@ -23,8 +23,24 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Opens what the disk holds. A new disk is given a life of its own.
-    pub(super) fn open(config: &MasterConfig, name: &MasterName, env: &Env) -> Result<Self, NodeError> {
+    /// Opens the log, and returns it with the master's name. A master that was named after its address keeps that
+    /// name when it moves.
+    pub(super) fn open(config: &MasterConfig, name: MasterName, env: &Env) -> Result<(Self, MasterName), NodeError> {
+        let (opened, name) = match Self::open_as(config, &name, env) {
+            Err(NodeError::Log(reason)) => match &*reason {
+                StopReason::Storage(StorageError::OtherMaster { found, .. }) if config.was_named(found) => {
+                    tracing::info!("this master has a new address, and keeps its name {found}");
+                    (Self::open_as(config, found, env), found.clone())
+                }
+                _ => return Err(NodeError::Log(reason)),
+            },
+            opened => (opened, name),
+        };
+        Ok((opened?, name))
+    }
+
+    /// Opens the log of the master `name`. A new disk gets a new Raft id.
+    fn open_as(config: &MasterConfig, name: &MasterName, env: &Env) -> Result<Self, NodeError> {
         let (disk, contents) = env.disks.open(&config.log_file(), name).map_err(failed)?;
         if let Some(identity) = contents.identity.clone() {
             return Ok(Self { disk, contents, identity });
