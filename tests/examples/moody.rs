@@ -33,7 +33,7 @@ impl Spout for Clock {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Result<Next> {
         if !self.is_quiet {
-            out.emit((out.now(),));
+            out.emit_with((), (out.now(),));
             out.watermark(out.now());
         } else if self.mood.exists() {
             out.idle();

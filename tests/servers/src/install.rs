@@ -71,7 +71,7 @@ fn require(program: &str, package: &str) {
     }
 }
 
-fn require_root(package: &str) {
+pub(crate) fn require_root(package: &str) {
     assert!(
         rustix::process::geteuid().is_root(),
         "this test needs the package `{package}`, and only root can install it: \
@@ -80,31 +80,33 @@ fn require_root(package: &str) {
 }
 
 fn apt_install(package: &str) -> Result<(), String> {
-    let _lock = lock("apt");
     eprintln!("installing the package {package}");
-    let apt = |args: &[&str]| {
-        let mut command = Command::new("apt-get");
-        command.env("DEBIAN_FRONTEND", "noninteractive").args(["-o", "DPkg::Lock::Timeout=300"]).args(args);
-        run(&mut command, b"")
-    };
-    let installed = apt(&["update"]).and_then(|_| apt(&["install", "--yes", "--no-install-recommends", package]));
-    installed
-        .map(drop)
+    apt(&["install", "--yes", "--no-install-recommends", package], Path::new("/"))
         .map_err(|error| format!("this test needs the package `{package}`; install it and retry: {error}"))
 }
 
-fn search_path() -> Vec<PathBuf> {
+/// Updates the package lists, then runs `apt-get` in `dir`.
+pub(crate) fn apt(args: &[&str], dir: &Path) -> Result<(), String> {
+    let _lock = lock("apt");
+    [&["update"], args].into_iter().try_for_each(|args| {
+        let mut command = Command::new("apt-get");
+        command.env("DEBIAN_FRONTEND", "noninteractive").args(["-o", "DPkg::Lock::Timeout=300"]).args(args);
+        run(command.current_dir(dir), b"").map(drop)
+    })
+}
+
+pub(crate) fn search_path() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect()
 }
 
 /// Takes a lock that other test processes see, until the file is dropped.
-fn lock(name: &str) -> File {
+pub(crate) fn lock(name: &str) -> File {
     let path = cache().join(format!("{name}.lock"));
     let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
     locked.unwrap_or_else(|error| panic!("cannot lock {}: {error}", path.display()))
 }
 
-fn cache() -> PathBuf {
+pub(crate) fn cache() -> PathBuf {
     let home = || std::env::home_dir().map_or_else(std::env::temp_dir, |home| home.join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("squall-tools");
     fs::create_dir_all(&cache).unwrap_or_else(|error| {

@@ -6,19 +6,24 @@
 //! skipped.
 
 mod certificates;
+mod helm;
 mod install;
 mod kafka;
 mod port;
 mod postgres;
 mod process;
+mod prometheus;
+mod unpack;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 pub use certificates::Certificates;
+pub use helm::helm_template;
 pub use kafka::Kafka;
 pub use port::Port;
 pub use postgres::Postgres;
+pub use prometheus::{Prometheus, promtool};
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

@@ -174,7 +174,7 @@ fn a_value_of_the_wrong_kind_is_refused_with_what_would_be_right() {
         ("masters = \"a:1\"\n", "expected a list of HOST:PORT addresses"),
         ("masters = [\"a\"]\n", "invalid address \"a\"; expected HOST:PORT"),
         ("[workers]\nheartbeat = 500\n", "expected a duration such as \"500ms\""),
-        ("[workers]\nheartbeat = \"500\"\n", "such as 30s or 1500ms"),
+        ("[workers]\nheartbeat = \"500\"\n", "such as 1.5s or 1m30s"),
         ("[limits]\nmessage = \"8 megs\"\n", "such as 64MiB"),
         ("[limits]\nstreams = 0\n", "an integer from 1"),
         ("[limits]\nstreams = 99999999999999999999\n", "an integer from 1"),

@@ -1,10 +1,11 @@
 //! The master's Prometheus metrics.
 //!
 //! Invariants: each node has its own registry, so nodes in one process share no counters; a golden file pins names and
-//! help texts; clients never choose a label value.
+//! help texts; the number of series is bounded.
 
 #[cfg(test)]
 mod tests;
+mod topologies;
 
 use std::sync::Arc;
 
@@ -68,6 +69,8 @@ pub struct Metrics {
     pub blobs_missing: Gauge,
     /// Connections refused before a request, by port: `api`, `monitoring`.
     pub refused: Family<Kind, Counter>,
+    /// The expiry times of the `certificate` and its `ca`.
+    pub certificate_expiry: Family<Kind, Gauge>,
     /// Requests, by how they went.
     pub requests: Family<Answer, Counter>,
     /// How long requests took.
@@ -80,6 +83,8 @@ pub struct Metrics {
     pub plan_seconds: Histogram,
     /// How often the leader noticed that it had stalled itself.
     pub stalls: Counter,
+    /// Health and metrics by topology and component.
+    pub(crate) by_topology: topologies::Exported,
 }
 
 fn latency() -> Histogram {
@@ -103,12 +108,14 @@ impl Metrics {
             blob_bytes: Gauge::default(),
             blobs_missing: Gauge::default(),
             refused: Family::default(),
+            certificate_expiry: Family::default(),
             requests: Family::default(),
             request_seconds: Family::new_with_constructor(latency),
             in_flight: Gauge::default(),
             plans: Family::default(),
             plan_seconds: latency(),
             stalls: Counter::default(),
+            by_topology: topologies::Exported::default(),
         };
         metrics.registry = Arc::new(metrics.register(version));
         metrics
@@ -117,6 +124,9 @@ impl Metrics {
     fn register(&self, version: &'static str) -> Registry {
         let mut all = Registry::with_prefix("squall");
         all.register("build", "Build information", Info::new([("version", version)]));
+        let help = "Unix time at which this daemon's certificate or its CA expires";
+        all.register_with_unit("certificate_expiry_timestamp", help, Unit::Seconds, self.certificate_expiry.clone());
+        all.register_collector(Box::new(self.by_topology.clone()));
         let master = all.sub_registry_with_prefix("master");
         master.register("leader", "1 if this master is the leader, otherwise 0", self.leader.clone());
         master.register("raft_term", "Current Raft term", self.term.clone());

@@ -8,14 +8,15 @@ use squall_control::plan::WorkerStatus;
 use squall_raft::{Role, Status};
 use squall_types::codes;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::core::{Core, Leader};
+use crate::health::ClusterSnapshot;
 use crate::http::Readiness;
 use crate::metrics::{Kind, Metrics};
-use crate::soft_state::View;
+use crate::soft_state::{SlotMetrics, View};
 
 /// How often.
 const ROUND: Duration = Duration::from_secs(1);
@@ -24,15 +25,37 @@ const ROUND: Duration = Duration::from_secs(1);
 pub(super) async fn keep(core: Arc<Core>, metrics: Metrics) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut following = Instant::now();
     loop {
         rounds.tick().await;
         let leading = core.leading.borrow().clone();
-        let view = match leading {
-            Some(leading) => leading.view().await.ok(),
-            None => None,
+        let (view, slots) = match leading {
+            Some(leading) => (leading.view().await.ok(), leading.counted(None).await.ok()),
+            None => (None, None),
         };
         set(&core, &metrics, view.as_ref());
+        if let Some((view, slots)) = view.zip(slots) {
+            set_topologies(&core, &metrics, &view, slots, following.elapsed());
+        } else {
+            following = Instant::now();
+            *metrics.by_topology.lock() = Default::default();
+        }
     }
+}
+
+fn set_topologies(core: &Core, metrics: &Metrics, view: &View, slots: SlotMetrics, leading: Duration) {
+    let raft = core.log.status().borrow().clone();
+    // `cluster_time` reads the state too, so it must come before the lock.
+    let now = core.cluster_time();
+    let (names, issues) = {
+        let state = core.read();
+        let snapshot =
+            ClusterSnapshot { me: &core.me, state: &state, raft: &raft, view: Some(view), stale: false, now };
+        (state.topologies().keys().map(ToString::to_string).collect::<Vec<_>>(), snapshot.concerns())
+    };
+    let mut topologies = metrics.by_topology.lock();
+    topologies.set_health(names.into_iter(), &issues);
+    topologies.add(slots.slots, &slots.silent, leading);
 }
 
 fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {

@@ -57,8 +57,11 @@ async fn a_master_says_that_it_serves_and_what() {
     for service in ["Topologies", "Cluster", "Blobs", "WorkerLink"] {
         assert!(names.contains(&format!("squall.v1.{service}").as_str()), "{names:?}");
     }
-    let described = ask(MessageRequest::FileContainingSymbol("squall.v1.Cluster".to_owned())).await;
-    assert!(matches!(described.message_response, Some(MessageResponse::FileDescriptorResponse(_))), "{described:?}");
+    assert!(names.contains(&"grpc.health.v1.Health"), "{names:?}");
+    for name in names {
+        let described = ask(MessageRequest::FileContainingSymbol(name.to_owned())).await.message_response;
+        assert!(matches!(described, Some(MessageResponse::FileDescriptorResponse(_))), "{name}: {described:?}");
+    }
     let before = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
     let request = v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(before) };
     let mut client = v1alpha::server_reflection_client::ServerReflectionClient::new(master.channel());

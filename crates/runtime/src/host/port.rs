@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
+use squall_proto::Services;
+use squall_proto::internal::{peers_server, tuples_server};
 use squall_types::cluster::Refusal;
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
@@ -32,7 +34,8 @@ impl Port {
             let number = listener.local_addr()?.port();
             let (health, service) = tonic_health::server::health_reporter();
             health.set_service_status("", tonic_health::ServingStatus::Serving).await;
-            let reflection = squall_proto::reflection(squall_proto::SLOT_DESCRIPTORS);
+            let served = Services::Only(&[peers_server::SERVICE_NAME, tuples_server::SERVICE_NAME]);
+            let reflection = squall_proto::reflection(squall_proto::SLOT_DESCRIPTORS, served);
             let routes = grpc::services(shared, speaks.clone()).add_service(service);
             let routes = routes.add_service(reflection.0).add_service(reflection.1);
             // Ends with the runtime.
@@ -130,5 +133,13 @@ mod tests {
         let mut answers = client.server_reflection_info(tokio_stream::iter([request])).await.unwrap().into_inner();
         let described = answers.message().await.unwrap().unwrap().message_response;
         assert!(matches!(described, Some(MessageResponse::FileDescriptorResponse(_))), "{described:?}");
+
+        let question = MessageRequest::ListServices(String::new());
+        let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
+        let mut answers = client.server_reflection_info(tokio_stream::iter([request])).await.unwrap().into_inner();
+        let listed = answers.message().await.unwrap().unwrap().message_response;
+        let Some(MessageResponse::ListServicesResponse(listed)) = listed else { panic!("{listed:?}") };
+        let names: Vec<_> = listed.service.iter().map(|it| it.name.rsplit('.').next().unwrap()).collect();
+        assert_eq!(names, ["Peers", "Tuples", "Health", "ServerReflection"]);
     }
 }

@@ -151,7 +151,7 @@ mod tests {
             ("--set nothing", "KEY=VALUE"),
             ("--set .k=1", "KEY=VALUE"),
             ("--set a.=1", "KEY=VALUE"),
-            ("--for soon", "such as 30s or 1500ms"),
+            ("--for soon", "such as 1.5s or 1m30s"),
             ("--cores 0", "zero"),
             ("--delivery exactly-once", "at-least-once"),
             ("--paralelism a=1", "--parallelism"),

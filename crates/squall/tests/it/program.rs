@@ -278,7 +278,7 @@ fn a_wrong_command_line_is_explained_with_the_nearest_name() {
         ("--parallelism wrok=2", "SQ1041", "did you mean \"work\"?"),
         ("--set number.limit=2", "SQ1041", "did you mean \"numbers\"?"),
         ("--parallelism work", "SQ3001", "expected COMPONENT=N"),
-        ("--for tomorrow", "SQ3001", "such as 30s or 1500ms"),
+        ("--for tomorrow", "SQ3001", "such as 1.5s or 1m30s"),
         ("--drain-timout 1s", "SQ3001", "--drain-timeout"),
     ] {
         let output = run(line);

@@ -1,6 +1,7 @@
 //! Commands that run daemons: `squall master`, `squall worker`, `squall node` and `squall up`.
 
 mod args;
+mod hangup;
 mod lifecycle;
 mod master;
 mod node;
@@ -8,6 +9,7 @@ mod plan;
 mod processes;
 mod ready;
 mod setup;
+mod side_by_side;
 mod up;
 mod worker;
 

@@ -12,8 +12,8 @@ use tokio::net::TcpSocket;
 
 use crate::error::CliError;
 
-/// Where workers' ports begin, unless the system is to choose.
-const WORKERS: u16 = squall_worker::config::PORT;
+/// The distance from the masters' first port to the workers'. It keeps clusters with different `--listen` ports apart.
+const WORKERS: u16 = squall_worker::config::PORT - squall_master::config::PORT;
 /// Settings that each master would need a value of its own for, or that its workers couldn't do with.
 const OF_ONE: [&str; 9] =
     ["name", "masters", "advertise", "insecure", "http.listen", "tls.cert", "tls.key", "tls.ca", "tokens.required"];
@@ -80,7 +80,7 @@ pub(super) fn plan((masters, workers): (u16, u16), data_dir: &Path, shared: &Sha
     }
     let list = addresses.join(",");
     let mut plan = Vec::new();
-    let of_workers = if shared.from == 0 { 0 } else { WORKERS };
+    let of_workers = if shared.from == 0 { 0 } else { shared.from.checked_add(WORKERS).unwrap_or(0) };
     // The cluster listens only on loopback, so its topologies may read the same secrets as a local run.
     let Secrets { environment, folders } = Secrets::unrestricted();
     let mut worker_flags = shared.workers.clone();

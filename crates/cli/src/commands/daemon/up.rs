@@ -12,7 +12,7 @@ use squall_worker::config::{Secrets, WorkerConfig};
 use super::args::DaemonArgs;
 use super::plan::Shared;
 use super::setup::{layers, log, on_threads};
-use super::{master, processes, ready, worker};
+use super::{master, processes, ready, side_by_side, worker};
 use crate::client::{Output, now};
 use crate::error::CliError;
 use crate::shutdown::Stop;
@@ -62,8 +62,17 @@ pub fn up(args: &UpArgs, output: Output) -> Result<ExitCode, CliError> {
     let mut layers = layers(&args.daemon)?;
     // Whatever the environment says of others, it forms no cluster with them.
     layers.environment.retain(|(name, _)| *name != config::variable("masters"));
-    let effective = config::load::<MasterConfig>(&layers, super::setup::data_dir("up"))?;
+    let mut effective = config::load::<MasterConfig>(&layers, super::setup::data_dir("up"))?;
     log(&effective.config.log);
+    let listen = effective.config.listen;
+    let _lock = effective.is_default("data_dir").then(|| {
+        let (data_dir, lock) = side_by_side::data_dir(&effective.config.data_dir, listen);
+        effective.config.data_dir = data_dir;
+        lock
+    });
+    if effective.is_default("http.listen") {
+        effective.config.http.listen = effective.config.http.listen.map(|it| side_by_side::http_address(it, listen));
+    }
     if args.masters.is_some() || args.workers.is_some() {
         let count = (args.masters.unwrap_or(1), args.workers.unwrap_or(1));
         let (shared, stop) = (Shared::of(&effective)?, args.daemon.until_stdin_ends);
@@ -86,7 +95,8 @@ async fn serve(
 ) -> Result<ExitCode, CliError> {
     let mut stop = Stop::new(until_stdin_ends)?;
     let (tls, listen, advertise) = (config.tls_files(), config.listen, config.advertise.clone());
-    let started = master::start(config, &mut stop).await?;
+    let secured = squall_master::Secured::of(&config, &squall_master::Env::machine())?;
+    let started = master::start(config, secured, &mut stop).await?;
     let Some((master, ready)) = started else { return Ok(ExitCode::SUCCESS) };
     let ready = ready.reached_at(advertise.as_ref());
     let mut config = worker_config(&data_dir, master.address().into());
