@@ -12,7 +12,7 @@ use std::time::Duration;
 use squall_daemon::{Peers, Sha256};
 use squall_proto::v1;
 use squall_proto::v1::blobs_client::BlobsClient;
-use squall_types::cluster::BlobId;
+use squall_types::cluster::{BlobId, WorkerName};
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
@@ -26,8 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Packages {
     folder: PathBuf,
     peers: Peers,
-    /// A file with a token for masters that ask for one.
-    token: Option<PathBuf>,
+    /// A file with a token for masters that ask for one, and this worker's name.
+    token: Option<(PathBuf, WorkerName)>,
     /// Who may run them: its owner, or others too.
     mode: u32,
     /// What was found to be as its name says, and how it looked then.
@@ -74,7 +74,7 @@ fn bearer(file: &Path) -> Result<AsciiMetadataValue, String> {
 }
 
 impl Packages {
-    pub(crate) fn new(folder: PathBuf, peers: Peers, token: Option<PathBuf>, shared: bool) -> Self {
+    pub(crate) fn new(folder: PathBuf, peers: Peers, token: Option<(PathBuf, WorkerName)>, shared: bool) -> Self {
         let mode = if shared { 0o555 } else { 0o500 };
         Self { folder, peers, token, mode, checked: Arc::default(), unused: Arc::default() }
     }
@@ -144,8 +144,11 @@ impl Packages {
             .flatten()
             .map_err(disk)?;
         let mut request = tonic::Request::new(v1::GetBlobRequest { id: id.to_string(), offset });
-        if let Some(file) = &self.token {
+        if let Some((file, worker)) = &self.token {
             request.metadata_mut().insert("authorization", bearer(file).map_err(refused)?);
+            // The token's role alone does not allow downloading attachments.
+            let worker = worker.as_str().parse().expect("a name is a valid header value");
+            request.metadata_mut().insert("squall-of-worker", worker);
         }
         let mut client = BlobsClient::new(self.peers.channel(master));
         let answer = tokio::time::timeout(PATIENCE, client.get(request)).await;

@@ -1,7 +1,8 @@
 //! Implements the package store's disk interface on a local directory.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -21,6 +22,10 @@ impl FileDisk {
     /// If it can't be made.
     pub fn open(folder: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
+        if let Err(error) = std::fs::set_permissions(folder, Permissions::from_mode(0o700)) {
+            let folder = folder.display();
+            tracing::warn!("cannot restrict access to {folder}, where attachments can hold secrets: {error}");
+        }
         if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }

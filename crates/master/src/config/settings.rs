@@ -49,8 +49,12 @@ squall_daemon::settings! {
         "The certificate's private key, in PEM.";
     "tls.ca", tls.ca, Some("\"/etc/squall/ca.crt\""),
         "The cluster's CA certificate, in PEM. Peer certificates that it has not signed are rejected.";
+    "tls.warn_days", tls.warn_days, None,
+        "Days before the certificate or its CA expires from which health is amber.";
     "tokens.required", tokens.required, Some("true"),
         "Require callers to present a token or certificate. Unset: required on non-loopback addresses, unless `insecure` is set.";
+    "tokens.read_settings", tokens.read_settings, None,
+        "Let the `read` role see the values of topology settings and download attachments. Both can hold secrets.";
     "workers.heartbeat", workers.heartbeat, None,
         "Interval between worker heartbeats.";
     "workers.dead_after", workers.dead_after, None,

@@ -17,7 +17,7 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::Service;
 
-use super::request::{FORWARDED, OF_WORKER, ON_BEHALF_OF, RESPONSE_MARGIN, dispatch, read_body};
+use super::request::{FORWARDED, OF_WORKER, ON_BEHALF_OF, REQUEST_ID, RESPONSE_MARGIN, ROLE, dispatch, read_body};
 use super::table::{Call, Place, Sends};
 use crate::core::{Core, Leader};
 use crate::fault::{Answer, Fault};
@@ -39,11 +39,22 @@ pub(super) struct Forwarding<'a> {
 }
 
 impl Forwarding<'_> {
-    pub(super) async fn run(mut self, request: Request<Body>) -> Answer<Response<Body>> {
+    pub(super) async fn run(mut self, mut request: Request<Body>) -> Answer<Response<Body>> {
         let forwarded = request.headers().contains_key(FORWARDED);
+        self.assign_request_id(&mut request, forwarded);
         match self.call.sends {
             Sends::Many => self.once(request, forwarded).await,
             Sends::One => self.until_answered(request, forwarded).await,
+        }
+    }
+
+    /// Gives the call an id in case it has none. All attempts share it, so a retry on the next leader is safe.
+    fn assign_request_id(&self, request: &mut Request<Body>, forwarded: bool) {
+        let received = request.headers().get(REQUEST_ID).filter(|_| forwarded);
+        let id = received.and_then(|id| id.to_str().ok()?.parse().ok());
+        let id = id.unwrap_or_else(|| self.core.own_request(self.core.wall_time().max(self.core.cluster_time())));
+        if let Some(context) = request.extensions_mut().get_mut::<RequestContext>() {
+            context.request = Some(id);
         }
     }
 
@@ -135,8 +146,14 @@ impl Forwarding<'_> {
         let headers = request.headers_mut();
         let origin = context.as_ref().and_then(|it| HeaderValue::from_str(it.origin.as_str()).ok());
         headers.insert(FORWARDED, origin.unwrap_or(HeaderValue::from_static("unknown")));
+        let id = context.as_ref().and_then(|it| HeaderValue::from_str(&it.request?.to_string()).ok());
+        headers.extend(id.map(|id| (http::HeaderName::from_static(REQUEST_ID), id)));
         headers.remove(ON_BEHALF_OF);
         headers.remove(OF_WORKER);
+        headers.remove(ROLE);
+        if let Some(RequestContext { caller: Caller::User { role, .. }, .. }) = &context {
+            headers.insert(ROLE, HeaderValue::from_static(role.as_str()));
+        }
         if let Some(RequestContext { caller: Caller::Worker(name), .. }) = &context {
             let name = HeaderValue::from_str(name.as_str()).expect("a name is a valid header value");
             headers.insert(OF_WORKER, name);

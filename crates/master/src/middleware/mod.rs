@@ -2,6 +2,7 @@
 
 pub(crate) mod caller;
 mod count;
+mod credential;
 mod error_details;
 mod forward;
 mod layer;
@@ -30,11 +31,12 @@ use crate::http::Readiness;
 use crate::metrics::Metrics;
 use crate::request_context::RequestContext;
 pub(crate) use caller::Security;
-use caller::{AccessRequest, Principal, Rejection, admit, origin};
+use caller::{AccessRequest, Rejection, admit, origin};
+use credential::Credential;
 pub(crate) use layer::MiddlewareLayer;
 use limiter::{LimitExceeded, Limiter};
 pub(crate) use request::FORWARDED;
-use request::{OF_WORKER, ON_BEHALF_OF, dispatch, read_body};
+use request::{OF_WORKER, ON_BEHALF_OF, ROLE, dispatch, read_body};
 use table::{Access, Call, Place, Sends};
 
 /// How long a call may take whose caller doesn't say.
@@ -120,6 +122,30 @@ impl Middleware {
         let of_client = (call.access != Access::Master).then(|| self.limiter.take(caller::address(&context.origin)));
         let _share = of_client.transpose().map_err(too_many)?;
         request.extensions_mut().insert(context);
+        let Some(credential) = Credential::of(&request) else { return self.route(call, request, core, routes).await };
+        credential.check(core)?;
+        let routed = self.route(call, request, core, routes);
+        let response = match call.sends {
+            // An admin who revokes their own token must still get the response.
+            Sends::One if call.path == table::REVOKE_TOKEN => return routed.await,
+            Sends::One => routed.await?,
+            Sends::Many => tokio::select! {
+                biased;
+                fault = credential.ended(core.clone()) => return Err(fault),
+                response = routed => response?,
+            },
+        };
+        Ok(credential.guard(core.clone(), response))
+    }
+
+    /// Serves an admitted call here, or forwards it to the leader.
+    async fn route(
+        &self,
+        call: &Call,
+        request: Request<Body>,
+        core: &Arc<Core>,
+        routes: &Routes,
+    ) -> Answer<Response<Body>> {
         let mut routes = routes.clone();
         let until = Instant::now() + deadline(&request);
         match (call.place, call.sends) {
@@ -158,8 +184,9 @@ impl Middleware {
             Some(core) => admit(&asked, Some(&core.read()), core.env.clock.now()),
             None => admit(&asked, None, UnixMillis::ZERO),
         };
-        let Principal { caller, actor } = admitted.map_err(|turned| self.turned_away(call, turned, &origin, core))?;
-        Ok(RequestContext { caller, actor, origin, stale: false })
+        let principal = admitted.map_err(|turned| self.turned_away(call, turned, &origin, core))?;
+        let (caller, actor) = (caller::effective(&asked, &principal, header(ROLE)), principal.actor);
+        Ok(RequestContext { caller, actor, origin, stale: false, request: None })
     }
 
     /// Has it put on record that a call was turned away, once there is a cluster to do so.

@@ -21,6 +21,12 @@ pub(super) const OF_WORKER: &str = "squall-of-worker";
 /// Names the user whose call is forwarded.
 pub(super) const ON_BEHALF_OF: &str = "squall-on-behalf-of";
 
+/// Carries the role of the user whose call is forwarded.
+pub(super) const ROLE: &str = "squall-role";
+
+/// Carries the request id that the first master generated for a forwarded call.
+pub(super) const REQUEST_ID: &str = "squall-request-id";
+
 /// Maximum time to receive a message, whatever the caller's deadline. It counts as in flight meanwhile.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 

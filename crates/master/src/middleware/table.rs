@@ -57,6 +57,8 @@ const fn many(path: &'static str, access: Access, place: Place) -> Call {
     Call { path, access, place, sends: Sends::Many }
 }
 
+pub(super) const REVOKE_TOKEN: &str = "/squall.v1.Cluster/RevokeToken";
+
 /// All calls of Squall's own services.
 pub(crate) const CALLS: &[Call] = &[
     many("/squall.v1.Topologies/Submit", Access::Role(Role::Operate), Place::Leader),
@@ -86,7 +88,7 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Cluster/Backup", Role::Admin, Place::Leader),
     one("/squall.v1.Cluster/CreateToken", Role::Admin, Place::Leader),
     one("/squall.v1.Cluster/Tokens", Role::Admin, Place::Leader),
-    one("/squall.v1.Cluster/RevokeToken", Role::Admin, Place::Leader),
+    one(REVOKE_TOKEN, Role::Admin, Place::Leader),
     many("/squall.v1.Blobs/Put", Access::Role(Role::Operate), Place::Leader),
     Call { path: "/squall.v1.Blobs/Get", access: Access::Package, place: Place::Here, sends: Sends::One },
     one("/squall.v1.Blobs/List", Role::Read, Place::LeaderOrStale),

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::Stream;
-use squall_control::{Refusal, State};
+use squall_control::{Deployed, Refusal, State};
 use squall_proto::internal::{self, packages_server::Packages};
 use squall_proto::v1::{self, blobs_server::Blobs};
 use squall_types::cluster::{BlobId, RaftId, WorkerName};
@@ -99,17 +99,27 @@ impl Blobs for BlobsService {
 }
 
 impl BlobsService {
-    /// A worker may have what it is to run, and no more.
+    /// Checks that the caller may download a blob. A worker may fetch only what its slots need. The `read` role may
+    /// fetch only programs: any other blob is or may become an attachment, which can hold secrets.
     async fn may_have(&self, caller: &Caller, id: BlobId) -> Answer<()> {
-        let Caller::Worker(worker) = caller else { return Ok(()) };
-        if runs(&self.0.read(), worker, id) {
-            return Ok(());
+        let check = || match caller {
+            Caller::Worker(worker) if runs(&self.0.read(), worker, id) => Ok(()),
+            Caller::Worker(_) => Err(Denied::NotItsPackage { who: caller.to_string(), package: id }),
+            _ if is_program(&self.0.read(), id) => Ok(()),
+            _ => caller.may(self.0.settings_role),
+        };
+        if check().is_err() {
+            // This master may be behind.
+            self.0.barrier().await?;
+            check()?;
         }
-        // This master may be behind.
-        self.0.barrier().await?;
-        let runs = runs(&self.0.read(), worker, id);
-        if runs { Ok(()) } else { Err(Denied::NotItsPackage { who: caller.to_string(), package: id }.into()) }
+        Ok(())
     }
+}
+
+/// Returns `true` if a stored version of a topology has this blob as its program.
+fn is_program(state: &State, id: BlobId) -> bool {
+    state.topologies().values().flat_map(Deployed::versions).any(|version| version.package == Some(id))
 }
 
 /// Returns `true` if one of the worker's slots needs this package or attachment.

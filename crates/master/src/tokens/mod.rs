@@ -43,6 +43,11 @@ impl Secret {
         (digits.len() == DIGITS && digits.bytes().all(legal)).then(|| Self(text.to_owned()))
     }
 
+    /// Parses the value of an `authorization` header.
+    pub fn from_header(header: &str) -> Option<Self> {
+        bearer(header).and_then(Self::parse)
+    }
+
     /// What the cluster keeps of it.
     pub fn hash(&self) -> SecretHash {
         SecretHash::from_bytes(Sha256::of(self.0.as_bytes()))
@@ -70,6 +75,9 @@ pub enum Denied {
     /// Its token is none, or not good any more.
     #[error("invalid token: it is mistyped, expired or revoked")]
     Unknown,
+    /// Its certificate has expired since it connected.
+    #[error("the client certificate has expired")]
+    CertificateExpired,
     /// Its certificate is the authority's, and names nobody.
     #[error("the certificate is signed by this cluster's CA but has no valid Squall identity")]
     Nameless(#[source] NotAnIdentity),
@@ -107,6 +115,7 @@ impl Denied {
         match self {
             Self::NoCredentials => codes::NO_CREDENTIALS,
             Self::Unknown => codes::TOKEN_REFUSED,
+            Self::CertificateExpired => codes::CERT_EXPIRED,
             Self::Nameless(_) => codes::CERT_NAMELESS,
             Self::TooWeak { .. } | Self::NotA { .. } | Self::NotItsPackage { .. } => codes::ROLE_TOO_WEAK,
         }
@@ -117,18 +126,19 @@ impl Denied {
         match self {
             Self::NoCredentials => "pass --token (or set SQUALL_TOKEN), or pass --cert and --key",
             Self::Unknown => "ask an admin for a new token: `squall tokens create USER --role ROLE`",
+            Self::CertificateExpired => "renew the certificate with `squall certs issue user`",
             Self::Nameless(_) => {
                 "create a certificate with `squall certs issue`, which adds the identity, or use a token"
             }
             Self::TooWeak { .. } => "ask an admin to run the operation, or for a token with that role",
-            Self::NotItsPackage { .. } => "use a user's token or certificate; users may read all packages",
+            Self::NotItsPackage { .. } => "use a user's token or certificate",
             Self::NotA { .. } => "issue a certificate of that kind: `squall certs issue`",
         }
     }
 
     /// Whether who calls is unknown, rather than known and not allowed: gRPC's `UNAUTHENTICATED` and `PERMISSION_DENIED`.
     pub const fn is_unknown_caller(&self) -> bool {
-        matches!(self, Self::NoCredentials | Self::Unknown | Self::Nameless(_))
+        matches!(self, Self::NoCredentials | Self::Unknown | Self::CertificateExpired | Self::Nameless(_))
     }
 }
 
@@ -164,7 +174,7 @@ impl Caller {
         required: bool,
     ) -> Result<Self, Denied> {
         if let Some(header) = authorization {
-            let secret = bearer(header).and_then(Secret::parse).ok_or(Denied::Unknown)?;
+            let secret = Secret::from_header(header).ok_or(Denied::Unknown)?;
             let token = lookup(&secret.hash()).filter(|token| token.is_good(now)).ok_or(Denied::Unknown)?;
             return Ok(Self::User { name: token.user, role: token.role });
         }

@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use squall_daemon::redact;
+use squall_daemon::redact::{self, Redaction};
 
 use self::archive::Archive;
 use crate::client::{Settings, now};
@@ -37,6 +37,9 @@ pub struct BundleArgs {
     /// Include `/metrics` from this address (plain HTTP)
     #[arg(long, value_name = "HOST:PORT")]
     metrics: Vec<String>,
+    /// Include the values of topology settings; only those that look secret are redacted
+    #[arg(long)]
+    include_settings: bool,
 }
 
 /// The end of each log that is taken.
@@ -115,7 +118,9 @@ fn gathered(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
         files.push((format!("cluster/{name}"), capture(settings, command)));
     }
     for topology in topologies(&files) {
-        files.push((format!("cluster/topologies/{topology}.json"), capture(settings, &["describe", &topology])));
+        let described = capture(settings, &["describe", &topology]);
+        let described = if args.include_settings { described } else { without_values(&described) };
+        files.push((format!("cluster/topologies/{topology}.json"), described));
         files.push((format!("cluster/topologies/{topology}.why.json"), capture(settings, &["why", &topology])));
     }
     for path in &args.config {
@@ -175,9 +180,26 @@ fn capture(settings: &Settings, args: &[&str]) -> String {
     }
 }
 
+/// Splits a command's output into its JSON and the messages that follow.
+fn leading_json(output: &str) -> Option<(Value, &str)> {
+    let mut values = serde_json::Deserializer::from_str(output).into_iter::<Value>();
+    Some((values.next()?.ok()?, &output[values.byte_offset()..]))
+}
+
+/// Removes the values of all settings from the output of `describe`.
+fn without_values(output: &str) -> String {
+    let Some((mut topology, messages)) = leading_json(output) else {
+        // An error is kept, but JSON that was cut short could hold any value.
+        return if output.starts_with('{') { "the output of `squall describe` is incomplete\n" } else { output }.into();
+    };
+    topology.get_mut("description").into_iter().for_each(|it| Redaction::AllValues.description(it));
+    topology.get_mut("config").into_iter().for_each(|it| Redaction::AllValues.config(it));
+    format!("{topology:#}{messages}")
+}
+
 fn topologies(files: &[(String, String)]) -> Vec<String> {
     let listed = files.iter().find(|(name, _)| name == "cluster/topologies.json").map(|(_, text)| text.as_str());
-    let listed: Value = serde_json::from_str(listed.unwrap_or_default()).unwrap_or_default();
+    let listed: Value = leading_json(listed.unwrap_or_default()).unwrap_or_default().0;
     let names = listed["topologies"].as_array().into_iter().flatten();
     names.filter_map(|it| it["name"].as_str().map(str::to_owned)).collect()
 }

@@ -191,3 +191,24 @@ fn a_bundle_has_what_the_cluster_says_configurations_logs_and_figures_and_no_sec
     let (code, _, stderr) = up.output(&words);
     assert!(code == 1 && stderr.contains("will not be overwritten"), "{stderr}");
 }
+
+#[test]
+fn a_bundle_has_the_values_of_settings_only_on_request() {
+    let up = Up::master(&[]);
+    let description = serde_json::json!({
+        "name": "t", "delivery": "at-least-once", "key_groups": 128, "message_timeout": "30s", "max_spout_pending": 1,
+        "config": { "motto": "plain-1", "odbc": "Uid=me;Pwd=hunter;" },
+        "components": [{
+            "id": "s", "kind": "spout", "execution": "sync", "parallelism": 1, "tasks": 1, "streams": [], "inputs": [],
+            "config": { "phrase": "plain-2" }, "resources": { "cpu_percent": 10, "memory_mib": 64 }, "tags": [],
+        }],
+    });
+    std::fs::write(up.dir.path().join("t.json"), description.to_string()).unwrap();
+    up.json("submit --description t.json --set other=plain-3 --set bus=nats://hunter@host");
+    for (file, flags, values) in [("a.tar.gz", "", 0), ("b.tar.gz", " --include-settings", 3)] {
+        up.json(&format!("debug bundle {file}{flags}"));
+        let text = unpacked(&up.dir.path().join(file));
+        assert!(text.contains("motto") && text.contains("phrase") && !text.contains("hunter"), "{text}");
+        assert_eq!(text.matches("plain-").count(), values, "{text}");
+    }
+}

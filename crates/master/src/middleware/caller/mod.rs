@@ -83,6 +83,24 @@ pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixM
     Ok(Principal { caller, actor })
 }
 
+/// Returns the caller whose permissions a service applies, given the `role` header of an admitted call.
+///
+/// A forwarded call arrives with a master's certificate, but has only its user's role. A master of an earlier release
+/// sends no role, so the user gets the lowest one that allows the call.
+pub(super) fn effective(asked: &AccessRequest<'_>, principal: &Principal, role: Option<&str>) -> Caller {
+    let worker = || asked.of_worker.and_then(|name| name.parse().ok());
+    match (&principal.caller, &principal.actor, asked.call.access) {
+        (Caller::Master(_), Some(name), Access::Role(needed)) => {
+            Caller::User { name: name.clone(), role: role.and_then(|it| it.parse().ok()).unwrap_or(needed) }
+        }
+        // Without TLS, workers fetch attachments with a `read` token, and their names are taken on trust everywhere.
+        (caller @ Caller::User { .. }, _, Access::Package) if !asked.security.tls => {
+            worker().map_or_else(|| caller.clone(), Caller::Worker)
+        }
+        (caller, ..) => caller.clone(),
+    }
+}
+
 impl From<Denied> for Fault {
     fn from(denied: Denied) -> Self {
         let grpc =

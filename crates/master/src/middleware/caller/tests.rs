@@ -200,3 +200,24 @@ fn a_certificate_that_names_nobody_opens_what_is_open_and_nothing_else() {
         assert!(admit(&asked, None, NOW).is_ok());
     }
 }
+
+#[test]
+fn services_apply_the_role_of_the_user_behind_a_call() {
+    let user = |role| Caller::User { name: "ann".parse().unwrap(), role };
+    let (master, worker) = (Caller::Master("m".parse().unwrap()), Caller::Worker("w".parse().unwrap()));
+    let (describe, download) = ("/squall.v1.Topologies/Get", "/squall.v1.Blobs/Get");
+    let tokens_only = Security { tls: false, tokens: true };
+    for (path, security, caller, role, expected) in [
+        (describe, STRICT, master.clone(), Some("operate"), user(Role::Operate)),
+        (describe, STRICT, master, None, user(Role::Read)),
+        (describe, STRICT, user(Role::Read), Some("admin"), user(Role::Read)),
+        (download, STRICT, user(Role::Read), None, user(Role::Read)),
+        (download, tokens_only, user(Role::Read), None, worker),
+    ] {
+        let (call, of_worker) = (call(path).unwrap(), Some("w"));
+        let asked =
+            AccessRequest { call, authorization: None, identity: &Ok(None), on_behalf_of: None, of_worker, security };
+        let principal = Principal { caller, actor: "ann".parse().ok() };
+        assert_eq!(super::effective(&asked, &principal, role), expected, "{principal:?} calls {path}");
+    }
+}

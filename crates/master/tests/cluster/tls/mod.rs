@@ -1,5 +1,7 @@
 //! Tests TLS with valid, missing and foreign certificates.
 
+mod access;
+
 use std::sync::Arc;
 
 use squall_daemon::certs::{Authority, Client, DAY, DefaultTimeProvider, End, Identity, Material, Request, TlsFault};
