@@ -258,6 +258,8 @@ squall_daemon::settings! {
         "PEM private key for `tls.cert`.";
     "tls.ca", tls.ca, Some("\"/etc/squall/ca.crt\""),
         "PEM certificate of the cluster's certificate authority.";
+    "tls.warn_days", tls.warn_days, None,
+        "Days before the certificate or its CA expires from which health is amber.";
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use squall_daemon::certs::SlotCredential;
+use squall_daemon::certs::{DaemonCertificate, SlotCredential};
 use squall_daemon::chain;
 use squall_types::cluster::{Fingerprint, SlotId, TopologyName, TopologyVersion, WorkerName};
 use squall_types::codes;
@@ -20,10 +20,12 @@ use crate::core::Program;
 #[derive(Clone)]
 pub(crate) struct Keys {
     folder: PathBuf,
-    /// Who signs for daemons, in DER; none: slots speak plain text.
-    authorities: Option<Arc<[Vec<u8>]>>,
+    /// Returns the CAs that sign for daemons, in DER. `None` if slots use plain text.
+    authorities: Option<Arc<Authorities>>,
     held: Arc<Mutex<BTreeMap<u16, StoredCredential>>>,
 }
+
+type Authorities = dyn Fn() -> Vec<Vec<u8>> + Send + Sync;
 
 /// A slot's certificate, and what it is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,9 +47,16 @@ impl StoredCredential {
 }
 
 impl Keys {
-    /// Those in this folder. Without authorities slots speak plain text, and have none.
+    /// Uses the certificates in `folder`. A new slot trusts the CAs that the worker trusts at that time.
+    pub(crate) fn of(folder: PathBuf, worker: Option<DaemonCertificate>) -> Self {
+        let authorities = worker.map(|it| Arc::new(move || it.authorities()) as Arc<Authorities>);
+        Self { folder, authorities, held: Arc::default() }
+    }
+
+    #[cfg(test)]
     pub(crate) fn new(folder: PathBuf, authorities: Option<Vec<Vec<u8>>>) -> Self {
-        Self { folder, authorities: authorities.map(Into::into), held: Arc::default() }
+        let authorities = authorities.map(|it| Arc::new(move || it.clone()) as Arc<Authorities>);
+        Self { folder, authorities, held: Arc::default() }
     }
 
     /// Whether slots have to speak TLS.
@@ -56,8 +65,8 @@ impl Keys {
     }
 
     /// Who signs for daemons, in DER.
-    pub(crate) fn authorities(&self) -> &[Vec<u8>] {
-        self.authorities.as_deref().unwrap_or_default()
+    pub(crate) fn authorities(&self) -> Vec<Vec<u8>> {
+        self.authorities.as_ref().map(|current| current()).unwrap_or_default()
     }
 
     /// By what a slot is known while it runs this.

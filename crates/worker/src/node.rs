@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_daemon::certs::{Client, DefaultTimeProvider, Identity, Material, Peer, Server, TimeProvider};
+use squall_daemon::certs::{Client, DaemonCertificate, Identity, MaterialError, Peer, Server};
 use squall_daemon::config::TlsFiles;
 use squall_daemon::http::{self, Denied, Monitoring, Readiness};
 use squall_daemon::{Incoming, Machine, Network, Peers, Prober, accept_connections, chain};
@@ -44,8 +44,7 @@ pub struct Secured {
     masters: Client,
     probes: Client,
     name: Option<WorkerName>,
-    /// Who signs for daemons, in DER; none: in plain text.
-    authorities: Option<Vec<Vec<u8>>>,
+    certificate: Option<DaemonCertificate>,
 }
 
 impl Secured {
@@ -56,7 +55,7 @@ impl Secured {
             masters: Client::plain(),
             probes: Client::plain(),
             name: None,
-            authorities: None,
+            certificate: None,
         }
     }
 
@@ -66,7 +65,8 @@ impl Secured {
     /// If the certificate's files can't be read, don't belong together, or aren't good now.
     pub fn of(config: &WorkerConfig, now: UnixMillis) -> Result<Self, WorkerError> {
         let Some(files) = config.tls_files() else { return Ok(Self::plain()) };
-        Self::with(&files, now, "worker")
+        let (advertised, warn_before) = (config.advertised(config.listen), config.tls.warn_before());
+        Self::with(DaemonCertificate::load(&files, "worker", Some(advertised.host()), warn_before, now))
     }
 
     /// With the certificate of a master in whose process the worker runs.
@@ -74,24 +74,22 @@ impl Secured {
     /// # Errors
     /// If the certificate's files can't be read, don't belong together, or aren't good now.
     pub fn of_master(files: &TlsFiles, now: UnixMillis) -> Result<Self, WorkerError> {
-        Self::with(files, now, "master")
+        // The master warns of the expiry.
+        Self::with(DaemonCertificate::load(files, "master", None, Duration::ZERO, now))
     }
 
-    fn with(files: &TlsFiles, now: UnixMillis, kind: &'static str) -> Result<Self, WorkerError> {
-        let material = Material::read(files, now, kind);
-        let material = material.map_err(|error| WorkerError::Certificate(Arc::new(error)))?;
-        let time: Arc<dyn TimeProvider> = Arc::new(DefaultTimeProvider);
-        let name = match material.identity() {
+    /// Returns the certificate, if TLS is used.
+    pub fn certificate(&self) -> Option<DaemonCertificate> {
+        self.certificate.clone()
+    }
+
+    fn with(loaded: Result<DaemonCertificate, MaterialError>) -> Result<Self, WorkerError> {
+        let it = loaded.map_err(|error| WorkerError::Certificate(Arc::new(error)))?;
+        let name = match it.identity() {
             Identity::Worker(name) => Some(name.clone()),
             Identity::Master(_) | Identity::User { .. } => None,
         };
-        Ok(Self {
-            server: Server::with_certificate(&material, time.clone()),
-            masters: Client::with_certificate(&material, time.clone()),
-            probes: Client::for_probes(&material, time),
-            name,
-            authorities: Some(material.authorities()),
-        })
+        Ok(Self { server: it.server(), masters: it.client(), probes: it.probes(), name, certificate: Some(it) })
     }
 }
 
@@ -124,8 +122,7 @@ impl Node {
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "the worker is starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
-        let [leave, retire, settled] = std::array::from_fn(|_| CancellationToken::new());
-        let stop = CancellationToken::new();
+        let [leave, retire, settled, stop] = std::array::from_fn(|_| CancellationToken::new());
         let monitoring = bind(&config, &secured, &metrics, &is_ready).await?;
         let network: Arc<dyn Network> = Arc::new(Machine);
         let peers = Peers::new(network.clone(), secured.masters);
@@ -136,12 +133,12 @@ impl Node {
         let (signs, seen) = watch::channel(Arc::default());
         let prober = Prober::new(&network, secured.probes);
         let advertised = config.advertised(address);
-        let remembered = store.read()?.masters;
-        let configured = config.masters.iter().map(ToString::to_string).collect();
+        let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), store.read()?.masters);
         let ticket = Ticket::default();
         let link = Link {
+            descriptions: Default::default(),
             name: name.clone(),
-            masters: Masters::new(configured, remembered),
+            masters,
             peers: peers.clone(),
             prober: prober.clone(),
             said: says,
@@ -149,12 +146,14 @@ impl Node {
             stats: counted,
             heard,
             ticket: ticket.clone(),
+            certificate: secured.certificate.clone(),
             leave: leave.clone(),
             retire: retire.clone(),
             settled: settled.clone(),
             welcome: false,
         };
-        let logs = Logs::new(store.clone(), ticket, secured.authorities.is_some());
+        let logs = Logs::new(store.clone(), ticket, secured.certificate.is_some());
+        let token = config.token_file.clone().map(|file| (file, name.clone()));
         let parts = Parts {
             name: name.clone(),
             address: advertised.to_string(),
@@ -163,11 +162,11 @@ impl Node {
             clock: Arc::new(Machine),
             random: Arc::new(Machine),
             cells: Arc::new(Cells::new(name.clone(), peers.clone(), store.cells())),
-            packages: Packages::new(store.packages(), peers, config.token_file.clone(), user.is_some()),
+            packages: Packages::new(store.packages(), peers, token, user.is_some()),
             user,
             limits,
             unlimited,
-            keys: Keys::new(store.keys(), secured.authorities.clone()),
+            keys: Keys::of(store.keys(), secured.certificate.clone()),
             store,
             metrics: metrics.clone(),
             readiness: readiness.clone(),
@@ -178,7 +177,7 @@ impl Node {
             leave: leave.clone(),
             config,
         };
-        let mut tasks = JoinSet::new();
+        let mut tasks = JoinSet::from_iter([watch_certificate(secured.certificate, metrics.clone(), stop.clone())]);
         tasks.spawn(answer(secured.server.clone(), incoming, logs, metrics, stop.clone()));
         let monitored = monitoring.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
         if let Some((listener, monitoring)) = monitoring {
@@ -262,6 +261,24 @@ impl Node {
     }
 }
 
+/// Reloads the certificate and exports its expiry until the worker stops.
+async fn watch_certificate(
+    certificate: Option<DaemonCertificate>,
+    metrics: Metrics,
+    stop: CancellationToken,
+) -> Result<(), WorkerError> {
+    if let Some(certificate) = certificate {
+        let watching = certificate.watch(Arc::new(Machine), move |expiry| {
+            for (kind, seconds) in expiry.series() {
+                metrics.certificate_expiry.get_or_create(&Kind { kind }).set(seconds);
+            }
+        });
+        stop.run_until_cancelled(watching).await;
+    }
+    stop.cancelled().await;
+    Ok(())
+}
+
 /// Works until the worker has left.
 async fn work(
     parts: Parts,
@@ -329,7 +346,8 @@ async fn answer(
 ) -> Result<(), WorkerError> {
     let (health, service) = tonic_health::server::health_reporter();
     health.set_service_status("", tonic_health::ServingStatus::Serving).await;
-    let reflection = squall_proto::reflection(squall_proto::SLOT_DESCRIPTORS);
+    let served = squall_proto::Services::Only(&[squall_proto::internal::slot_logs_server::SERVICE_NAME]);
+    let reflection = squall_proto::reflection(squall_proto::SLOT_DESCRIPTORS, served);
     let refused = metrics.refused.get_or_create(&Kind { kind: "api" }).clone();
     let incoming = accept_connections(server, incoming, move || {
         refused.inc();
@@ -358,7 +376,7 @@ async fn bind(
 ) -> Result<Option<(tokio::net::TcpListener, Monitoring)>, WorkerError> {
     let Some(address) = config.http.listen else { return Ok(None) };
     let listener = http::bind(address).await.map_err(|error| WorkerError::Monitoring(Arc::new(error)))?;
-    let (text, tls) = (metrics.clone(), secured.authorities.is_some());
+    let (text, tls) = (metrics.clone(), secured.certificate.is_some());
     let refused = metrics.refused.get_or_create(&Kind { kind: "monitoring" }).clone();
     let monitoring = Monitoring {
         metrics: Arc::new(move || text.text()),

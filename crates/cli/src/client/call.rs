@@ -2,10 +2,12 @@
 
 use std::error::Error;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
-use squall_daemon::certs::{self, End, TlsFault};
+use squall_daemon::certs::{End, TlsFault};
 use squall_daemon::config::HostPort;
+use squall_daemon::{Connector, Machine};
 use squall_proto::{Failure, v1};
 use squall_types::{Retry, codes, duration};
 use tokio::task::JoinSet;
@@ -34,7 +36,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Calls masters.
 pub struct Client {
     addresses: Vec<HostPort>,
-    tls: certs::Client,
+    connector: Connector,
     bearer: Bearer,
     timeout: Duration,
     at: usize,
@@ -88,7 +90,7 @@ impl Client {
     pub fn new(settings: &Settings) -> Result<Self, CliError> {
         Ok(Self {
             addresses: settings.connect.clone(),
-            tls: settings.tls()?,
+            connector: Connector::new(Arc::new(Machine), settings.tls()?),
             bearer: Bearer::new(settings.token.as_deref()),
             timeout: settings.timeout,
             at: 0,
@@ -263,8 +265,8 @@ impl Client {
         let (mut racing, mut failed) = (JoinSet::new(), None);
         loop {
             if let Some(at) = left.next() {
-                let (tls, address) = (self.tls.clone(), self.addresses[at].clone());
-                racing.spawn(async move { (at, connect(&tls, &address).await) });
+                let (connector, address) = (self.connector.clone(), self.addresses[at].clone());
+                racing.spawn(async move { (at, connect(&connector, &address).await) });
             }
             let head_start = if left.len() > 0 { HEAD_START } else { Duration::MAX };
             match tokio::time::timeout(head_start, racing.join_next()).await {

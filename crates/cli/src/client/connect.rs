@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use squall_daemon::certs;
+use squall_daemon::Connector;
 use squall_daemon::config::HostPort;
-use tokio::net::TcpStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-/// How long one master may take to be reached.
+/// The time allowed for the TCP and TLS handshakes. Name resolution has its own deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After what silence a master is asked whether it lives, and how long it may take to say so: one that hangs is left for another long before a
@@ -60,23 +59,16 @@ impl Interceptor for Bearer {
 }
 
 /// Connects to one master, and finds out that it is one if TLS is spoken.
-pub async fn connect(tls: &certs::Client, address: &HostPort) -> Result<Channel, tonic::transport::Error> {
+pub async fn connect(connector: &Connector, address: &HostPort) -> Result<Channel, tonic::transport::Error> {
     // The connector below speaks TLS: to tonic it is plain.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(SILENCE)
         .keep_alive_timeout(PATIENCE)
         .keep_alive_while_idle(true);
-    let (tls, address) = (tls.clone(), address.clone());
+    let (connector, address) = (connector.clone(), address.clone());
     let connector = tower::service_fn(move |_| {
-        let (tls, address) = (tls.clone(), address.clone());
-        async move {
-            let stream = TcpStream::connect((address.host(), address.port())).await?;
-            stream.set_nodelay(true)?;
-            let secured = tls.secure(stream, &address).await.map_err(std::io::Error::other)?;
-            Ok::<_, std::io::Error>(TokioIo::new(secured))
-        }
+        let (connector, address) = (connector.clone(), address.clone());
+        async move { connector.connect(&address, CONNECT_TIMEOUT).await.map(TokioIo::new) }
     });
     endpoint.connect_with_connector(connector).await
 }

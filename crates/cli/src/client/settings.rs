@@ -122,9 +122,20 @@ impl Settings {
             (Some(ca), None) => certs::Client::with_authority(ca, time)?,
             (Some(ca), Some((cert, key))) => {
                 let files = TlsFiles { cert: cert.clone(), key: key.clone(), ca: ca.clone() };
-                certs::Client::with_certificate(&Material::read(&files, now(), "user")?, time)
+                let material = Material::read(&files, now(), "user")?;
+                warn_of_expiry(material.expiry().certificate);
+                certs::Client::with_certificate(&material, time)
             }
         })
+    }
+}
+
+/// Prints one warning if the client certificate expires within a week.
+fn warn_of_expiry(end: squall_types::cluster::UnixMillis) {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    if end < now().plus(7 * certs::DAY) {
+        let code = squall_types::codes::CERT_EXPIRING;
+        ONCE.call_once(|| eprintln!("warning: {code}: the client certificate expires at {}", end.utc()));
     }
 }
 

@@ -150,7 +150,11 @@ fn issue(identity: Identity, hosts: Vec<String>, days: u32, dir: &Path) -> Resul
     let authority = Authority::from_pem(&read("ca.crt")?, &read("ca.key")?)?;
     let (name, subject) = (identity.name().to_owned(), identity.to_string());
     let issued = authority.issue(&Request { identity, hosts, now: now(), valid_for: good_for(days) })?;
-    write(dir, &name, &issued, subject)
+    let files = write(dir, &name, &issued, subject)?;
+    if authority.expires_at() < now().plus(good_for(days)) {
+        eprintln!("warning: the CA expires at {}, before this certificate", authority.expires_at().utc());
+    }
+    Ok(files)
 }
 
 /// Writes both files, or neither.

@@ -11,6 +11,7 @@ fn filled() -> Metrics {
     for family in [&metrics.refused, &metrics.plans] {
         family.get_or_create(&Kind { kind: "x" }).inc();
     }
+    metrics.certificate_expiry.get_or_create(&Kind { kind: "x" }).set(1);
     metrics.requests.get_or_create(&Answer { method: "Cluster/Status", code: "OK" }).inc();
     metrics.request_seconds.get_or_create(&Method { method: "Cluster/Status" }).observe(0.003);
     metrics

@@ -11,7 +11,7 @@ use squall_proto::v1::cluster_server::ClusterServer;
 use squall_proto::v1::topologies_server::TopologiesServer;
 use squall_proto::v1::worker_link_server::WorkerLinkServer;
 use squall_raft::{RaftService, Running, StopReason};
-use squall_types::cluster::ClusterId;
+use squall_types::cluster::{ClusterId, Role};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +22,8 @@ use super::gauges;
 use super::store::Store;
 use crate::blobs::{BlobError, BlobStore};
 use crate::bootstrap::{self, Formation, Found, LocalMaster, Offer, Search};
+use crate::certificate_health::CertificateHealth;
+use crate::certs::DaemonCertificate;
 use crate::config::MasterConfig;
 use crate::core::{Core, Leader, Me};
 use crate::env::Env;
@@ -34,7 +36,7 @@ use crate::metrics::Metrics;
 use crate::middleware::Middleware;
 use crate::packages::{self, BlobsService, FetchService};
 use crate::services::cluster::ClusterService;
-use crate::services::link::LinkService;
+use crate::services::link::{LinkService, MAX_MESSAGE};
 use crate::services::store::StoreService;
 use crate::services::topologies::TopologiesService;
 use squall_daemon::{Peers, Prober};
@@ -48,6 +50,8 @@ pub(super) struct Lifecycle {
     pub prober: Prober,
     pub workers: Peers,
     pub blobs: BlobStore,
+    pub certificate: Option<DaemonCertificate>,
+    pub settings_role: Role,
     pub data_dir: PathBuf,
     pub metrics: Metrics,
     pub supported: Supported,
@@ -95,6 +99,8 @@ impl Lifecycle {
             workers: self.workers.clone(),
             blobs: self.blobs.clone(),
             denials: self.middleware.denials(),
+            certificates: CertificateHealth::new(self.certificate.clone()),
+            settings_role: self.settings_role,
             data_dir: self.data_dir.clone(),
             metrics: self.metrics.clone(),
             dry_run: Semaphore::new(1),
@@ -185,7 +191,7 @@ fn open(
         .add_service(TopologiesServer::new(TopologiesService(core.clone())).max_decoding_message_size(limit))
         .add_service(ClusterServer::new(ClusterService(core.clone())).max_decoding_message_size(limit))
         .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))
-        .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(limit))
+        .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(MAX_MESSAGE))
         .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(limit))
         .add_service(PackagesServer::new(FetchService(core.clone())).max_decoding_message_size(limit));
     middleware.open(core.clone(), routes.routes());

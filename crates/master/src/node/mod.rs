@@ -20,14 +20,14 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 
 use crate::bootstrap::{FormationService, LocalMaster};
-use crate::certs::{Client, Material, Server, TimeProvider};
+use crate::certs::{Client, DaemonCertificate, Server};
 use crate::config::MasterConfig;
 use crate::core::{Core, Leader};
 use crate::env::Env;
 use crate::error::{NodeError, chain};
 use crate::http::Readiness;
 use crate::leader::Settings;
-use crate::metrics::Metrics;
+use crate::metrics::{Kind, Metrics};
 use crate::middleware::{Limits, Middleware, Security};
 use lifecycle::Lifecycle;
 pub(crate) use lifecycle::blobs as packages_of;
@@ -54,13 +54,13 @@ pub struct Secured {
     server: Server,
     client: Client,
     probes: Client,
-    tls: bool,
+    certificate: Option<DaemonCertificate>,
 }
 
 impl Secured {
     /// Not at all.
     pub const fn plain() -> Self {
-        Self { server: Server::plain(), client: Client::plain(), probes: Client::plain(), tls: false }
+        Self { server: Server::plain(), client: Client::plain(), probes: Client::plain(), certificate: None }
     }
 
     /// How others are called.
@@ -68,14 +68,9 @@ impl Secured {
         self.client.clone()
     }
 
-    /// By certificates.
-    pub fn tls(material: &Material, time: &Arc<dyn TimeProvider>) -> Self {
-        Self {
-            server: Server::with_certificate(material, time.clone()),
-            client: Client::with_certificate(material, time.clone()),
-            probes: Client::for_probes(material, time.clone()),
-            tls: true,
-        }
+    /// Returns the certificate, if TLS is used.
+    pub fn certificate(&self) -> Option<DaemonCertificate> {
+        self.certificate.clone()
     }
 }
 
@@ -89,8 +84,7 @@ impl Node {
         let (address, incoming) =
             listening.map_err(|source| NodeError::Listen { address: config.listen, source: Arc::new(source) })?;
         let blobs = lifecycle::blobs(&config, &env).await?;
-        let name = config.called(address);
-        let store = store::Store::open(&config, &name, &env)?;
+        let (store, name) = store::Store::open(&config, config.called(address), &env)?;
         let me = Arc::new(myself(&config, address, &name, store.id()));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "still starting".to_owned() };
@@ -98,7 +92,7 @@ impl Node {
         let (offers, offered) = mpsc::channel(8);
         let formed = Arc::new(OnceLock::new());
         let stop = CancellationToken::new();
-        let security = Security { tls: secured.tls, tokens: config.wants_tokens() };
+        let security = Security { tls: secured.certificate.is_some(), tokens: config.wants_tokens() };
         let monitoring = monitoring::Monitored {
             server: secured.server.clone(),
             metrics: metrics.clone(),
@@ -122,6 +116,10 @@ impl Node {
             message,
             stop: stop.clone(),
         };
+        let mut tasks = JoinSet::new();
+        if let Some(certificate) = secured.certificate.clone() {
+            tasks.spawn(watch_certificate(certificate, env.clone(), metrics.clone(), stop.clone()));
+        }
         let lifecycle = Lifecycle {
             me,
             store,
@@ -130,6 +128,8 @@ impl Node {
             workers: Peers::new(env.network.clone(), secured.probes),
             env,
             blobs,
+            certificate: secured.certificate,
+            settings_role: config.tokens.settings_role(),
             data_dir: config.data_dir.clone(),
             metrics,
             supported,
@@ -142,7 +142,6 @@ impl Node {
             health,
             stop: stop.clone(),
         };
-        let mut tasks = JoinSet::new();
         tasks.spawn(served.run(incoming, health_service));
         tasks.spawn(lifecycle.run());
         let monitored = monitoring.as_ref().map(monitoring::Bound::address);
@@ -224,6 +223,22 @@ impl Node {
     pub async fn ended(self) -> Result<(), NodeError> {
         self.supervisor.await.unwrap_or_else(|error| Err(NodeError::part("the supervisor", Err(error))))
     }
+}
+
+/// Reloads the certificate and exports its expiry until the master stops.
+async fn watch_certificate(
+    certificate: DaemonCertificate,
+    env: Env,
+    metrics: Metrics,
+    stop: CancellationToken,
+) -> Result<(), NodeError> {
+    let watching = certificate.watch(env.clock, move |expiry| {
+        for (kind, seconds) in expiry.series() {
+            metrics.certificate_expiry.get_or_create(&Kind { kind }).set(seconds);
+        }
+    });
+    stop.run_until_cancelled(watching).await;
+    Ok(())
 }
 
 fn called(core: &Core, master: RaftId) -> String {

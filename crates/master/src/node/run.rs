@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Node, Secured};
-use crate::certs::{DefaultTimeProvider, Material, TimeProvider};
+use crate::certs::DaemonCertificate;
 use crate::config::MasterConfig;
 use crate::env::Env;
 use crate::error::NodeError;
@@ -15,10 +15,10 @@ impl Secured {
     /// If the certificate's files can't be read, don't belong together, or aren't good now.
     pub fn of(config: &MasterConfig, env: &Env) -> Result<Self, NodeError> {
         let Some(files) = config.tls_files() else { return Ok(Self::plain()) };
-        let material = Material::read(&files, env.clock.now(), "master");
-        let material = material.map_err(|error| NodeError::Certificate(Arc::new(error)))?;
-        let time: Arc<dyn TimeProvider> = Arc::new(DefaultTimeProvider);
-        Ok(Self::tls(&material, &time))
+        let (advertised, warn_before) = (config.advertised(config.listen), config.tls.warn_before());
+        let loaded = DaemonCertificate::load(&files, "master", Some(advertised.host()), warn_before, env.clock.now());
+        let it = loaded.map_err(|error| NodeError::Certificate(Arc::new(error)))?;
+        Ok(Self { server: it.server(), client: it.client(), probes: it.probes(), certificate: Some(it) })
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Metrics {
     pub package_bytes: Gauge,
     /// Connections refused before a request, by port.
     pub refused: Family<Kind, Counter>,
+    /// The expiry times of the `certificate` and its `ca`.
+    pub certificate_expiry: Family<Kind, Gauge>,
 }
 
 impl Metrics {
@@ -51,6 +53,7 @@ impl Metrics {
             packages: Gauge::default(),
             package_bytes: Gauge::default(),
             refused: Family::default(),
+            certificate_expiry: Family::default(),
         };
         metrics.registry = Arc::new(metrics.register(version));
         metrics
@@ -59,6 +62,8 @@ impl Metrics {
     fn register(&self, version: &'static str) -> Registry {
         let mut all = Registry::with_prefix("squall");
         all.register("build", "Build information", Info::new([("version", version)]));
+        let help = "Unix time at which this daemon's certificate or its CA expires";
+        all.register_with_unit("certificate_expiry_timestamp", help, Unit::Seconds, self.certificate_expiry.clone());
         let worker = all.sub_registry_with_prefix("worker");
         worker.register("slots", "Slots in use, by state", self.slots.clone());
         worker.register("slot_starts", "Slot processes started", self.starts.clone());
@@ -89,6 +94,7 @@ mod tests {
         let metrics = Metrics::new("1");
         metrics.slots.get_or_create(&Kind { kind: "x" }).set(1);
         metrics.refused.get_or_create(&Kind { kind: "x" }).inc();
+        metrics.certificate_expiry.get_or_create(&Kind { kind: "x" }).set(1);
         let text = metrics.text();
         let described: String =
             text.lines().filter(|line| line.starts_with('#')).map(|line| format!("{line}\n")).collect();

@@ -2,10 +2,12 @@
 
 use std::process::ExitCode;
 
+use squall_daemon::certs::CertificateIssue;
 use squall_master::config::MasterConfig;
 use squall_master::{Env, Node, Secured};
 
 use super::args::DaemonArgs;
+use super::hangup::reload_on_hangup;
 use super::lifecycle;
 use super::ready::Ready;
 use super::setup::{Certified, certificate, load, log, on_threads};
@@ -23,21 +25,25 @@ pub fn master(args: &DaemonArgs<MasterConfig>, output: Output) -> Result<ExitCod
 async fn serve(config: MasterConfig, until_stdin_ends: bool, output: Output) -> Result<ExitCode, CliError> {
     // From the first moment on: a signal that comes early ends it well too.
     let mut stop = Stop::new(until_stdin_ends)?;
-    let Some((node, ready)) = start(config, &mut stop).await? else { return Ok(ExitCode::SUCCESS) };
+    let secured = Secured::of(&config, &Env::machine())?;
+    let _reloads = reload_on_hangup([secured.certificate()])?;
+    let Some((node, ready)) = start(config, secured, &mut stop).await? else { return Ok(ExitCode::SUCCESS) };
     ready.announce(output)?;
     lifecycle::run(node, &mut stop).await
 }
 
 impl Certified for MasterConfig {
-    fn certificate(&self) -> Result<(), CliError> {
-        certificate(self.tls_files(), "master", self.advertise.as_ref(), self.listen)
+    fn certificate(&self) -> Result<Vec<CertificateIssue>, CliError> {
+        certificate(&self.tls, "master", self.advertise.as_ref(), self.listen)
     }
 }
 
 /// Starts a master, and waits until calls are answered. None: it was told to end before.
-pub(super) async fn start(config: MasterConfig, stop: &mut Stop) -> Result<Option<(Node, Ready)>, CliError> {
-    let env = Env::machine();
-    let secured = Secured::of(&config, &env)?;
+pub(super) async fn start(
+    config: MasterConfig,
+    secured: Secured,
+    stop: &mut Stop,
+) -> Result<Option<(Node, Ready)>, CliError> {
     let data_dir = config.data_dir.clone();
-    lifecycle::ready(Node::start(config, secured, env).await?, data_dir, stop).await
+    lifecycle::ready(Node::start(config, secured, Env::machine()).await?, data_dir, stop).await
 }

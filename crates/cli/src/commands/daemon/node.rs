@@ -9,6 +9,7 @@ use squall_master::Env;
 use squall_master::config::MasterConfig;
 use squall_worker::config::WorkerConfig;
 
+use super::hangup::reload_on_hangup;
 use super::setup::{log, on_threads, read};
 use super::{lifecycle, ready};
 use crate::client::{Output, now};
@@ -89,6 +90,7 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     let mut stop = Stop::new(false)?;
     let env = Env::machine();
     let secured = (squall_master::Secured::of(&master, &env)?, squall_worker::Secured::of(&worker, now())?);
+    let _reloads = reload_on_hangup([secured.0.certificate(), secured.1.certificate()])?;
     let folders = [master.data_dir.clone(), worker.data_dir.clone()];
     let (data_dir, advertise) = (common(&folders), master.advertise.clone());
     let master = squall_master::Node::start(master, secured.0, env).await?;

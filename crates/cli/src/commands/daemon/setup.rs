@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
-use squall_daemon::certs::Material;
-use squall_daemon::config::{self, Configured, HostPort, Layers, Log, LogFormat, LogLevel, TlsFiles};
+use squall_daemon::certs::{CertificateIssue, Material};
+use squall_daemon::config::{self, Configured, HostPort, Layers, Log, LogFormat, LogLevel, Tls};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::args::DaemonArgs;
@@ -46,25 +46,26 @@ pub fn load<C: Configured>(args: &DaemonArgs<C>) -> Result<C, CliError> {
 
 /// A daemon's configuration that names a certificate.
 pub trait Certified: Configured {
-    /// Reads the certificate as the daemon does when it starts; nothing, if it is to speak plain text.
+    /// Loads the certificate as the daemon does at startup, and returns its expiry warnings.
     ///
     /// # Errors
     /// It can't be read here, doesn't belong to its key or isn't good now.
-    fn certificate(&self) -> Result<(), CliError>;
+    fn certificate(&self) -> Result<Vec<CertificateIssue>, CliError>;
 }
 
 pub(super) fn certificate(
-    files: Option<TlsFiles>,
+    tls: &Tls,
     role: &'static str,
     advertise: Option<&HostPort>,
     listen: SocketAddr,
-) -> Result<(), CliError> {
-    let Some(files) = files else { return Ok(()) };
+) -> Result<Vec<CertificateIssue>, CliError> {
+    let Some(files) = tls.files() else { return Ok(Vec::new()) };
     let material = Material::read(&files, now(), role)?;
     let host = advertise.map(|it| it.host().to_owned());
     // Where it listens everywhere, and says nothing else, its address turns out at its start.
     let host = host.or_else(|| (!listen.ip().is_unspecified()).then(|| listen.ip().to_string()));
-    host.map_or(Ok(()), |host| Ok(material.is_for(&host, &files.cert)?))
+    host.iter().try_for_each(|host| material.is_for(host, &files.cert))?;
+    Ok(material.expiry().issues(now(), tls.warn_before()))
 }
 
 /// Runs a daemon to completion on a multi-threaded runtime.

@@ -2,10 +2,12 @@
 
 use std::process::ExitCode;
 
+use squall_daemon::certs::CertificateIssue;
 use squall_worker::config::WorkerConfig;
 use squall_worker::{Node, Secured};
 
 use super::args::DaemonArgs;
+use super::hangup::reload_on_hangup;
 use super::lifecycle;
 use super::ready::Ready;
 use super::setup::{Certified, certificate, load, log, on_threads};
@@ -23,14 +25,15 @@ pub fn worker(args: &DaemonArgs<WorkerConfig>, output: Output) -> Result<ExitCod
 async fn serve(config: WorkerConfig, until_stdin_ends: bool, output: Output) -> Result<ExitCode, CliError> {
     let mut stop = Stop::new(until_stdin_ends)?;
     let secured = Secured::of(&config, now())?;
+    let _reloads = reload_on_hangup([secured.certificate()])?;
     let Some((node, ready)) = start(config, secured, &mut stop).await? else { return Ok(ExitCode::SUCCESS) };
     ready.announce(output)?;
     lifecycle::run(node, &mut stop).await
 }
 
 impl Certified for WorkerConfig {
-    fn certificate(&self) -> Result<(), CliError> {
-        certificate(self.tls_files(), "worker", self.advertise.as_ref(), self.listen)
+    fn certificate(&self) -> Result<Vec<CertificateIssue>, CliError> {
+        certificate(&self.tls, "worker", self.advertise.as_ref(), self.listen)
     }
 }
 

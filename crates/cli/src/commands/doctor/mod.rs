@@ -131,7 +131,16 @@ fn configured(args: &DoctorArgs) -> Result<(Targets, Vec<Finding>), CliError> {
 }
 
 fn certificate<C: Certified>(config: &C) -> Finding {
-    let wrong = config.certificate().err().and_then(|error| error.diagnostics().into_iter().next());
+    let checked = config.certificate();
+    if let Some(issue) = checked.iter().flatten().next() {
+        return Finding::wrong(
+            Grade::Amber,
+            format!("{}'s certificate", C::ROLE),
+            issue.cause.clone(),
+            issue.next_step,
+        );
+    }
+    let wrong = checked.err().and_then(|error| error.diagnostics().into_iter().next());
     findings::certificate(C::ROLE, wrong.map(|diagnostic| (found(&diagnostic), diagnostic.next)))
 }
 

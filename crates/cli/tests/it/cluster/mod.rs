@@ -1,5 +1,6 @@
 //! Tests commands against real daemon processes.
 
+mod certificates;
 mod demo;
 mod packages;
 mod proxy;
