@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use squall_types::TaskId;
-use squall_types::cluster::{AssignmentVersion, ExecutorId, SlotId, TopologyVersion, WorkerName};
+use squall_types::cluster::{AssignmentVersion, ExecutorId, Platform, SlotId, TopologyVersion, WorkerName};
 use squall_types::topology::Checked;
 
 /// One decision about one topology's placement. Immutable: a change is a new one that names this as its parent.
@@ -129,15 +129,31 @@ pub enum Unplaced {
     },
 }
 
+/// Explains [`Unplaced::NoWorkerWithTags`]. A program's platform is one of the tags.
+fn missing_tags(f: &mut fmt::Formatter<'_>, tags: &[String]) -> fmt::Result {
+    let platform = tags.iter().find_map(|tag| Platform::from_tag(tag));
+    let others: Vec<_> = tags.iter().map(String::as_str).filter(|tag| Platform::from_tag(tag).is_none()).collect();
+    match (platform, others.join(", ").as_str()) {
+        (None, tags) => write!(f, "no available worker is tagged {tags}; tag a worker, or start one with these tags"),
+        (Some(platform), "") => write!(
+            f,
+            "the program is built for {platform}, and no available worker can run that; build it for a platform \
+             that `squall -o wide workers` lists"
+        ),
+        (Some(platform), tags) => write!(
+            f,
+            "no available worker is tagged {tags} and can run a {platform} program; tag a worker, or start one with \
+             these tags"
+        ),
+    }
+}
+
 /// What stands in the way, and what to do about it.
 impl fmt::Display for Unplaced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoWorkers => write!(f, "no worker is available; start a worker, or undrain one"),
-            Self::NoWorkerWithTags(tags) => {
-                let tags = tags.join(", ");
-                write!(f, "no available worker is tagged {tags}; tag a worker, or start one with these tags")
-            }
+            Self::NoWorkerWithTags(tags) => missing_tags(f, tags),
             Self::NoFreeSlot { slots } => write!(
                 f,
                 "all {slots} slot(s) on eligible workers are in use; give a worker more slots, start a worker, or \

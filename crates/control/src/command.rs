@@ -22,7 +22,7 @@ use crate::{Assignment, CellScope, Line, TokenId};
 pub struct Envelope {
     /// Makes a retry the same request.
     pub request: RequestId,
-    /// The leader's wall time when it took the command in. The state's time is the latest of these; it never goes back.
+    /// The leader's wall time when it took the command in. The state's time is the latest of these.
     pub at: UnixMillis,
     /// Who wants it; none: the cluster itself.
     pub actor: Option<UserName>,
@@ -160,6 +160,8 @@ pub enum Command {
     },
     /// Replaces the value of one of a topology's cells. Proposed by the leader for a worker.
     SwapCell(Box<SwapCell>),
+    /// Sets the cluster time back, after a wrong clock has moved it ahead. Proposed by the leader.
+    RewindClock(UnixMillis),
 }
 
 /// A compare-and-swap of one cell.
@@ -243,6 +245,8 @@ pub enum RollbackReason {
     ByHand,
     /// The topology is killed.
     Killed,
+    /// The new version processes tuples worse than the old one did, as described.
+    Degraded(Line),
 }
 
 /// A step of a live executor migration.

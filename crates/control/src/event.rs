@@ -196,6 +196,13 @@ pub enum EventKind {
         /// For how long, in milliseconds, the new version has run, if an upgrade is undone that was switched to.
         ran_ms: Option<u64>,
     },
+    /// The cluster time was set back, because a wrong clock had moved it ahead.
+    ClockRewound {
+        /// The time before.
+        from: UnixMillis,
+        /// The corrected time.
+        to: UnixMillis,
+    },
 }
 
 /// What an event, a concern or a revision is about. Written as `topology word-count`.
@@ -277,6 +284,7 @@ impl EventKind {
             Self::TokenCreated { .. } => "token-created",
             Self::TokenRevoked { .. } => "token-revoked",
             Self::LevelRaised(_) => "level-raised",
+            Self::ClockRewound { .. } => "clock-rewound",
             Self::EpochBegun { .. } => "epoch-begun",
             Self::Audited(Audit::BackupTaken) => "backup-taken",
             Self::Audited(Audit::LeadershipTransferred { .. }) => "leadership-transferred",
@@ -323,7 +331,9 @@ impl EventKind {
             | Self::MasterReported { name, .. } => Subject::Master(name.clone()),
             Self::BlobStored { id, .. } | Self::BlobCollected(id) | Self::BlobLost { id, .. } => Subject::Blob(*id),
             Self::TokenCreated { id, .. } | Self::TokenRevoked { id, .. } => Subject::Token(*id),
-            Self::LevelRaised(_) | Self::EpochBegun { .. } | Self::Audited(_) => Subject::Cluster,
+            Self::LevelRaised(_) | Self::EpochBegun { .. } | Self::ClockRewound { .. } | Self::Audited(_) => {
+                Subject::Cluster
+            }
         }
     }
 }
@@ -380,6 +390,7 @@ impl fmt::Display for EventKind {
             Self::TokenCreated { id, user, role } => write!(f, "token {id} was created for {user} with role {role}"),
             Self::TokenRevoked { id, user } => write!(f, "token {id} of {user} was revoked"),
             Self::LevelRaised(level) => write!(f, "the cluster's feature level is {level}"),
+            Self::ClockRewound { from, .. } => write!(f, "the cluster time was set back from {}", from.utc()),
             Self::EpochBegun { epoch, by: RecoveryKind::Restored } => write!(f, "epoch {epoch} began from a backup"),
             Self::EpochBegun { epoch, by: RecoveryKind::Recovered } => {
                 write!(f, "epoch {epoch} began from a surviving master's data")
@@ -422,7 +433,9 @@ fn upgrading(
         Some(UpgradeStep::Finish) if ran_ms.is_some() => {
             write!(f, "version {version} of {name} has stopped; version {from} is running again")
         }
-        Some(UpgradeStep::Finish) => write!(f, "version {version} of {name} is stable; version {from} has stopped"),
+        Some(UpgradeStep::Finish) => {
+            write!(f, "version {version} of {name} continues; standby version {from} has stopped")
+        }
         Some(UpgradeStep::Undo(why)) => {
             write!(f, "the upgrade of {name} to version {version} was rolled back: {why}; ")?;
             match ran_ms {
@@ -452,6 +465,9 @@ impl fmt::Display for RollbackReason {
             Self::Lost(slot) => write!(f, "slot {slot} was lost before the keyed state transfer finished"),
             Self::Unreadable { slot, said } => {
                 write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", ends(said))
+            }
+            Self::Degraded(said) => {
+                write!(f, "the new version does not process tuples as well as the old one ({said})")
             }
             Self::ByHand => f.write_str("an operator requested it"),
             Self::Killed => f.write_str("the topology was killed"),

@@ -2,7 +2,7 @@
 
 use squall_types::cluster::FeatureLevel;
 
-use crate::{Audit, Command};
+use crate::{Audit, Command, RollbackReason, UpgradeStep};
 
 /// The commands that a build understands, and from level 3 on who changes the members ([`Author`](crate::Author)). The newest, unless it is asked to behave as an older build does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,7 +12,13 @@ impl Supported {
     /// The first level there was.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// This build's own level.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(6);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(7);
+
+    /// The first level at which the leader can rewind the cluster time.
+    pub const CLOCK_REWIND: FeatureLevel = FeatureLevel::new(7);
+
+    /// The first level with [`RollbackReason::Degraded`].
+    pub const DEGRADED: FeatureLevel = FeatureLevel::new(7);
 
     /// The first level at which masters store cells.
     pub const CELLS: FeatureLevel = FeatureLevel::new(6);
@@ -78,6 +84,8 @@ impl Command {
             Self::Quarantine { .. } => FeatureLevel::new(2),
             Self::Prepare(_) | Self::Advance { .. } => Supported::MOVES,
             Self::Audit(Audit::StateLost { .. }) | Self::LoseBlobs { .. } => FeatureLevel::new(4),
+            Self::StepUpgrade { to: UpgradeStep::Undo(RollbackReason::Degraded(_)), .. } => Supported::DEGRADED,
+            Self::RewindClock(_) => Supported::CLOCK_REWIND,
             Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordLives { .. } => Supported::UPGRADES,
             Self::SwapCell(_) => Supported::CELLS,
         }

@@ -82,6 +82,21 @@ impl Requests {
         }
     }
 
+    /// Follows a rewind of the state's time. The jump ahead evicted the responses to requests that are now young enough
+    /// to run again, so each of the `applied` requests that has no response is marked as expired.
+    pub(crate) fn rewind(
+        &mut self,
+        from: UnixMillis,
+        to: UnixMillis,
+        applied: impl Iterator<Item = (RequestId, Revision)>,
+    ) {
+        self.0.values_mut().for_each(|answer| answer.at = answer.at.min(to));
+        for (request, revision) in applied.filter(|(request, _)| request.made_at().plus(WINDOW) >= to) {
+            let expired = || Err(Box::new(Refusal::RequestTooOld { made_at: request.made_at(), now: from }));
+            self.0.entry(request).or_insert_with(|| Answer { at: to, revision, reply: expired() });
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }

@@ -1,11 +1,12 @@
 //! Derives a topology's effective form: the validated description with overrides applied, and its executors.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_types::ComponentId;
-use squall_types::cluster::{Attachments, ExecutorId, TopologyName};
+use squall_types::cluster::{Attachments, ExecutorId, Platform, TopologyName};
 use squall_types::topology::{Checked, Topology};
 
 use crate::Refusal;
@@ -40,6 +41,18 @@ pub struct Shape {
     checked: Checked,
     executors: BTreeMap<ExecutorId, usize>,
     attachments: Attachments,
+    platform: Option<Platform>,
+    described: Described,
+}
+
+/// The cached result of [`Shape::description`]. It is derived from the other fields, so it never affects equality.
+#[derive(Clone, Debug, Default)]
+struct Described(OnceLock<String>);
+
+impl PartialEq for Described {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Shape {
@@ -72,7 +85,8 @@ impl Shape {
         })?;
         // A version submitted before level 6 may use the key for anything, and must stay readable.
         let attachments = Attachments::of(description).unwrap_or_default();
-        Ok(Self { executors: executors(&checked), checked, attachments })
+        let platform = Platform::of(description).unwrap_or_default();
+        Ok(Self { executors: executors(&checked), checked, attachments, platform, described: Described::default() })
     }
 
     /// The topology, checked. Its name is the one that it was submitted under, and the settings that win have won.
@@ -85,11 +99,21 @@ impl Shape {
         &self.attachments
     }
 
+    /// Returns the platform that the topology's program is built for, if the description names one.
+    pub fn platform(&self) -> Option<&Platform> {
+        self.platform.as_ref()
+    }
+
     /// Returns `topology` as JSON, with this shape's attachments.
     pub fn describe(&self, topology: &Checked) -> String {
         let mut description = topology.describe();
         self.attachments.add_to(&mut description);
         description.to_string()
+    }
+
+    /// Returns the description that slots receive. It is cached, because every desired state repeats it.
+    pub fn description(&self) -> &str {
+        self.described.0.get_or_init(|| self.describe(&self.checked))
     }
 
     /// All executors, each with its component's index.

@@ -58,7 +58,7 @@ impl State {
     }
 
     /// The stamp, as far as the clock that the request was made by vouches for it: a leader's clock that has run away would else take the
-    /// state's time with it, which never comes back, and nobody's requests would be young enough any more.
+    /// state's time with it, and nobody's requests would be young enough any more.
     pub(super) fn believed(&self, at: UnixMillis, request: RequestId) -> UnixMillis {
         if self.level < Supported::TWO_CLOCKS { at } else { at.min(request.made_at().plus(WINDOW)) }
     }
@@ -115,6 +115,7 @@ impl State {
             Command::CollectBlobs(ids) => self.collect_blobs(ids),
             Command::LoseBlobs { master, ids } => self.lose_blobs(*master, ids),
             Command::SwapCell(swap) => self.swap_cell(swap),
+            Command::RewindClock(to) => self.rewind_clock(*to),
             Command::CreateToken(token) => self.create_token(token),
             Command::RevokeToken(id) => self.revoke_token(*id),
             Command::RaiseLevel(level) => self.raise_level(*level),
@@ -168,6 +169,7 @@ impl Command {
             | Self::LoseBlobs { .. }
             | Self::RecordLives { .. }
             | Self::SwapCell(_)
+            | Self::RewindClock(_)
             | Self::RaiseLevel(_)
             | Self::BeginEpoch(_)
             | Self::Audit(_) => None,

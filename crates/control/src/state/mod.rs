@@ -4,6 +4,7 @@ mod apply;
 mod assign;
 mod blobs;
 mod cells;
+mod clock;
 mod compatibility;
 mod deployed;
 mod fencing;
@@ -64,7 +65,7 @@ pub struct State {
     level: FeatureLevel,
     /// The place in the log of the last command that was applied.
     revision: Revision,
-    /// The latest time that a leader stamped. Never goes back.
+    /// The latest time that a leader stamped. Only [`Command::RewindClock`] sets it back.
     now: UnixMillis,
     topologies: BTreeMap<TopologyName, Deployed>,
     /// The highest assignment of any topology that was forgotten. New topologies begin above it, so that no slot of a topology that is

@@ -55,8 +55,9 @@ fn golden(file: &str, now: &str) -> String {
 
 #[test]
 fn there_is_a_sample_of_each_kind_of_command() {
-    let kinds: BTreeSet<_> = samples::all().iter().chain(&samples::level_6()).map(samples::kind).collect();
-    assert_eq!(kinds.len(), 29);
+    let kinds: BTreeSet<_> =
+        [samples::all(), samples::level_6(), samples::level_7()].iter().flatten().map(samples::kind).collect();
+    assert_eq!(kinds.len(), 30);
 }
 
 #[test]
@@ -68,6 +69,13 @@ fn commands_of_earlier_releases_are_read_and_written_as_they_were() {
 fn commands_of_level_6_keep_their_encoding() {
     let mut log = Log::new();
     matches_golden("commands-6.txt", samples::level_6().into_iter().map(|command| log.envelope(command)).collect());
+}
+
+#[test]
+fn commands_of_level_7_keep_their_encoding() {
+    let mut log = Log::new();
+    assert!(samples::level_7().iter().all(|command| command.level() == FeatureLevel::new(7)));
+    matches_golden("commands-7.txt", samples::level_7().into_iter().map(|command| log.envelope(command)).collect());
 }
 
 fn matches_golden(file: &str, envelopes: Vec<Envelope>) {

@@ -5,6 +5,7 @@
 mod assign;
 mod attachments;
 mod cells;
+mod clock;
 mod cluster;
 mod codec;
 mod common;

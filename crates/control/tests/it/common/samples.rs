@@ -46,6 +46,7 @@ pub fn kind(command: &Command) -> &'static str {
         Command::StepUpgrade { .. } => "step-upgrade",
         Command::RecordLives { .. } => "record-lives",
         Command::SwapCell(_) => "swap-cell",
+        Command::RewindClock(_) => "rewind-clock",
     }
 }
 
@@ -121,6 +122,15 @@ pub fn level_6() -> Vec<Command> {
     let swap =
         SwapCell { scope, key: "positions/words".to_owned(), expected: Revision::new(9), value: [0, 255].into() };
     vec![Command::SwapCell(Box::new(swap))]
+}
+
+/// The samples of level 7, which have their own golden file.
+pub fn level_7() -> Vec<Command> {
+    let to = UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy("9 of 9 tuples failed")));
+    vec![
+        Command::RewindClock(UnixMillis::new(1_790_000_000_000)),
+        Command::StepUpgrade { name: name("words"), since: Revision::new(31), to },
+    ]
 }
 
 fn upgrades() -> [Command; 5] {
