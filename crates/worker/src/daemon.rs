@@ -8,7 +8,7 @@ use std::time::Duration;
 use squall_daemon::http::Readiness;
 use squall_daemon::{Clock, Random, chain};
 use squall_proto::v1;
-use squall_types::cluster::{BlobId, ClusterId, SlotIncarnation, WorkerName};
+use squall_types::cluster::{BlobId, ClusterId, Platform, SlotIncarnation, WorkerName};
 use squall_types::codes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -194,6 +194,10 @@ impl Daemon {
                 self.pass_on();
                 Some(Event::Heard)
             }
+            LinkEvent::Incarnation(incarnation) => {
+                self.core.raise_incarnation(incarnation);
+                Some(Event::Tick)
+            }
             LinkEvent::Desired(desired) => Some(Event::Desired(desired)),
             LinkEvent::Lost(why) => {
                 self.linked = false;
@@ -298,7 +302,8 @@ impl Daemon {
             Ok(()) => launch(&self.parts.packages, package, self.core.memory().wanted.get(&number)).await,
             Err(error) => Err(error),
         };
-        match launch {
+        let tags = &self.parts.config.tags;
+        match launch.and_then(|launch| slots::check_platform(&launch.program, tags).map(|()| launch)) {
             Ok(launch) => {
                 self.parts.metrics.starts.inc();
                 let (handle, work) = slots::start(place, incarnation, launch);
@@ -370,6 +375,8 @@ impl Daemon {
                 .collect(),
             // Told by the stream, as it is when it begins.
             witnessed: Vec::new(),
+            started_ms: 0,
+            platform: Platform::host().to_string(),
         };
         let unwritten = self.unwritten.iter().map(|cause| HealthIssue {
             code: codes::WORKER_DISK,

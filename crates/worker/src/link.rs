@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_daemon::{Peers, Prober, chain};
+use squall_daemon::certs::{CertificateIssue, DaemonCertificate};
+use squall_daemon::{Clock as _, Machine, Peers, Prober, chain};
 use squall_proto::Failure;
 use squall_proto::v1::master_message::Kind as Down;
 use squall_proto::v1::worker_link_client::WorkerLinkClient;
 use squall_proto::v1::worker_message::Kind as Up;
 use squall_proto::v1::{self, MasterMessage, WorkerMessage};
-use squall_types::cluster::{ClusterId, Fingerprint, WorkerName};
+use squall_types::cluster::{ClusterId, Fingerprint, WorkerIncarnation, WorkerName};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
@@ -31,6 +32,9 @@ const TOLD: usize = 32;
 /// Probes under way at once. More are left to others.
 const PROBES: usize = 256;
 
+/// The slowest transfer of a large message that does not count as silence.
+const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
+
 /// The current status of the worker and its slots.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct WorkerStatus {
@@ -45,6 +49,8 @@ pub(crate) enum LinkEvent {
     Welcome { masters: Vec<String> },
     /// It is there.
     Beat,
+    /// The leader has assigned a higher incarnation.
+    Incarnation(WorkerIncarnation),
     /// What is to run.
     Desired(Desired),
     /// It is silent, or has gone; why.
@@ -56,6 +62,7 @@ pub(crate) struct Link {
     /// What this worker is called.
     pub name: WorkerName,
     pub masters: Masters,
+    pub descriptions: wire::Descriptions,
     /// For masters.
     pub peers: Peers,
     /// For those that are to be probed.
@@ -68,6 +75,8 @@ pub(crate) struct Link {
     pub heard: mpsc::Sender<LinkEvent>,
     /// What a leader has to show to read logs.
     pub ticket: Ticket,
+    /// Its issues are reported with each heartbeat.
+    pub certificate: Option<DaemonCertificate>,
     pub leave: CancellationToken,
     /// Ends when the worker is about to leave.
     pub retire: CancellationToken,
@@ -96,7 +105,7 @@ impl Link {
             match self.masters.next(began.elapsed()) {
                 Next::Nobody => return std::future::pending().await,
                 Next::Wait(until) => sleep_until(began + until).await,
-                Next::Try(master) => match self.keep(&master).await {
+                Next::Try(master) => match self.keep(&master, began).await {
                     Disconnect::Left | Disconnect::Unheard => return,
                     Disconnect::Lost(why) => {
                         self.masters.failed();
@@ -119,10 +128,23 @@ impl Link {
         }
     }
 
-    async fn keep(&mut self, master: &str) -> Disconnect {
+    fn certificate_issues(&self) -> Vec<v1::Concern> {
+        let concern = |issue: CertificateIssue| v1::Concern {
+            health: if issue.is_fatal { v1::Health::Red } else { v1::Health::Amber }.into(),
+            subject: format!("worker {}", self.name),
+            code: issue.code.to_string(),
+            cause: issue.cause,
+            next_step: issue.next_step.to_owned(),
+        };
+        self.certificate.iter().flat_map(|it| it.issues(Machine.now())).map(concern).collect()
+    }
+
+    async fn keep(&mut self, master: &str, began: Instant) -> Disconnect {
         let (up, upward) = mpsc::channel(UP);
         let mut hello = self.said.borrow_and_update().hello.clone();
         hello.witnessed = self.signs.borrow().all(Instant::now());
+        let uptime_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        hello.started_ms = Machine.now().get().saturating_sub(uptime_ms);
         // There is room for the first.
         let _ = up.try_send(WorkerMessage { kind: Some(Up::Hello(hello)) });
         let upward = tokio_stream::wrappers::ReceiverStream::new(upward);
@@ -139,6 +161,11 @@ impl Link {
             Ok(Err(why)) => return Disconnect::Lost(why),
             Err(_) => return Disconnect::Lost("the master did not respond".to_owned()),
         };
+        if welcome.next_incarnation > 0 {
+            let event = LinkEvent::Incarnation(WorkerIncarnation::new(welcome.next_incarnation));
+            let why = "a wrong clock made this worker's incarnation too low; reconnecting with a higher one";
+            return self.heard.send(event).await.map_or(Disconnect::Unheard, |()| Disconnect::Lost(why.to_owned()));
+        }
         let cluster = match welcome.cluster_id.parse::<ClusterId>() {
             Ok(cluster) => cluster,
             Err(error) => return Disconnect::Lost(error.to_string()),
@@ -151,7 +178,8 @@ impl Link {
             return Disconnect::Unheard;
         }
         let pause = Duration::from_millis(welcome.heartbeat_ms.clamp(10, 10_000));
-        let stream = Stream { link: self, cluster, up, down, number: 0, probing: JoinSet::new() };
+        let stream =
+            Stream { link: self, cluster, up, down, number: 0, transfer: Duration::ZERO, probing: JoinSet::new() };
         stream.run(pause).await
     }
 }
@@ -163,6 +191,8 @@ struct Stream<'a> {
     up: mpsc::Sender<WorkerMessage>,
     down: Streaming<MasterMessage>,
     number: u64,
+    /// The extra time for a large message that the master has announced.
+    transfer: Duration,
     probing: JoinSet<v1::ProbeResult>,
 }
 
@@ -183,12 +213,14 @@ impl Stream<'_> {
                     self.beat()
                 }
                 message = self.down.message() => {
-                    heard_at = Instant::now();
-                    match message {
+                    let over = match message {
                         Ok(Some(message)) => self.take(message).await,
                         Ok(None) => Some(Disconnect::Lost("the master closed the stream".to_owned())),
                         Err(status) => Some(Disconnect::Lost(reason(&status))),
-                    }
+                    };
+                    // The time spent on a large message is not the master's silence.
+                    heard_at = Instant::now();
+                    over
                 }
                 Some(probed) = self.probing.join_next() => {
                     probed.ok().and_then(|result| self.say(Up::ProbeResult(result)))
@@ -196,7 +228,7 @@ impl Stream<'_> {
                 _ = beats.tick() => self.beat(),
                 Ok(()) = self.link.said.changed() => self.beat(),
                 Some(stats) = self.link.stats.recv() => self.say(Up::Stats(stats)),
-                () = sleep_until(heard_at + silence) => {
+                () = sleep_until(heard_at + silence + self.transfer) => {
                     Some(Disconnect::Lost(format!("the master was silent for {:.1} s", silence.as_secs_f64())))
                 }
             };
@@ -208,13 +240,16 @@ impl Stream<'_> {
 
     async fn take(&mut self, message: MasterMessage) -> Option<Disconnect> {
         match message.kind? {
-            Down::Desired(state) => match wire::desired(self.cluster, &self.link.name, state) {
-                Ok(desired) => {
-                    let sent = self.link.heard.send(LinkEvent::Desired(desired)).await;
-                    sent.is_err().then_some(Disconnect::Unheard)
+            Down::Desired(state) => {
+                match wire::desired_with(self.cluster, &self.link.name, state, &mut self.link.descriptions) {
+                    Ok(desired) => {
+                        self.transfer = Duration::ZERO;
+                        let sent = self.link.heard.send(LinkEvent::Desired(desired)).await;
+                        sent.is_err().then_some(Disconnect::Unheard)
+                    }
+                    Err(error) => Some(Disconnect::Lost(format!("cannot decode the desired state: {error}"))),
                 }
-                Err(error) => Some(Disconnect::Lost(format!("cannot decode the desired state: {error}"))),
-            },
+            }
             Down::Probe(probe) => {
                 if self.probing.len() < PROBES {
                     let prober = self.link.prober.clone();
@@ -223,6 +258,7 @@ impl Stream<'_> {
                 None
             }
             Down::Heartbeat(beat) => {
+                self.transfer = self.transfer.max(transfer_time(beat.next_bytes));
                 if beat.settled {
                     self.link.settled.cancel();
                 }
@@ -240,9 +276,10 @@ impl Stream<'_> {
             reports: said.hello.reports.clone(),
             epoch: said.hello.epoch,
             revision: said.hello.revision,
-            concerns: said.concerns.clone(),
+            concerns: [self.link.certificate_issues(), said.concerns.clone()].concat(),
             witnessed: self.link.signs.borrow().if_silent(Instant::now()),
             leaving: self.link.retire.is_cancelled(),
+            now_ms: Machine.now().get(),
         }))
     }
 
@@ -263,6 +300,11 @@ impl Stream<'_> {
         let _ = timeout(WELCOME, async { while let Ok(Some(_)) = self.down.message().await {} }).await;
         Disconnect::Left
     }
+}
+
+/// Returns the time allowed for a message of this size to arrive.
+fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_secs(bytes.min(squall_proto::MAX_RESPONSE_BYTES as u64) / MIN_BYTES_PER_SECOND)
 }
 
 async fn probe(prober: &Prober, probe: v1::Probe) -> v1::ProbeResult {

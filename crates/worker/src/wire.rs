@@ -38,22 +38,61 @@ fn parsed<T: std::str::FromStr>(what: &'static str, text: &str) -> Result<T, Unr
     text.parse().map_err(|_| unreadable(what, text))
 }
 
+/// The parts of a topology description that the worker needs.
+#[derive(Clone, Debug)]
+struct Parsed {
+    shape: u64,
+    isolated: Option<std::time::Duration>,
+    attachments: Attachments,
+}
+
+/// The parsed descriptions of the latest desired state. The next state repeats most of them, and each can be a megabyte.
+#[derive(Debug, Default)]
+pub(crate) struct Descriptions(BTreeMap<String, Parsed>);
+
+impl Descriptions {
+    fn parse(&mut self, description: &str) -> Result<Parsed, Unreadable> {
+        if let Some(parsed) = self.0.get(description) {
+            return Ok(parsed.clone());
+        }
+        let parsed = Parsed {
+            shape: shape(description)?,
+            isolated: isolated(description),
+            attachments: Attachments::of(description).map_err(|error| unreadable("attachments", error))?,
+        };
+        self.0.insert(description.to_owned(), parsed.clone());
+        Ok(parsed)
+    }
+}
+
 /// What a master of this cluster wants to run on this worker.
 ///
 /// # Errors
 /// Something in it can't be what it should be.
 pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) -> Result<Desired, Unreadable> {
+    desired_with(cluster, own, state, &mut Descriptions::default())
+}
+
+/// Like [`desired`], but parses only the descriptions that are not in `known`.
+pub(crate) fn desired_with(
+    cluster: ClusterId,
+    own: &WorkerName,
+    state: v1::DesiredState,
+    known: &mut Descriptions,
+) -> Result<Desired, Unreadable> {
+    known.0.retain(|description, _| state.slots.iter().any(|slot| slot.description == *description));
     let age = StateVersion { epoch: Epoch::new(state.epoch), revision: Revision::new(state.revision) };
     let peers = state.slots.iter().flat_map(|slot| &slot.peers).filter(|peer| peer.over);
     let over = peers.map(|peer| place(peer.slot.as_ref())).collect::<Result<_, _>>()?;
     let slots = state.slots.into_iter().map(|slot| {
         let number = small("slot number", slot.number)?;
-        Ok((number, wanted(&SlotId { worker: own.clone(), number }, slot)?))
+        let described = known.parse(&slot.description)?;
+        Ok((number, wanted(&SlotId { worker: own.clone(), number }, slot, described)?))
     });
     Ok(Desired { cluster, age, slots: slots.collect::<Result<_, _>>()?, over })
 }
 
-fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<DesiredSlot, Unreadable> {
+fn wanted(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Result<DesiredSlot, Unreadable> {
     let (mut slots, mut certificates) = (BTreeMap::<SlotId, Peer>::new(), BTreeMap::new());
     for peer in &slot.peers {
         let known = Peer {
@@ -78,13 +117,13 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot) -> Result<DesiredSlot, Unreadable
             topology: parsed("topology name", &slot.topology)?,
             version: TopologyVersion::new(slot.topology_version),
             package,
-            shape: shape(&slot.description)?,
+            shape: described.shape,
             executors: slots.get(own).map(|peer| peer.executors.clone()).unwrap_or_default(),
         },
         latest: slots.get(own).and_then(|peer| peer.incarnation),
         active: slot.active,
-        isolated: isolated(&slot.description),
-        attachments: Attachments::of(&slot.description).map_err(|error| unreadable("attachments", error))?,
+        isolated: described.isolated,
+        attachments: described.attachments,
         store_id: slot.store_id,
         description: slot.description,
         placement: Placement {
@@ -165,6 +204,12 @@ fn place(slot: Option<&v1::Slot>) -> Result<SlotId, Unreadable> {
     Ok(SlotId { worker: parsed("worker name", &slot.worker)?, number: small("slot number", slot.number)? })
 }
 
+/// Shortens text from a slot's process, so that the reports of all slots fit in a heartbeat.
+fn clipped(text: &str) -> String {
+    const MAX_BYTES: usize = 8 << 10;
+    text[..text.floor_char_boundary(MAX_BYTES)].to_owned()
+}
+
 /// A slot's report, as masters take it.
 pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotReport {
     let state = match report.state {
@@ -182,15 +227,16 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         incarnation: report.incarnation.map_or(0, SlotIncarnation::get),
         state: state.into(),
         address: report.address.clone(),
-        text: report.text.clone(),
+        text: clipped(&report.text),
         pid: report.pid.unwrap_or(0),
         failures: report.failures,
         done_version: report.done.get(),
         handed: report.handed,
         lifecycle_busy: report.lifecycle_busy,
+        active: report.active,
         certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
         upgraded: report.upgraded.get(),
-        misread: report.misread.clone(),
+        misread: clipped(&report.misread),
     }
 }
 
@@ -200,7 +246,7 @@ pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern
         health: v1::Health::Amber.into(),
         subject: format!("worker {worker}"),
         code: concern.code.to_string(),
-        cause: concern.cause.clone(),
+        cause: clipped(&concern.cause),
         next_step: concern.next_step.clone(),
     }
 }
@@ -250,7 +296,7 @@ pub(crate) fn orders(
         credential: credential.map(|it| internal::Credential {
             certificate: it.certificate.into(),
             key: it.key.into(),
-            authorities: keys.authorities().iter().map(|it| it.clone().into()).collect(),
+            authorities: keys.authorities().into_iter().map(Into::into).collect(),
         }),
     }
 }
@@ -322,6 +368,7 @@ pub fn beat(beat: internal::Beat) -> Beat {
         text: beat.text,
         unreached: beat.unreached,
         lifecycle_busy: beat.lifecycle_busy,
+        active: beat.active,
         issues: beat.issues.into_iter().filter_map(issue).take(MAX_SLOT_ISSUES).collect(),
     }
 }

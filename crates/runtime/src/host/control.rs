@@ -312,7 +312,9 @@ impl<'a> Control<'a> {
         }
     }
 
-    fn beat(&mut self, beat: internal::Beat) {
+    fn beat(&mut self, mut beat: internal::Beat) {
+        let clocks = self.controller.slot().map(|slot| (slot.clock().now(), Clock::system().now()));
+        beat.issues.extend(clocks.and_then(|(slot, system)| super::clock::skew(slot, system)));
         self.say(Up::Beat(internal::Beat { address: self.address.clone(), ..beat }));
     }
 

@@ -184,6 +184,8 @@ pub struct SlotController {
     handed: u64,
     /// Asked to end while something else was under way.
     stop: Option<Duration>,
+    /// Whether the spouts may emit. Unset until the topology runs.
+    active: Option<bool>,
     /// The health of the slot, readable while it starts and stops.
     pub(super) health: Health,
 }
@@ -192,7 +194,8 @@ impl Default for SlotController {
     /// It waits to be told what to run.
     fn default() -> Self {
         let (done, upgrade) = (AssignmentVersion::ZERO, Upgrade::default());
-        Self { wanted: None, state: State::Waiting, done, upgrade, handed: 0, stop: None, health: Health::default() }
+        let health = Health::default();
+        Self { wanted: None, state: State::Waiting, done, upgrade, handed: 0, stop: None, active: None, health }
     }
 }
 
@@ -285,6 +288,9 @@ impl SlotController {
     /// Brings a running topology to what is wanted.
     fn follow(&mut self) {
         let Some(wanted) = &self.wanted else { return };
+        if matches!(self.state, State::Running { .. }) {
+            self.active = Some(wanted.active);
+        }
         match std::mem::replace(&mut self.state, State::Waiting) {
             State::Running { slot, placement, .. } if placement != wanted.placement => {
                 set_active(&slot, wanted.active);
@@ -383,6 +389,7 @@ impl SlotController {
                 _ => self.upgrade.misread.clone(),
             },
             handed: self.handed,
+            active: self.active,
             lifecycle_busy: match self.state {
                 // A stopping slot enforces the deadline itself, and must live long enough to report an overrun.
                 State::Stopping(_) => !self.health.in_stage(Stage::Cleanup).is_empty(),

@@ -4,6 +4,7 @@
 //! topology keeps running while the worker restarts, and the newest connection wins. Orders are idempotent. The thread
 //! that talks to the worker runs no user code, so heartbeats continue whatever the topology does.
 
+mod clock;
 mod control;
 mod controller;
 mod error;

@@ -30,7 +30,9 @@ pub(super) fn listen(path: &Path) -> io::Result<mpsc::Receiver<Attached>> {
     }
     let incoming = UnixListenerStream::new(UnixListener::bind(path)?);
     let (attached, receiver) = mpsc::channel(4);
-    let server = tonic::transport::Server::builder().add_service(SlotServer::new(Service { attached }));
+    // Orders repeat what the masters sent to the worker, so they have the same limit.
+    let service = SlotServer::new(Service { attached }).max_decoding_message_size(squall_proto::MAX_RESPONSE_BYTES);
+    let server = tonic::transport::Server::builder().add_service(service);
     // Ends with the process: the socket is the last thing that a slot lets go of.
     tokio::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {

@@ -23,7 +23,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use squall_types::cluster::{BlobId, ClusterId, Epoch, SlotIncarnation};
+use squall_types::cluster::{BlobId, ClusterId, Epoch, SlotIncarnation, WorkerIncarnation};
 
 pub use desired::{Desired, DesiredSlot, PartKind, Program, StateVersion, UpgradePart};
 pub use link::{Masters, Next};
@@ -297,6 +297,12 @@ impl Core {
     pub fn met_masters(&mut self, masters: Vec<String>) {
         self.dirty |= self.memory.masters != masters;
         self.memory.masters = masters;
+    }
+
+    /// Takes a higher incarnation that the leader has assigned.
+    pub fn raise_incarnation(&mut self, incarnation: WorkerIncarnation) {
+        self.memory.incarnation = self.memory.incarnation.max(incarnation);
+        self.dirty = true;
     }
 
     /// Whether no process of this worker's cluster is left.

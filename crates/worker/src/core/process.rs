@@ -56,6 +56,8 @@ pub struct Beat {
     pub unreached: Vec<String>,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
+    /// Whether the spouts may emit, if the slot reports it.
+    pub active: Option<bool>,
     /// Problems that the slot has detected.
     pub issues: Vec<HealthIssue>,
     /// What there is to say.

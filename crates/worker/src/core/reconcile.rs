@@ -272,9 +272,9 @@ fn kill(process: &mut Process, now: Duration, number: u16, why: &'static str) ->
 
 /// Tells a process what to run, if it hasn't been told just that.
 fn order(process: &mut Process, word: &Target<'_>, wanted: &DesiredSlot, number: u16, port: u16) -> Vec<Effect> {
-    let told = (word.epoch, wanted.clone());
-    let Some(cluster) = word.cluster.filter(|_| process.told.as_ref() != Some(&told)) else { return Vec::new() };
-    (process.told, process.ordered) = (Some(told), true);
+    let is_told = process.told.as_ref().is_some_and(|(epoch, told)| *epoch == word.epoch && told == wanted);
+    let Some(cluster) = word.cluster.filter(|_| !is_told) else { return Vec::new() };
+    (process.told, process.ordered) = (Some((word.epoch, wanted.clone())), true);
     (process.identity.cluster, process.identity.epoch) = (cluster, word.epoch);
     process.identity.program.executors.clone_from(&wanted.program.executors);
     let orders = Orders { identity: process.identity.clone(), wanted: wanted.clone(), port };

@@ -4,8 +4,11 @@ mod attach;
 mod attachments;
 mod environment;
 mod process;
+mod program;
+mod strays;
 mod supervisor;
 
 pub(crate) use attachments::linked_blobs;
 pub(crate) use environment::environment;
+pub(crate) use program::check_platform;
 pub(crate) use supervisor::{Handle, Launch, SlotContext, adopt, refused, start};

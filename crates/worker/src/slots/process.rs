@@ -67,7 +67,14 @@ impl Process {
             // Other groups of the daemon's are dropped with its user.
             command.uid(user.uid).gid(user.gid);
         }
-        let child = command.process_group(0).kill_on_drop(false).spawn()?;
+        let child = command.process_group(0).kill_on_drop(false).spawn();
+        let child = child.map_err(|error| match error.kind() {
+            // The kernel reports a missing loader as a missing program.
+            io::ErrorKind::NotFound if program.exists() => io::Error::other(
+                "the program's interpreter or dynamic loader is missing; was it built for another C library?",
+            ),
+            _ => error,
+        })?;
         let pid = child.id().ok_or_else(|| io::Error::other("the process has already exited"))?;
         Ok(Self::Child { child, pid })
     }

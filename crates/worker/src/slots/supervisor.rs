@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::attach::{AttachError, Attached, DOWN, attach, attach_soon};
-use super::attachments;
 use super::process::{self, Adopted, Process, Start};
+use super::{attachments, strays};
 use crate::cells::{Cells, Scope};
 use crate::core::{Event, Exit, Identity, NotStarted};
 use crate::keys::Keys;
@@ -170,6 +170,9 @@ pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
     let (desired, wishes) = watch::channel(DesiredState::default());
     let work = async move {
         let found = find(&place).await;
+        if found.is_none() {
+            strays::kill_all(place.folder.clone()).await;
+        }
         let who = found.as_ref().map(|(_, pid, identity)| (*pid, identity.clone()));
         tell(&place.events, Event::Found { number: place.number, found: who }).await;
         if let Some((attached, pid, identity)) = found {
@@ -217,10 +220,15 @@ async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
             Err(AttachError::Nobody(_)) if !process::is_taken(&place.folder) => return None,
             // It was just started, or has lost its socket.
             Err(AttachError::Nobody(_)) if Instant::now() < until => tokio::time::sleep(PATIENCE / 100).await,
-            Err(AttachError::Nobody(_)) => match process::holder(&place.folder, place.user) {
-                Some(pid) => return end(place, pid).await,
-                None => tokio::time::sleep(PATIENCE / 10).await,
-            },
+            Err(AttachError::Nobody(_)) => {
+                // A forked child may hold the lock of a slot that has died.
+                strays::kill_all(place.folder.clone()).await;
+                tokio::time::sleep(PATIENCE / 10).await;
+                let holder = process::holder(&place.folder, place.user).filter(|_| process::is_taken(&place.folder));
+                if let Some(pid) = holder {
+                    return end(place, pid).await;
+                }
+            }
         }
     }
 }
@@ -244,6 +252,8 @@ async fn end(place: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)>
     let mut process = Process::Adopted(Adopted::new(pid));
     loop {
         process.kill();
+        // The process need not lead its group, for example if a script started it.
+        strays::kill_all(place.folder.clone()).await;
         if tokio::time::timeout(PATIENCE, process.ended()).await.is_ok() {
             return None;
         }
@@ -434,6 +444,7 @@ impl Supervisor {
             }
         }
         self.process.kill();
+        strays::kill_all(self.place.folder.clone()).await;
         let stderr = process::last_lines(&self.place.folder, self.stderr);
         let how =
             if self.place.starved() > self.starved { format!("{how}: out of memory (slots.memory)") } else { how };
