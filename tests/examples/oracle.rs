@@ -7,9 +7,11 @@
 //!
 //! Settings: `dir`, where the books are; `rate`, messages a second of each spout. And, for a version that is not to make it: `refuses`, its
 //! components can't be prepared; `dies`, its process ends once its spouts are open; `misreads`, it keeps other things under the same name.
+//! With `fails`, a bolt fails every tuple. With `spawns`, each spout starts a child in a process group of its own.
 
 use std::fs::File;
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -69,6 +71,11 @@ impl Spout for Numbers {
         std::fs::write(&lives, life.to_string())?;
         self.next = (i64::from(task.get()) * 1_000 + life) * LIFE;
         self.acked = Some(append(&dir, &format!("acked-{task}"))?);
+        if context.setting("spawns")?.unwrap_or(false) {
+            let mut child = std::process::Command::new("sleep").arg("600").process_group(0).spawn()?;
+            note(&mut append(&dir, "children")?, child.id().into())?;
+            std::thread::spawn(move || child.wait());
+        }
         self.dies = context.setting("dies")?.unwrap_or(false);
         Ok(())
     }
@@ -106,14 +113,25 @@ impl Spout for Numbers {
 }
 
 /// Passes on what it gets, between two shuffles, so that each message crosses slots twice.
-struct Pass;
+#[derive(Default)]
+struct Pass {
+    fails: bool,
+}
 
 impl Bolt for Pass {
     fn declare(&self, streams: &mut Declarer) {
         streams.stream("default", ["number", "key"]);
     }
 
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.fails = context.setting("fails")?.unwrap_or(false);
+        Ok(())
+    }
+
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        if self.fails {
+            return Err("this version is broken".into());
+        }
         let number = tuple.field::<i64>("number")?;
         out.emit((number, number % 5_000));
         Ok(())
@@ -245,7 +263,7 @@ fn main() -> ExitCode {
     // Nothing may wait for the timeout: what is lost fails at once.
     topology.max_spout_pending(20_000).message_timeout(Duration::from_secs(600));
     topology.spout("numbers", Numbers::default).parallelism(2);
-    topology.bolt("pass", || Pass).parallelism(4).shuffle("numbers").unchained();
+    topology.bolt("pass", Pass::default).parallelism(4).shuffle("numbers").unchained();
     topology
         .bolt("sink", Sink::default)
         .blocking()

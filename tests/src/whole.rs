@@ -32,6 +32,8 @@ pub struct Member {
     pub pid: i32,
     /// Where it listens.
     pub address: String,
+    /// The address of its metrics.
+    pub http: String,
     /// Where its data is.
     pub data_dir: PathBuf,
 }
@@ -511,7 +513,8 @@ fn cleared(mut command: Command) -> Command {
 /// A daemon that says on a pipe once it is up.
 fn daemon(dir: &Path, role: &str, name: &str, listen: &str, masters: &str) -> Command {
     let mut command = squall();
-    command.args(["-o", "json", role, "--name", name, "--listen", listen, "--masters", masters, "--http-listen", ""]);
+    command.args(["-o", "json", role, "--name", name, "--listen", listen, "--masters", masters]);
+    command.args(["--http-listen", "127.0.0.1:0"]);
     command.arg("--data-dir").arg(dir.join(name)).stdin(Stdio::null()).stdout(Stdio::piped());
     command
 }
@@ -555,6 +558,7 @@ fn member(said: &Value) -> Member {
         name: text("name"),
         pid: pid(&said["pid"]),
         address: text("grpc"),
+        http: text("http"),
         data_dir: text("data_dir").into(),
     }
 }

@@ -111,6 +111,8 @@ struct Worker {
     load: Load,
     number: usize,
     reports: Vec<SlotReport>,
+    /// The revision of the latest desired state.
+    revision: u64,
     /// How many slots all workers run.
     slots: Arc<AtomicU64>,
 }
@@ -130,7 +132,7 @@ impl Worker {
         let gone = |_| Box::new(Status::unavailable("the stream has ended"));
         up.send(said(Up::Hello(hello))).await.map_err(gone)?;
         let down = WorkerLinkClient::new(channel).link(ReceiverStream::new(upward)).await.map_err(Box::new)?;
-        Ok(Self { up, down: down.into_inner(), load, number, reports: Vec::new(), slots })
+        Ok(Self { up, down: down.into_inner(), load, number, reports: Vec::new(), revision: 0, slots })
     }
 
     /// Beats until the stream ends, which it shouldn't.
@@ -144,7 +146,8 @@ impl Worker {
             tokio::select! {
                 _ = beats.tick() => {
                     number += 1;
-                    let beat = Heartbeat { number, reports: self.reports.clone(), ..Heartbeat::default() };
+                    let (reports, revision) = (self.reports.clone(), self.revision);
+                    let beat = Heartbeat { number, reports, revision, ..Heartbeat::default() };
                     if self.up.send(said(Up::Heartbeat(beat))).await.is_err() {
                         return Status::unavailable("the stream has ended");
                     }
@@ -189,6 +192,7 @@ impl Worker {
                 });
             }
             Down::Desired(desired) => {
+                self.revision = desired.revision;
                 self.slots.fetch_sub(self.reports.len() as u64, Ordering::Relaxed);
                 self.reports = desired.slots.iter().map(|slot| self.report(slot)).collect();
                 self.slots.fetch_add(self.reports.len() as u64, Ordering::Relaxed);

@@ -26,6 +26,11 @@ impl ClusterTime {
             }
         }
     }
+
+    /// Restarts from the state's time, after that was rewound.
+    pub(crate) fn reset(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
 }
 
 #[cfg(test)]
@@ -45,6 +50,8 @@ mod tests {
         assert_eq!(own.read(START, after(600)), at(600), "nothing was decided for ten minutes");
         assert_eq!(own.read(at(605), after(601)), at(605), "who asked had a faster clock");
         assert_eq!(own.read(at(605), after(603)), at(607));
-        assert_eq!(own.read(START, after(604)), at(608), "the state's time never goes back, nor does this");
+        assert_eq!(own.read(START, after(604)), at(608), "an older reading of the state changes nothing");
+        own.reset();
+        assert_eq!(own.read(START, after(605)), START);
     }
 }

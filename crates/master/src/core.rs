@@ -7,10 +7,11 @@ use bytes::Bytes;
 use squall_control::{Command, Envelope, Line, Outcome};
 use squall_proto::internal::IdentifyRequest;
 use squall_raft::{ProposeError, Raft, ReadError};
-use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, UnixMillis, UserName};
+use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, Role, UnixMillis, UserName};
 use tokio::sync::{Semaphore, watch};
 
 use crate::blobs::BlobStore;
+use crate::certificate_health::CertificateHealth;
 use crate::denials::Denials;
 use crate::env::Env;
 use crate::fault::{Answer, Fault};
@@ -65,6 +66,9 @@ pub(crate) struct Core {
     pub blobs: BlobStore,
     /// Denied calls that the leader has not recorded yet.
     pub denials: Arc<Denials>,
+    pub certificates: CertificateHealth,
+    /// The lowest role that may see the values of settings and download attachments.
+    pub settings_role: Role,
     pub data_dir: PathBuf,
     pub metrics: Metrics,
     /// Allows one dry run at a time, since each copies the state and occupies a CPU.
@@ -75,7 +79,7 @@ pub(crate) struct Core {
 #[derive(Clone, Debug)]
 pub(crate) struct ProposalMeta {
     pub request: RequestId,
-    /// The cluster time of the proposal. `None` uses the leader's wall clock, as for client requests.
+    /// The cluster time of the proposal. `None` uses the masters' wall time, as for client requests.
     pub at: Option<UnixMillis>,
     pub expected: Option<Revision>,
     /// The authenticated user. `None` for anonymous callers and for the cluster itself.
@@ -91,10 +95,23 @@ impl Core {
     }
 
     /// Proposes a command and waits until it is applied. A refusal by the state machine is returned as an error.
-    pub(crate) async fn decide(&self, meta: ProposalMeta, command: Command) -> Answer<Outcome> {
+    pub(crate) async fn decide(&self, mut meta: ProposalMeta, command: Command) -> Answer<Outcome> {
+        if meta.at.is_none() {
+            self.repair_time(Some(meta.request.made_at())).await?;
+        }
+        let _shared = self.shared.clocks.proposals.read().await;
+        // A stamp from before a rewind would move the cluster time ahead again.
+        if meta.at.is_some_and(|at| at > self.cluster_time()) {
+            meta = ProposalMeta { expected: meta.expected, ..self.renewed(meta) };
+        }
+        self.propose(meta, command).await
+    }
+
+    /// Like [`decide`](Self::decide), but does not wait for a rewind of the cluster time.
+    pub(crate) async fn propose(&self, meta: ProposalMeta, command: Command) -> Answer<Outcome> {
         self.read().may_propose(&command)?;
         let ProposalMeta { request, at, expected, actor, origin } = meta;
-        let at = at.unwrap_or_else(|| self.env.clock.now());
+        let at = at.unwrap_or_else(|| self.wall_time());
         let envelope = Envelope { request, at, actor, origin, expected, command };
         let bytes = Bytes::from(envelope.encode()?);
         let outcome = self.log.propose(bytes).await.map_err(|error| self.not_proposed(&error))?.reply;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use squall_control::{Audit, Deployed, EventKind, RollbackReason, State, UpgradeStep};
+use squall_control::{Audit, Deployed, Event, EventKind, Line, RollbackReason, State, UpgradeStep};
 use squall_proto::v1;
-use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
+use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis};
 use squall_types::{Code, codes};
 
 use crate::soft_state::{Roots, SlotReports};
@@ -16,23 +16,56 @@ const FAILING: u32 = 3;
 /// Time for which a state loss or failed upgrade is reported.
 const LOST: Duration = Duration::from_secs(10 * 60);
 
-/// Reports each topology that recently lost keyed state, with the latest loss and the number of losses.
-pub(crate) fn losses(state: &State, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
-    let mut lost: BTreeMap<&TopologyName, (usize, String)> = BTreeMap::new();
+/// Returns the revision of the last event that is too old to report. Events from a clock that was ahead count as old
+/// once the rewind after them is.
+fn last_expired(state: &State, now: UnixMillis) -> Revision {
     let events = state.events_since(state.oldest_event()).into_iter().flatten();
-    for event in events.filter(|event| event.at.plus(LOST) >= now) {
+    events.filter(|event| event.at.plus(LOST) < now).last().map_or(Revision::ZERO, |event| event.revision)
+}
+
+/// Returns the recent losses of keyed state, by topology.
+///
+/// A rollback to the standby version cancels the new version's losses, because the standby's state is intact.
+fn recent_losses(state: &State, now: UnixMillis) -> BTreeMap<&TopologyName, Vec<(&SlotId, &Line, &Event)>> {
+    let expired = last_expired(state, now);
+    let mut lost: BTreeMap<&TopologyName, Vec<(&SlotId, &Line, &Event)>> = BTreeMap::new();
+    let (mut switched, mut undone) = (BTreeMap::new(), BTreeMap::<&TopologyName, Vec<&SlotId>>::new());
+    for event in state.events_since(state.oldest_event()).into_iter().flatten() {
         match &event.what {
-            EventKind::Audited(Audit::StateLost { topology, slot, components }) => {
-                let entry = lost.entry(topology).or_default();
-                entry.0 += 1;
-                entry.1 = format!("{components} in slot {slot} at {}", event.at.utc());
+            // The last loss of an undone version may be recorded after the rollback.
+            EventKind::Audited(Audit::StateLost { topology, slot, components })
+                if event.revision > expired && undone.get(topology).is_none_or(|slots| !slots.contains(&slot)) =>
+            {
+                lost.entry(topology).or_default().push((slot, components, event));
             }
-            // Another may have its name since.
-            EventKind::TopologyForgotten(name) => drop(lost.remove(name)),
+            EventKind::TopologyUpgrading { name, to, ran_ms, .. } => match to {
+                Some(UpgradeStep::Switch) => _ = switched.insert(name, event.revision),
+                Some(UpgradeStep::Undo(_)) if ran_ms.is_some() => {
+                    let since = switched.remove(name).unwrap_or(Revision::ZERO);
+                    let cancelled = lost.entry(name).or_default().extract_if(.., |(_, _, it)| it.revision > since);
+                    undone.insert(name, cancelled.map(|(slot, ..)| slot).collect());
+                }
+                _ => _ = undone.remove(name),
+            },
+            // A later topology may have the same name.
+            EventKind::TopologyForgotten(name) => {
+                lost.remove(name);
+                undone.remove(name);
+            }
             _ => {}
         }
     }
-    lost.retain(|name, _| only.is_none_or(|only| only == *name) && state.topology(name).is_some());
+    lost
+}
+
+/// Reports each topology that recently lost keyed state, with the latest loss and the number of losses.
+pub(crate) fn losses(state: &State, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
+    let lost = recent_losses(state, now).into_iter();
+    let lost = lost.filter(|(name, _)| only.is_none_or(|only| only == *name) && state.topology(name).is_some());
+    let lost = lost.filter_map(|(name, losses)| {
+        let (slot, components, event) = losses.last()?;
+        Some((name, (losses.len(), format!("{components} in slot {slot} at {}", event.at.utc()))))
+    });
     let concern = |(topology, (times, last)): (&TopologyName, (usize, String))| {
         let times = if times == 1 { "once".to_owned() } else { format!("{times} times, most recently") };
         let cause = format!(
@@ -44,14 +77,15 @@ pub(crate) fn losses(state: &State, now: UnixMillis, only: Option<&TopologyName>
         );
         amber(format!("topology {topology}"), codes::STATE_LOST, cause, next_step)
     };
-    lost.into_iter().map(concern).collect()
+    lost.map(concern).collect()
 }
 
 /// Reports each topology whose latest upgrade was recently rolled back.
 pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
     let mut latest: BTreeMap<&TopologyName, String> = BTreeMap::new();
+    let expired = last_expired(state, now);
     let events = state.events_since(state.oldest_event()).into_iter().flatten();
-    for event in events.filter(|event| event.at.plus(LOST) >= now) {
+    for event in events.filter(|event| event.revision > expired) {
         match &event.what {
             EventKind::TopologyUpgrading { name, to, .. } => match to {
                 // By hand, or with the topology: that is no surprise.
@@ -79,6 +113,12 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
 /// Returns whether a slot's process keeps failing.
 pub(crate) const fn is_failing(report: &v1::SlotReport) -> bool {
     report.failures >= FAILING
+}
+
+/// Returns a failing slot's last error, without the count and the delay that differ between slots.
+pub(crate) fn last_failure(report: &v1::SlotReport) -> Option<&str> {
+    let error = report.text.split_once(", last: ").map_or(&*report.text, |(_, error)| error);
+    is_failing(report).then(|| error.rsplit_once("; next start in ").map_or(error, |(error, _)| error))
 }
 
 /// Returns whether a failing slot is currently down, and so has lost its state.
@@ -152,4 +192,58 @@ pub(crate) fn red(subject: String, code: Code, cause: impl Into<String>, next_st
 
 fn concern(health: v1::Health, subject: String, code: Code, cause: String, next_step: String) -> v1::Concern {
     v1::Concern { health: health.into(), subject, code: code.to_string(), cause, next_step }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::Command;
+
+    use super::*;
+    use crate::testing::{History, slot, topology};
+
+    fn loses(history: &mut History, number: u16) {
+        let (topology, slot, components) = (topology("words"), slot("w", number), Line::lossy("count"));
+        history.done(Command::Audit(Audit::StateLost { topology, slot, components }));
+    }
+
+    fn reported(history: &History) -> String {
+        losses(&history.state, history.now, None).into_iter().map(|it| it.cause).collect()
+    }
+
+    fn running() -> History {
+        let mut history = History::new(1);
+        history.registers("w", 1, "w:7500");
+        history.submits("words", None);
+        history.assigns("words", &[slot("w", 0)]);
+        history
+    }
+
+    #[test]
+    fn a_rollback_to_the_standby_cancels_only_the_new_versions_losses() {
+        let mut history = running();
+        loses(&mut history, 0);
+        let before = reported(&history);
+        history.upgrades("words", &[slot("w", 1)]);
+        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+            history.steps("words", step);
+        }
+        loses(&mut history, 1);
+        assert!(reported(&history).contains("2 times"));
+        history.steps("words", UpgradeStep::Undo(RollbackReason::ByHand));
+        loses(&mut history, 1);
+        assert!(before.contains("once") && reported(&history) == before);
+        history.steps("words", UpgradeStep::Finish);
+        loses(&mut history, 1);
+        assert!(reported(&history).contains("2 times"));
+    }
+
+    #[test]
+    fn a_loss_under_a_clock_that_was_ahead_expires_after_the_rewind() {
+        let mut history = running();
+        let now = history.now;
+        history.now = now.plus(Duration::from_secs(86_400));
+        loses(&mut history, 0);
+        history.done(Command::RewindClock(now));
+        assert_eq!([now, now.plus(LOST * 2)].map(|at| losses(&history.state, at, None).len()), [1, 0]);
+    }
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use squall_control::State;
 use squall_control::plan::Stuck;
 use squall_proto::v1;
-use squall_types::cluster::{TopologyName, WorkerIncarnation, WorkerName};
+use squall_types::cluster::{Revision, TopologyName, WorkerIncarnation, WorkerName};
 use squall_types::codes;
 use tokio::sync::{mpsc, oneshot, watch as channel};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +34,8 @@ pub(crate) struct Attached {
     pub incarnation: WorkerIncarnation,
     pub reports: Vec<v1::SlotReport>,
     pub witnessed: Vec<Witnessed>,
+    /// The revision of the latest desired state that the worker has applied.
+    pub applied: Revision,
     pub down: mpsc::Sender<v1::MasterMessage>,
     /// The secret that authenticates this leader to the worker's daemon.
     pub ticket: String,
@@ -54,6 +56,7 @@ pub(crate) enum LeaderMessage {
         reports: Vec<v1::SlotReport>,
         concerns: Vec<v1::Concern>,
         witnessed: Vec<Witnessed>,
+        applied: Revision,
         leaving: bool,
     },
     Probed {

@@ -9,6 +9,8 @@
 
 pub mod blobs;
 mod bootstrap;
+mod certificate_health;
+mod clocks;
 mod cluster_time;
 pub mod config;
 mod convert;
@@ -31,6 +33,7 @@ mod node;
 pub mod offline;
 mod packages;
 mod pending_reports;
+mod platforms;
 mod request_context;
 mod services;
 mod shared;
@@ -38,6 +41,7 @@ mod soft_state;
 #[cfg(test)]
 mod testing;
 pub mod tokens;
+mod trial;
 
 pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
 pub use error::NodeError;

@@ -46,7 +46,12 @@ impl Machine {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let (revision, now, done) = {
             let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+            let before = state.now();
             let done = change(&mut state);
+            // A rewind may target a time between the state's and the advanced one.
+            if state.now() < before || state.was_just_rewound() {
+                self.time.reset();
+            }
             (state.revision(), state.now(), done)
         };
         // Also where this master follows: once it leads, it is to know how long ago that was.

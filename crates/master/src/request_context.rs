@@ -1,7 +1,7 @@
 //! The caller information that the middleware attaches to each request.
 
 use squall_control::Line;
-use squall_types::cluster::UserName;
+use squall_types::cluster::{RequestId, UserName};
 
 use crate::tokens::Caller;
 
@@ -15,4 +15,6 @@ pub(crate) struct RequestContext {
     pub origin: Line,
     /// Set if there is no leader and the response must come from local state.
     pub stale: bool,
+    /// The id to use if the caller sent none. Set for calls that are routed to the leader.
+    pub request: Option<RequestId>,
 }

@@ -9,6 +9,7 @@ use squall_types::cluster::{Revision, UnixMillis};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::clocks::Clocks;
 use crate::cluster_time::ClusterTime;
 
 /// The state that all parts of a master read. Only Raft's host changes it.
@@ -17,11 +18,12 @@ pub(crate) struct Shared {
     state: Arc<RwLock<State>>,
     applied: watch::Receiver<Revision>,
     time: Arc<ClusterTime>,
+    pub clocks: Arc<Clocks>,
 }
 
 impl Shared {
     pub(crate) fn new(state: Arc<RwLock<State>>, applied: watch::Receiver<Revision>, time: Arc<ClusterTime>) -> Self {
-        Self { state, applied, time }
+        Self { state, applied, time, clocks: Arc::default() }
     }
 
     /// The state now. Never held across an await, nor while it is read again: a change that came to wait between the two would stop both

@@ -8,7 +8,7 @@ use std::process::Command;
 use bytes::Bytes;
 use serde_json::Value;
 use squall_daemon::Sha256;
-use squall_types::cluster::BlobId;
+use squall_types::cluster::{BlobId, Platform};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -26,6 +26,8 @@ pub struct Package {
     pub id: BlobId,
     /// How many bytes.
     pub size: u64,
+    /// The platform that the file is built for, if it is a program.
+    pub platform: Option<Platform>,
 }
 
 impl Package {
@@ -34,15 +36,19 @@ impl Package {
         let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
         let mut file = File::open(path).map_err(unreadable)?;
         let (mut hash, mut size, mut chunk) = (Sha256::default(), 0, vec![0; CHUNK]);
+        let mut platform = None;
         loop {
             let read = file.read(&mut chunk).map_err(unreadable)?;
             if read == 0 {
                 break;
             }
+            if size == 0 {
+                platform = Platform::detect(&chunk[..read]);
+            }
             hash.update(&chunk[..read]);
             size += read as u64;
         }
-        Ok(Self { path: path.to_owned(), id: BlobId::from_bytes(hash.finish()), size })
+        Ok(Self { path: path.to_owned(), id: BlobId::from_bytes(hash.finish()), size, platform })
     }
 
     /// Its bytes from `offset` in messages, each made by `message`, after the one that comes `first`. A file that can't be read any more ends
@@ -90,7 +96,11 @@ fn send<T>(
 
 /// What a program says that its topology is, without what is true of this machine only.
 pub fn describe(program: &Path, args: &[String]) -> Result<String, CliError> {
-    let failed = |why: String, source| CliError::NotDescribed { program: program.to_owned(), why, source };
+    // An emulator may run a foreign program, so the platform only explains a failure.
+    let failed = |why: String, source| match foreign_platform(program) {
+        Some(why) => CliError::NotDescribed { program: program.to_owned(), why, source: None },
+        None => CliError::NotDescribed { program: program.to_owned(), why, source },
+    };
     // A name without a folder is a file here, not a command of the system's.
     let file = if program.components().count() == 1 { Path::new(".").join(program) } else { program.to_owned() };
     let output = Command::new(file).arg("--describe").args(args).output();
@@ -104,6 +114,15 @@ pub fn describe(program: &Path, args: &[String]) -> Result<String, CliError> {
         described.map_err(|error| failed("the output is not valid JSON".to_owned(), Some(error.into())))?;
     forget_machine(&mut description);
     Ok(description.to_string())
+}
+
+/// Explains why this machine cannot run `program`, if it is built for another platform.
+fn foreign_platform(program: &Path) -> Option<String> {
+    let mut header = Vec::new();
+    File::open(program).ok()?.take(Platform::HEADER_BYTES).read_to_end(&mut header).ok()?;
+    let host = Platform::host();
+    let platform = Platform::detect(&header).filter(|platform| !host.runs(platform))?;
+    Some(format!("it is built for {platform}, but this machine is {host}; describe it with a native build"))
 }
 
 /// What is chained depends on the cores that it was described on.

@@ -71,6 +71,15 @@ impl Submission {
         Ok(())
     }
 
+    /// Sets a topology setting in the description. The masters report a description that is invalid.
+    pub fn set(&mut self, key: &str, value: Value) {
+        let Ok(Value::Object(mut description)) = serde_json::from_str(&self.description) else { return };
+        if let Value::Object(config) = description.entry("config").or_insert(Value::Object(Default::default())) {
+            config.insert(key.to_owned(), value);
+        }
+        self.description = Value::Object(description).to_string();
+    }
+
     /// Returns `true` if the topology has a program, and can therefore run.
     pub const fn has_program(&self) -> bool {
         self.program.is_some()
@@ -78,9 +87,13 @@ impl Submission {
 
     /// Returns a request header with the description and package set.
     pub fn header(&self) -> v1::SubmitHeader {
+        let platform = self.program.as_ref().and_then(|program| program.platform.as_ref());
         let description = match serde_json::from_str::<Value>(&self.description) {
-            Ok(mut description) if !self.files.is_empty() => {
-                self.attachments.add_to(&mut description);
+            Ok(mut description) if !self.files.is_empty() || platform.is_some() => {
+                if !self.files.is_empty() {
+                    self.attachments.add_to(&mut description);
+                }
+                platform.into_iter().for_each(|platform| platform.add_to(&mut description));
                 description.to_string()
             }
             Ok(_) | Err(_) => self.description.clone(),

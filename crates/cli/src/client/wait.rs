@@ -4,6 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use squall_proto::v1;
+use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::{codes, duration};
 use tokio::time::Instant;
@@ -109,10 +110,16 @@ async fn lacks_nothing(
         Ok(match look(&mut **cell.lock().await, name).await? {
             Lookup::Stale => Some(stale(name)),
             Lookup::Gone => not_placed(name, None, None),
-            Lookup::Exists(topology) => missing(&topology),
+            Lookup::Exists(topology) => missing(&topology).or_else(|| not_applied(name, &topology)),
         })
     })
     .await
+}
+
+/// Describes a slot that does not follow the topology's latest change yet.
+fn not_applied(name: &str, topology: &v1::Topology) -> Option<Unmet> {
+    let what = format!("the change to {name} has not reached {}", topology.unapplied.first()?);
+    Some(Unmet { what, next: "run `squall status` to check the workers".to_owned(), achievable: true })
 }
 
 fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v1::TopologyState>) -> Option<Unmet> {
@@ -136,7 +143,7 @@ fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v
 /// Until a topology runs this version, if one is wanted, all its executors are where they are to be, and nothing is on its way any more.
 pub async fn settled(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
     lacks_nothing(session, args, name, |topology| {
-        not_upgraded(name, topology, version).or_else(|| not_settled(name, topology))
+        not_upgraded(name, topology, version).or_else(|| not_settled(name, topology)).or_else(|| not_up(name, topology))
     })
     .await
 }
@@ -174,9 +181,18 @@ fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Unm
     let summary = topology.summary.as_ref();
     let is = summary.map_or(0, |summary| summary.version);
     match &topology.beside {
+        Some(beside) if is >= version && beside.on_trial => {
+            let what = format!("version {is} of {name} is running, but has not shown yet that it processes tuples");
+            let next = format!("run `squall top {name}` to check it, or `squall rollback {name}` to cancel");
+            Some(Unmet { what, next, achievable: true })
+        }
+        Some(beside) if beside.version == version && beside.stage() == v1::beside::Stage::Return => {
+            let what = format!("the upgrade of {name} to version {version} is being rolled back");
+            Some(Unmet { what, next: format!("run `squall describe {name}` to see the reason"), achievable: true })
+        }
         // It is switched to only once its processes run.
         _ if is >= version => not_placed(name, summary, None),
-        Some(beside) if beside.version == version && beside.stage() != v1::beside::Stage::Return => {
+        Some(beside) if beside.version == version => {
             let what = format!("{name} still runs version {is}: {}", stage(beside, is));
             let next = format!("run `squall describe {name}` to see progress, or `squall rollback {name}` to cancel");
             Some(Unmet { what, next, achievable: true })
@@ -211,7 +227,7 @@ pub fn stage(beside: &v1::Beside, runs: u64) -> String {
     }
 }
 
-/// Until a topology is gone.
+/// Waits until a topology is removed and its processes have exited.
 pub async fn gone(session: &mut Session, args: &WaitArgs, name: &str) -> Result<(), CliError> {
     if !args.wait {
         return Ok(());
@@ -226,13 +242,36 @@ pub async fn gone(session: &mut Session, args: &WaitArgs, name: &str) -> Result<
         let next = format!(
             "run `squall describe {name}` to see when it stops, or `squall kill {name} --after 0s` to stop it now"
         );
-        Ok(match look(&mut **cell.lock().await, name).await? {
+        let mut session = cell.lock().await;
+        Ok(match look(&mut session, name).await? {
             Lookup::Stale => Some(stale(name)),
-            Lookup::Gone => None,
+            Lookup::Gone => not_exited(&mut session, name).await?,
             Lookup::Exists(_) => Some(Unmet { what: format!("{name} is still stopping"), next, achievable: true }),
         })
     })
     .await
+}
+
+/// Returns the topologies whose processes have yet to exit on a worker. A dead worker has no processes.
+pub fn stopping_on(worker: &v1::Worker) -> &[String] {
+    if matches!(worker.state(), v1::WorkerState::Dead | v1::WorkerState::Left) { &[] } else { &worker.stopping }
+}
+
+/// Describes a worker that may still run a process of a removed topology.
+async fn not_exited(session: &mut Session, name: &str) -> Result<Option<Unmet>, CliError> {
+    let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
+    let answer = session.client.ask(call).await?;
+    if answer.stale {
+        return Ok(Some(stale(name)));
+    }
+    // A new leader knows nothing about a worker until it reports.
+    let may_run =
+        |it: &&v1::Worker| it.state() == v1::WorkerState::Unspecified || stopping_on(it).iter().any(|it| it == name);
+    Ok(answer.workers.iter().find(may_run).map(|worker| Unmet {
+        what: format!("{name} is removed, but {} has not confirmed that its processes have exited", worker.name),
+        next: "run `squall status` to check the worker; it stops the processes when it reconnects".to_owned(),
+        achievable: true,
+    }))
 }
 
 /// The result of looking up a topology.

@@ -55,6 +55,12 @@ pub struct TopologyArgs {
     /// With --update: keep the old version on standby this long, in case the new one fails [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "update", conflicts_with = "in_place")]
     keep_old: Option<Duration>,
+    /// With --update: keep the new version even if more of its tuples fail than the old version's
+    #[arg(long, requires = "update")]
+    ignore_failures: bool,
+    /// With --update: discard the parallelism and slot limit that rebalances have set
+    #[arg(long, requires = "update")]
+    reset_parallelism: bool,
     /// Maximum number of slots [default: one per executor]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     max_slots: u32,
@@ -124,6 +130,9 @@ impl TopologyArgs {
         for Attach { name, path } in &self.attach {
             prepared.submission.attach(name, path)?;
         }
+        if self.ignore_failures {
+            prepared.submission.set("squall.rollback_on_failures", false.into());
+        }
         Ok(prepared)
     }
 
@@ -153,6 +162,7 @@ impl TopologyArgs {
             hard_memory: self.hard_memory,
             hard_cpu: self.hard_cpu,
             in_place: self.in_place,
+            reset_parallelism: self.reset_parallelism,
             keep_old_ms: self.keep_old.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)),
         };
         v1::SubmitHeader { config: self.set.iter().cloned().collect(), options: Some(options), ..submission.header() }
@@ -189,6 +199,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
         async move { TopologiesClient::new(link).submit(tokio_stream::once(first)).await }
     };
     let answer = session.client.change(call).await?;
+    views::warn(&answer.warnings);
     let state = match (args.what.inactive, args.what.update) {
         (true, _) => Some(v1::TopologyState::Inactive),
         (false, false) => Some(v1::TopologyState::Active),

@@ -58,7 +58,7 @@ fn seconds(text: &str) -> Result<Duration, NotADuration> {
 pub struct RebalanceArgs {
     /// Topology name
     pub name: String,
-    /// Set a component's number of executors until the next version is submitted
+    /// Set a component's number of executors until a new version changes it
     #[arg(long, value_name = "COMPONENT=N", value_parser = count)]
     pub parallelism: Vec<(String, u32)>,
     /// Spread each component's executors evenly, including over workers that rejoined
@@ -81,6 +81,12 @@ pub struct RollbackArgs {
     /// Stop the current version before starting the earlier one, which discards keyed state
     #[arg(long)]
     in_place: bool,
+    /// Resume a version that is on standby from its own keyed state, which discards the changes since the switch
+    #[arg(long)]
+    discard_state: bool,
+    /// Discard the parallelism and slot limit that rebalances have set
+    #[arg(long)]
+    reset_parallelism: bool,
 }
 
 /// A change that can be planned, and waited for.
@@ -124,7 +130,8 @@ impl RollbackArgs {
     /// As it goes over the wire.
     pub fn request(&self, mutation: Option<v1::Mutation>) -> v1::RollbackRequest {
         let (name, version) = self.what.clone();
-        v1::RollbackRequest { mutation, name, version, in_place: self.in_place }
+        let Self { in_place, discard_state, reset_parallelism, .. } = *self;
+        v1::RollbackRequest { mutation, name, version, in_place, discard_state, reset_parallelism }
     }
 }
 
@@ -206,6 +213,7 @@ impl View for Described {
             let ends = beside.ends_at_ms;
             text += &if ends > 0 { format!(", until {}\n", utc(ends)) } else { "\n".to_owned() };
         }
+        text += &it.unapplied.iter().map(|slot| format!("pending    {slot}\n")).collect::<String>();
         text += &format!("submitted  {} by {}\n", utc(summary.submitted_at_ms), nobody(&summary.submitted_by));
         text += &format!("package    {}\n", if wide { it.package.clone() } else { bytes(&it.package) });
         let mut config: Vec<_> = it.config.iter().map(|(key, value)| format!("config     {key} = {value}\n")).collect();
@@ -234,7 +242,7 @@ impl View for Described {
             "summary": summary(&it.summary.clone().unwrap_or_default()),
             "description": description, "package": it.package, "config": config,
             "parallelism": Value::Object(sorted(&it.parallelism)),
-            "assignment_version": it.assignment_version, "moving": it.moving,
+            "assignment_version": it.assignment_version, "moving": it.moving, "unapplied": it.unapplied,
             "stops_at": if it.stops_at_ms > 0 { json!(utc(it.stops_at_ms)) } else { Value::Null },
             "options": {
                 "inactive": options.inactive, "max_slots": options.max_slots, "anti_affinity": options.anti_affinity,
@@ -444,7 +452,7 @@ impl View for Submitted {
         let applied = self.answer.applied.unwrap_or_default();
         json!({
             "name": self.answer.name, "version": self.answer.version, "revision": applied.revision, "repeated": applied.repeated,
-            "beside": self.answer.beside,
+            "beside": self.answer.beside, "warnings": self.answer.warnings,
             "unplaced": self.answer.unplaced.iter().map(executor).collect::<Vec<_>>(),
         })
     }
@@ -459,6 +467,7 @@ pub async fn rollback(args: &Waited<RollbackArgs>, session: &mut Session) -> Res
         async move { TopologiesClient::new(link).rollback(request).await }
     };
     let answer = session.client.change(call).await?;
+    views::warn(&answer.warnings);
     if answer.beside {
         wait::upgraded(session, &args.wait, name, answer.version).await?;
     } else {

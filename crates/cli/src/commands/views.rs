@@ -50,6 +50,13 @@ pub fn concerns(concerns: &[v1::Concern]) -> String {
     concerns.iter().map(line).collect()
 }
 
+/// Prints the masters' warnings on stderr.
+pub fn warn(warnings: &[String]) {
+    for warning in warnings {
+        crate::output::write_stderr(&format!("warning: {}\n", warning.replace(char::is_control, " ")));
+    }
+}
+
 const STALE: &str =
     "stale: the masters have no quorum, so this data may be out of date; run `squall status` for recovery steps\n";
 

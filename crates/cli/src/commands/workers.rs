@@ -8,7 +8,7 @@ use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 
 use super::views::{self, Done};
-use crate::client::wait::{Unmet, WaitArgs, until};
+use crate::client::wait::{Unmet, WaitArgs, stopping_on, until};
 use crate::client::{Client, Session};
 use crate::error::CliError;
 use crate::output::{Table, View, silence, utc, worker_state};
@@ -35,7 +35,7 @@ impl View for Workers {
     fn text(&self, wide: bool) -> String {
         let mut heads = vec!["NAME", "STATE", "SLOTS", "EXECUTORS", "CPU", "MEMORY", "SILENT"];
         if wide {
-            heads.extend(["ZONE", "TAGS", "ADDRESS", "INCARNATION", "QUARANTINED UNTIL"]);
+            heads.extend(["ZONE", "TAGS", "ADDRESS", "INCARNATION", "QUARANTINED UNTIL", "PLATFORM"]);
         }
         let mut table = Table::new(heads);
         for it in &self.0.workers {
@@ -52,7 +52,7 @@ impl View for Workers {
             ];
             if wide {
                 cells.extend([it.zone.clone(), it.tags.join(","), it.address.clone(), it.incarnation.to_string()]);
-                cells.push(utc(it.quarantined_until_ms));
+                cells.extend([utc(it.quarantined_until_ms), it.platform.clone()]);
             }
             table.row(cells);
         }
@@ -77,7 +77,7 @@ fn worker(it: &v1::Worker) -> Value {
         "capacity": resources(it.capacity.unwrap_or_default()), "used": resources(it.used.unwrap_or_default()),
         "executors": it.executors, "incarnation": it.incarnation, "silent_ms": it.silent_ms,
         "quarantined_until": if it.quarantined_until_ms > 0 { json!(utc(it.quarantined_until_ms)) } else { Value::Null },
-        "revision": it.revision,
+        "revision": it.revision, "platform": it.platform,
     })
 }
 
@@ -114,12 +114,14 @@ async fn empty(session: &mut Session, args: &DrainArgs) -> Result<(), CliError> 
         // A slot is used until what it had has been handed over.
         let worker = workers.iter().find(|worker| worker.name == args.worker);
         let (left, slots) = worker.map_or((0, 0), |worker| (worker.executors, worker.slots_used));
+        let stopping = worker.map_or(&[][..], stopping_on);
         let what = match left {
+            0 if slots == 0 => format!("{} still has processes of {}", args.worker, stopping.join(", ")),
             0 => format!("{} still has {slots} slots that are migrating or on standby for an upgrade", args.worker),
             _ => format!("{} still has {left} executors", args.worker),
         };
         let next = "run `squall status` to see which executors cannot be moved".to_owned();
-        Ok((left + slots > 0).then_some(Unmet { what, next, achievable: true }))
+        Ok((left + slots > 0 || !stopping.is_empty()).then_some(Unmet { what, next, achievable: true }))
     })
     .await
 }

@@ -42,9 +42,11 @@ impl Formation for FormationService {
             asked_by_leader.map(|core| PendingReports::of(core)).unwrap_or_default();
         let knows_you = status.as_ref().zip(asker).is_some_and(|(status, asker)| status.members.get(asker).is_some());
         let undecided = status.as_ref().is_some_and(squall_raft::Status::is_undecided);
-        let member_there = status.as_ref().and_then(|status| {
-            let there = |(member, _): &(&squall_raft::Member, _)| member.address == request.get_ref().address;
-            status.members.iter().find(there).map(|(member, _)| member.name.to_string())
+        // The replicated state follows a member that moves, while Raft keeps the address that it joined with.
+        let member_there = core.and_then(|core| {
+            let state = core.read();
+            let there = state.members().values().find(|it| it.seat.address.as_str() == request.get_ref().address);
+            there.map(|it| it.seat.name.to_string())
         });
         Ok(Response::new(internal::Identity {
             name: self.me.name.to_string(),
@@ -61,6 +63,8 @@ impl Formation for FormationService {
             listed: self.me.listed.clone(),
             member_there: member_there.unwrap_or_default(),
             undecided,
+            now_ms: core.map_or(0, |core| core.env.clock.now().get()),
+            certificate_issues: core.map(|core| crate::certificate_health::own(core)).unwrap_or_default(),
             epoch: core.map_or(0, |core| core.read().epoch().get()),
         }))
     }

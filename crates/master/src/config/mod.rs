@@ -6,5 +6,5 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use model::{Limits, MasterConfig, Tokens, Workers};
+pub use model::{PORT, Limits, MasterConfig, Tokens, Workers};
 pub use squall_daemon::config::*;

@@ -8,7 +8,7 @@ use squall_control::{
     Audit, Deployed, Event, EventKind, Lifecycle, Options, Outcome, Reply, Stage, StandbyVersion, State, Unplaced,
     Version,
 };
-use squall_daemon::redact;
+use squall_daemon::redact::Redaction;
 use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, Role, SlotId, TopologyName, UnixMillis};
 use squall_types::codes;
@@ -165,16 +165,16 @@ fn status(slot: &SlotId, report: Option<&v1::SlotReport>) -> v1::SlotStatus {
     }
 }
 
-pub(crate) fn topology(topology: &Deployed, reported: &SlotReports) -> v1::Topology {
+pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: Redaction) -> v1::Topology {
     let current = topology.current();
     let (_, stops_at) = lifecycle(topology.lifecycle());
     let executors = executors(topology);
     let places: BTreeSet<_> = topology.slots().collect();
     v1::Topology {
         summary: Some(summary(topology, reported)),
-        description: settings::without_secrets(&current.description),
+        description: settings::description(current, redaction),
         package: package(current),
-        config: current.config.iter().map(|(name, value)| (name.clone(), redact::setting(name, value))).collect(),
+        config: settings::overrides(current, redaction),
         assignment_version: topology.assignment().map_or(0, |it| it.version.get()),
         concerns: without_program(topology)
             .into_iter()
@@ -189,6 +189,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports) -> v1::Topol
         stale: false,
         beside: None,
         moving: false,
+        unapplied: Vec::new(),
     }
 }
 
@@ -216,6 +217,7 @@ pub(crate) fn beside(beside: &StandbyVersion, reported: &SlotReports) -> v1::Bes
         ends_at_ms: millis(ends_at),
         executors: executors(beside.other()),
         slots: slots(beside.other(), reported),
+        on_trial: false,
     }
 }
 
@@ -229,6 +231,7 @@ fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOptions {
         hard_cpu: options.hard_cpu,
         in_place: false,
         keep_old_ms: None,
+        reset_parallelism: false,
     }
 }
 
@@ -314,7 +317,7 @@ mod tests {
                 };
                 reported.take(&worker(name), &[report]);
             }
-            let concerns = super::topology(words, &reported).concerns;
+            let concerns = super::topology(words, &reported, Redaction::LikelySecrets).concerns;
             (health(words, &reported), concerns.into_iter().map(|it| it.cause).collect::<Vec<_>>())
         };
         use v1::SlotState::{Running, Starting, Waiting};

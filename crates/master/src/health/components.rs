@@ -32,7 +32,7 @@ pub(crate) fn concerns(state: &State, view: &View, only: Option<&TopologyName>) 
 /// Explains a topology's component issues and names the tasks that hold its watermarks, one line each.
 pub(crate) fn explain(state: &State, view: &View, name: &TopologyName) -> Vec<String> {
     let mut lines = Vec::new();
-    for concern in concerns(state, view, Some(name)) {
+    for concern in [concerns(state, view, Some(name)), super::progress::tuples(state, view, Some(name))].concat() {
         let color = if concern.health() == v1::Health::Red { "red" } else { "amber" };
         lines.push(format!("{color}: {} [{}]", concern.cause, concern.code));
         lines.push(format!("next: {}", concern.next_step));
@@ -82,7 +82,7 @@ fn problems(topology: &TopologyName, reports: &[&ComponentReport]) -> Vec<v1::Co
 }
 
 /// Makes a slot's text safe for terminals.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().take(LONGEST).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 

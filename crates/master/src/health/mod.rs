@@ -1,6 +1,7 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
 pub(crate) mod components;
+pub(crate) mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use squall_types::codes;
 
 use crate::convert::{self, count};
 use crate::core::Me;
-use crate::health_issues::{amber, failing, failing_tuples, recent, red, without_program};
+use crate::health_issues::{amber, failing, last_failure, recent, red, without_program};
+use crate::platforms;
 use crate::soft_state::{View, WorkerView};
 
 /// The inputs to a status or health response.
@@ -83,8 +85,18 @@ impl ClusterSnapshot<'_> {
     /// Slots whose process doesn't stay up or can't be started, and what workers say of themselves.
     fn of_slots(&self) -> Vec<v1::Concern> {
         let Some(view) = self.view else { return Vec::new() };
+        // Slots of one version that fail with the same error share an issue.
+        let mut seen = BTreeSet::new();
         let failing = |(slot, version): (&SlotId, &Deployed)| {
             let mut concern = failing(slot, version, &view.reported)?;
+            let error = |slot: &SlotId| view.reported.of_version(slot, version).and_then(last_failure);
+            if !seen.insert((version.name().clone(), version.current().version, error(slot).map(str::to_owned))) {
+                return None;
+            }
+            let others: BTreeSet<_> = version.slots().filter(|it| *it != slot && error(it) == error(slot)).collect();
+            if !others.is_empty() {
+                concern.cause += &format!(" (the same in {} more of its slots)", others.len());
+            }
             // A new version that fails beside the one that runs does no harm yet.
             if self.state.topology(version.name()).is_some_and(|it| it.current().version != version.current().version) {
                 concern.health = v1::Health::Amber.into();
@@ -94,10 +106,10 @@ impl ClusterSnapshot<'_> {
         self.slots().filter_map(failing).chain(view.concerns.values().flatten().cloned()).collect()
     }
 
-    /// Topologies that run, and of whose tuples many fail.
-    fn of_tuples(&self) -> Vec<v1::Concern> {
-        let roots = |name: &TopologyName| self.view?.roots.get(name.as_str()).copied();
-        self.state.topologies().keys().filter_map(|name| failing_tuples(name, roots(name)?)).collect()
+    /// Reports tuples that fail or never complete, changes that workers do not apply, and wrong clocks.
+    fn of_progress(&self) -> Vec<v1::Concern> {
+        let Some(view) = self.view else { return Vec::new() };
+        [progress::tuples(self.state, view, None), progress::workers_behind(view), view.clocks.clone()].concat()
     }
 
     pub(crate) fn masters(&self) -> v1::MastersResponse {
@@ -135,10 +147,11 @@ impl ClusterSnapshot<'_> {
     /// What there is that isn't as it should be, the worst first.
     pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
         let mut concerns = self.of_masters();
+        concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
         concerns.extend(self.of_workers());
         concerns.extend(self.of_slots());
         concerns.extend(self.view.into_iter().flat_map(|view| components::concerns(self.state, view, None)));
-        concerns.extend(self.of_tuples());
+        concerns.extend(self.of_progress());
         concerns.extend(recent(self.state, self.now, None));
         concerns.extend(self.of_executors());
         concerns.extend(self.state.topologies().values().filter_map(without_program));
@@ -360,6 +373,7 @@ impl ClusterSnapshot<'_> {
         let seen = self.view.and_then(|view| view.workers.get(name));
         let registration = &worker.registration;
         let used = self.used(name);
+        let tags = || registration.tags.iter().map(squall_control::Line::as_str);
         v1::Worker {
             name: name.to_string(),
             state: seen.map_or(v1::WorkerState::Unspecified, |seen| state(seen.standing)).into(),
@@ -369,7 +383,9 @@ impl ClusterSnapshot<'_> {
             }
             .into(),
             zone: registration.zone.to_string(),
-            tags: registration.tags.iter().map(ToString::to_string).collect(),
+            tags: tags().filter(|tag| platforms::host_of(tag).is_none()).map(str::to_owned).collect(),
+            platform: tags().find_map(platforms::host_of).map_or_else(String::new, |host| host.to_string()),
+            stopping: self.view.map(|view| progress::stopping(self.state, view, name)).unwrap_or_default(),
             address: registration.address.to_string(),
             slots: registration.slots.into(),
             slots_used: count(self.state.slots_on(name).count()),

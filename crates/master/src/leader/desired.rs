@@ -59,7 +59,7 @@ fn slot(
         active: topology.lifecycle() == Lifecycle::Active,
         executors,
         peers: peers(state, known, name, topology.slots().chain(others)),
-        description: topology.shape().describe(topology.shape().checked()),
+        description: topology.shape().description().to_owned(),
         store_id: state.topology(name)?.store_id(),
         parallelism: assignment.parallelism(topology.shape().checked()),
         change,

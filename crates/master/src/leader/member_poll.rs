@@ -47,6 +47,9 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
                 }
             }
         }
+        if let Err(fault) = core.repair_time(None).await {
+            tracing::debug!(code = %fault.code(), "rewind of the cluster time postponed");
+        }
     }
 }
 
@@ -69,12 +72,19 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Present> {
     let mut client = FormationClient::new(core.peers.channel(&address));
     let answer = tokio::time::timeout(ANSWER, client.identify(core.me.asks())).await.ok()?.ok()?;
     let mut answer = answer.into_inner();
+    if answer.raft_id == id.get() {
+        core.certificates.record(id, std::mem::take(&mut answer.certificate_issues));
+    }
     let waiting = PendingReports {
         denials: std::mem::take(&mut answer.denials),
         wanted: answer.wanted_token.take(),
         lost: answer.lost_packages.iter().take(MOST_LOST).filter_map(|id| id.parse().ok()).collect(),
     };
+    let now_ms = answer.now_ms;
     let Identity { id: found, name, level, .. } = bootstrap::identity(answer).ok()?;
+    if found == id {
+        core.shared.clocks.masters.record(&name, now_ms);
+    }
     // Another disk may be there now under the same address.
     (found == id).then_some(Present { id, name, address, level, waiting })
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use squall_control::Command;
 use squall_control::detector::Prober;
 use squall_proto::v1;
@@ -23,13 +24,16 @@ use super::stats::Stats;
 use crate::convert::message;
 use crate::core::Core;
 use crate::leader_handle::{Attached, LeaderMessage, Link, PlannerStatus};
-use crate::soft_state::{SlotMetrics, View, WorkerView};
+use crate::soft_state::{AppliedRevisions, SlotMetrics, View, WorkerView};
 
 /// How long decisions are gathered before workers are told of them.
 const GATHER: Duration = Duration::from_millis(5);
 
 /// A daemon that isn't let in tries again several times a second: one that hasn't for so long was stopped.
 const TRIES_STILL: Duration = Duration::from_secs(5);
+
+/// A desired state of this size is announced, so that the worker does not mistake its transfer for silence.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// A worker's stream, downwards.
 struct Stream {
@@ -57,6 +61,7 @@ pub(crate) struct WorkerMonitor {
     told: SentTopologies,
     known: SlotTracker,
     stats: Stats,
+    applied: AppliedRevisions,
     concerns: BTreeMap<WorkerName, Vec<v1::Concern>>,
     /// Daemons that weren't let in: when they tried last, and why.
     turned_away: BTreeMap<WorkerName, (Instant, String)>,
@@ -90,6 +95,7 @@ impl WorkerMonitor {
             told: SentTopologies::default(),
             known: SlotTracker::default(),
             stats: Stats::default(),
+            applied: AppliedRevisions::default(),
             concerns: BTreeMap::new(),
             turned_away: BTreeMap::new(),
             moved: BTreeSet::new(),
@@ -147,7 +153,8 @@ impl WorkerMonitor {
                 // Who asked may be gone; then its stream is closed, which the next tick sees.
                 let _ = answer.send(link);
             }
-            LeaderMessage::Beat { link, reports, concerns, witnessed, leaving } if self.is_current(&link) => {
+            LeaderMessage::Beat { link, reports, concerns, witnessed, applied, leaving } if self.is_current(&link) => {
+                self.applied.reported(now, &link.worker, applied);
                 self.concerns.insert(link.worker.clone(), concerns);
                 self.reported(&link.worker, &reports);
                 self.stats.look_at(&link.worker, &self.known.reported);
@@ -184,7 +191,8 @@ impl WorkerMonitor {
 
     fn attach(&mut self, now: Instant, attached: Attached) -> (Link, CancellationToken) {
         self.streams_ever += 1;
-        let Attached { worker, incarnation, reports, witnessed, down, ticket } = attached;
+        let Attached { worker, incarnation, reports, witnessed, applied, down, ticket } = attached;
+        self.applied.reported(now, &worker, applied);
         let replaced = CancellationToken::new();
         let guard = replaced.clone().drop_guard();
         let stream = Stream { number: self.streams_ever, down, ticket, untold: true, _replaced: guard };
@@ -226,6 +234,7 @@ impl WorkerMonitor {
         self.monitored.tick(now, &self.core.read());
         for worker in &self.monitored.take_forgotten() {
             self.known.reported.forget(worker);
+            self.applied.forget(worker);
             self.stats.look_at(worker, &self.known.reported);
         }
         self.carry_out();
@@ -288,6 +297,17 @@ impl WorkerMonitor {
         let Some(stream) = self.streams.get_mut(worker) else { return };
         let desired = self.known.desired(&self.core.read(), worker);
         self.told.tell(worker, &desired);
+        self.applied.sent(Instant::now(), worker, Revision::new(desired.revision));
+        let bytes = desired.encoded_len();
+        if bytes >= LARGE_BYTES {
+            // The notice must not take the last place in the queue.
+            if stream.down.capacity() < 2 {
+                stream.untold = true;
+                return;
+            }
+            let notice = v1::MasterHeartbeat { next_bytes: bytes as u64, ..v1::MasterHeartbeat::default() };
+            let _ = stream.down.try_send(message(Kind::Heartbeat(notice)));
+        }
         stream.untold = stream.down.try_send(message(Kind::Desired(desired))).is_err();
     }
 
@@ -319,6 +339,23 @@ impl WorkerMonitor {
         let tickets = self.streams.iter().map(|(name, it)| (name.clone(), it.ticket.clone())).collect();
         let roots = self.stats.roots(Instant::now());
         let components = self.stats.components(Instant::now());
-        View { workers, reported, concerns, turned_away, tickets, roots, components, broken, stuck }
+        let (progress, applied) = (self.stats.progress(Instant::now()), self.applied.snapshot(Instant::now()));
+        let clocks = self.core.clock_issues();
+        let certificates = crate::certificate_health::all(&self.core);
+        View {
+            workers,
+            reported,
+            concerns,
+            certificates,
+            turned_away,
+            tickets,
+            roots,
+            components,
+            progress,
+            applied,
+            clocks,
+            broken,
+            stuck,
+        }
     }
 }

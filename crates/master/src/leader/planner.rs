@@ -235,6 +235,7 @@ const fn calls_for_a_plan(what: &EventKind) -> bool {
         | EventKind::TokenCreated { .. }
         | EventKind::TokenRevoked { .. }
         | EventKind::LevelRaised(_)
+        | EventKind::ClockRewound { .. }
         | EventKind::Audited(_) => false,
     }
 }
@@ -323,7 +324,9 @@ pub(crate) fn input(state: &State, seen: &BTreeMap<WorkerName, WorkerView>, now:
     for (name, beside) in state.upgrades() {
         stand_beside(&mut topologies, name, planned_as_it_is(beside.other()));
     }
-    Input { workers: workers.collect(), topologies }
+    let mut input = Input { workers: workers.collect(), topologies };
+    crate::platforms::tag_workers(&mut input);
+    input
 }
 
 /// Puts a version of a topology beside it: as another topology, with slots of its own, from which all keep away that keep away from the one.
@@ -405,6 +408,9 @@ pub(crate) fn planned_as_it_is(topology: &Deployed) -> plan::Topology {
     };
     let mut planned = plan::Topology::new(topology.shape().checked(), topology.current().version, options);
     planned.current = topology.assignment().map(|it| (**it).clone());
+    if let Some(platform) = topology.shape().platform() {
+        planned.components.iter_mut().for_each(|component| _ = component.tags.insert(platform.tag()));
+    }
     planned
 }
 

@@ -8,7 +8,7 @@ use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use tokio::time::Instant;
 
 use crate::convert;
-use crate::soft_state::{ComponentReport, Mark, Roots, SlotMetrics, SlotReports};
+use crate::soft_state::{ComponentReport, Mark, Roots, SlotHistory, SlotMetrics, SlotReports, VersionProgress};
 
 /// Slots speak once a second: what one said that has been silent for so long says nothing of now.
 const SILENT: Duration = Duration::from_secs(5);
@@ -20,6 +20,9 @@ struct Sample {
     at: Instant,
     /// Where its times stood when it had spoken before that.
     before: Option<Mark>,
+    /// The topology version that the slot runs.
+    version: u64,
+    history: SlotHistory,
 }
 
 /// The last figures of each slot that is reported.
@@ -34,8 +37,10 @@ impl Stats {
         if let Some(report) = reported.at(&slot).filter(|report| report.incarnation == stats.incarnation) {
             let (topology, place) = (report.topology.clone(), Some(convert::slot(&slot)));
             let before = self.0.remove(&slot).filter(|it| it.stats.incarnation == stats.incarnation);
-            let before = before.map(|it| Mark::of(&it.stats));
-            self.0.insert(slot, Sample { stats: v1::SlotStats { slot: place, topology, ..stats }, at, before });
+            let (before, mut history) = before.map(|it| (Some(Mark::of(&it.stats)), it.history)).unwrap_or_default();
+            history.add(at, &stats);
+            let stats = v1::SlotStats { slot: place, topology, ..stats };
+            self.0.insert(slot, Sample { stats, at, before, version: report.topology_version, history });
         }
     }
 
@@ -57,6 +62,16 @@ impl Stats {
             *sum = Roots { ended: sum.ended + since.ended, failed: sum.failed + since.failed };
         }
         roots
+    }
+
+    /// Returns the progress of each topology version whose slots have recent metrics.
+    pub(super) fn progress(&self, now: Instant) -> BTreeMap<(String, u64), VersionProgress> {
+        let mut versions = BTreeMap::new();
+        for (slot, sample) in self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT) {
+            let version = versions.entry((sample.stats.topology.clone(), sample.version)).or_default();
+            sample.history.report(now, slot, &sample.stats, version);
+        }
+        versions
     }
 
     /// Returns the recent reports of spouts, and of components that have a problem.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::{Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, State, UpgradeStep};
+use squall_control::{
+    Admin, Command, Deployed, Line, RollbackReason, Stage, StandbyVersion, State, Supported, UpgradeStep,
+};
 use squall_proto::v1;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId, TopologyName, UnixMillis};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -14,6 +16,7 @@ use crate::core::Core;
 use crate::health_issues::{is_down, is_failing};
 use crate::leader_handle::LeaderHandle;
 use crate::soft_state::{View, is_gone};
+use crate::trial::{self, Verdict};
 
 /// How often steps are looked at, while there are upgrades.
 const ROUND: Duration = Duration::from_millis(25);
@@ -49,9 +52,10 @@ struct SlotProgress {
     text: String,
 }
 
-/// Since when this leader has seen an upgrade at a stage.
+/// For each upgrade: the revision of its stage, the time at which this leader first saw that stage, and the time since
+/// which the new version has been worse than the old one.
 #[derive(Debug, Default)]
-pub(super) struct Upgrades(BTreeMap<TopologyName, (Revision, Duration)>);
+pub(super) struct Upgrades(BTreeMap<TopologyName, (Revision, Duration, Option<Duration>)>);
 
 /// An upgrade and the status of its slots.
 struct UpgradeView<'a> {
@@ -65,6 +69,7 @@ struct UpgradeView<'a> {
     emptied: &'a dyn Fn(&SlotId) -> bool,
     /// The cluster's time.
     now: UnixMillis,
+    trial: Verdict,
 }
 
 impl UpgradeView<'_> {
@@ -126,19 +131,54 @@ impl UpgradeView<'_> {
         let another = |slot: &SlotId| (self.told)(slot, old).is_some_and(|told| is_another(&told));
         old.slots().find(|slot| (self.gone)(slot) || another(slot))
     }
+
+    /// Returns the step to take while the old version is on standby.
+    fn after_switch(&self, worse_for: Option<Duration>) -> Option<UpgradeStep> {
+        let (old, new, keeps) = (self.older(), self.newer(), self.beside.keeps());
+        // A standby version that has lost a slot cannot resume.
+        if self.lost().is_some() {
+            return Some(UpgradeStep::Finish);
+        }
+        if let Some(why) = self.unfit() {
+            return Some(UpgradeStep::Undo(why));
+        }
+        let waited = self.now.since(self.beside.since_at());
+        let ends = match &self.trial {
+            Verdict::Worse(reason) if worse_for >= Some(trial::OBSERVE) => {
+                return Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy(reason))));
+            }
+            Verdict::Worse(_) => Duration::MAX,
+            Verdict::Unproven => keeps.saturating_add(trial::extension(new)),
+            Verdict::Passed | Verdict::Unknown => keeps,
+        };
+        // Executors cannot move during standby, so a drain ends it early.
+        if waited < ends && !old.slots().chain(new.slots()).any(self.emptied) {
+            return None;
+        }
+        match self.lacking(new, |told| told.running) {
+            // A process that is just restarting has not failed.
+            Some(_) if waited < keeps + RESTARTS => None,
+            Some(slot) => {
+                Some(UpgradeStep::Undo(RollbackReason::Late { slot: slot.clone(), said: self.said(slot, new) }))
+            }
+            None => Some(UpgradeStep::Finish),
+        }
+    }
 }
 
 impl Upgrades {
     /// What becomes of an upgrade now, if anything does.
     fn next(&mut self, name: &TopologyName, seeing: &UpgradeView<'_>, at: Duration) -> Option<UpgradeStep> {
         let UpgradeView { beside, still, gone, .. } = seeing;
-        let entry = self.0.entry(name.clone()).or_insert((beside.since(), at));
+        let entry = self.0.entry(name.clone()).or_insert((beside.since(), at, None));
         if entry.0 != beside.since() {
-            *entry = (beside.since(), at);
+            *entry = (beside.since(), at, None);
         }
         if seeing.is_busy() {
             entry.1 = super::migrations::extend(entry.1, patience(beside.stage()), at);
         }
+        entry.2 = matches!(seeing.trial, Verdict::Worse(_)).then(|| entry.2.unwrap_or(at));
+        let worse_for = entry.2.map(|since| at.saturating_sub(since));
         let late = at.saturating_sub(entry.1) >= patience(beside.stage());
         let (old, new, since) = (seeing.older(), seeing.newer(), beside.since());
         let undo = |why| Some(UpgradeStep::Undo(why));
@@ -180,27 +220,7 @@ impl Upgrades {
                     None => Some(UpgradeStep::Switch),
                 }
             }
-            Stage::Wait => {
-                // There is no way back any more.
-                if seeing.lost().is_some() {
-                    return Some(UpgradeStep::Finish);
-                }
-                if let Some(why) = seeing.unfit() {
-                    return undo(why);
-                }
-                let waited = seeing.now.since(beside.since_at());
-                // While a version waits nothing of the topology moves, and a worker that is to be emptied doesn't wait for that.
-                let is_held_up = old.slots().chain(new.slots()).any(seeing.emptied);
-                if waited < beside.keeps() && !is_held_up {
-                    return None;
-                }
-                match seeing.lacking(new, |told| told.running) {
-                    // One that is just being started again is no failure.
-                    Some(_) if waited < beside.keeps() + RESTARTS => None,
-                    Some(slot) => undo(RollbackReason::Late { slot: slot.clone(), said: seeing.said(slot, new) }),
-                    None => Some(UpgradeStep::Finish),
-                }
-            }
+            Stage::Wait => seeing.after_switch(worse_for),
             Stage::Return => {
                 let ended = |slot: &SlotId| gone(slot) || (seeing.told)(slot, new).is_none();
                 new.slots().all(ended).then_some(UpgradeStep::Finish)
@@ -247,8 +267,15 @@ pub(super) fn steps(
             drained || view.workers.get(&slot.worker).is_some_and(|seen| seen.leaving)
         };
         let still = state.change(name).is_none();
-        let seeing = UpgradeView { beside, topology, still, told: &told, gone: &gone, emptied: &emptied, now };
-        let to = upgrades.next(name, &seeing, at)?;
+        let trial = trial::judge(state, view, name, now);
+        let seeing = UpgradeView { beside, topology, still, told: &told, gone: &gone, emptied: &emptied, now, trial };
+        let to = match upgrades.next(name, &seeing, at)? {
+            // Older masters cannot decode this reason.
+            UpgradeStep::Undo(RollbackReason::Degraded(said)) if state.level() < Supported::DEGRADED => {
+                UpgradeStep::Undo(RollbackReason::Failing { slot: topology.slots().next()?.clone(), said })
+            }
+            to => to,
+        };
         Some(Command::StepUpgrade { name: name.clone(), since: beside.since(), to })
     };
     state.upgrades().filter_map(step).collect()
@@ -280,6 +307,7 @@ mod tests {
         gone: Vec<u16>,
         emptied: Vec<u16>,
         moving: bool,
+        trial: Verdict,
     }
 
     impl World {
@@ -306,6 +334,7 @@ mod tests {
                 gone: Vec::new(),
                 emptied: Vec::new(),
                 moving: false,
+                trial: Verdict::Passed,
             };
             let drained = world.beside().drained();
             for number in 0..4 {
@@ -325,16 +354,24 @@ mod tests {
         }
 
         fn next(&mut self, seconds: u64) -> Option<UpgradeStep> {
-            let Self { history, upgrades, told, gone, emptied, moving } = self;
+            let Self { history, upgrades, told, gone, emptied, moving, trial } = self;
             let name = topology("words");
             let (beside, deployed) = (history.state.beside(&name).unwrap(), history.state.topology(&name).unwrap());
             let told = |slot: &SlotId, _: &Deployed| told.get(&slot.number).cloned();
             let gone = |slot: &SlotId| gone.contains(&slot.number);
             let emptied = |slot: &SlotId| emptied.contains(&slot.number);
             let now = beside.since_at().plus(Duration::from_secs(seconds));
-            let still = !*moving;
-            let seeing =
-                UpgradeView { beside, topology: deployed, still, told: &told, gone: &gone, emptied: &emptied, now };
+            let (still, trial) = (!*moving, trial.clone());
+            let seeing = UpgradeView {
+                beside,
+                topology: deployed,
+                still,
+                told: &told,
+                gone: &gone,
+                emptied: &emptied,
+                now,
+                trial,
+            };
             upgrades.next(&name, &seeing, Duration::from_secs(seconds))
         }
     }
@@ -444,6 +481,18 @@ mod tests {
         let mut no_way_back = World::at(Stage::Wait);
         no_way_back.gone.push(1);
         assert_eq!(no_way_back.next(1), Some(UpgradeStep::Finish));
+    }
+
+    #[test]
+    fn a_version_that_stays_worse_is_rolled_back_and_an_unproven_one_extends_the_standby() {
+        let (mut world, worse) = (World::at(Stage::Wait), Verdict::Worse("all fail".to_owned()));
+        for (second, trial) in [(1, &worse), (3, &Verdict::Passed), (59, &worse), (61, &worse)] {
+            world.trial = trial.clone();
+            assert_eq!(world.next(second), None, "at {second} s");
+        }
+        assert_eq!(world.next(62), Some(UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy("all fail")))));
+        world.trial = Verdict::Unproven;
+        assert_eq!((world.next(98), world.next(99)), (None, Some(UpgradeStep::Finish)));
     }
 
     #[test]

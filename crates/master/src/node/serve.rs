@@ -35,7 +35,7 @@ pub(super) struct Served {
 impl Served {
     pub(super) async fn run<H: Health>(self, incoming: Incoming, health: HealthServer<H>) -> Result<(), NodeError> {
         let Self { server, middleware, formation, metrics, streams, message, stop } = self;
-        let reflection = squall_proto::reflection(squall_proto::DESCRIPTORS);
+        let reflection = squall_proto::reflection(squall_proto::DESCRIPTORS, squall_proto::Services::All);
         let formation = FormationServer::new(formation).max_decoding_message_size(message);
         let refused = metrics.refused.get_or_create(&Kind { kind: "api" }).clone();
         let refused = move || {

@@ -57,8 +57,10 @@ impl ClusterService {
     /// To whom leadership was transferred by this request before, if it was.
     async fn transferred(&self, meta: &ProposalMeta) -> Answer<Option<RaftId>> {
         self.0.barrier().await?;
+        self.0.repair_time(Some(meta.request.made_at())).await?;
+        let now = self.0.wall_time();
         let state = self.0.read();
-        let Some(revision) = state.answered(meta.request, self.0.env.clock.now())? else { return Ok(None) };
+        let Some(revision) = state.answered(meta.request, now)? else { return Ok(None) };
         let mut events = state.events_since(revision)?;
         let to = events.find_map(|event| match event.what {
             EventKind::Audited(Audit::LeadershipTransferred { to }) if event.request == Some(meta.request) => Some(to),
@@ -80,7 +82,11 @@ impl Cluster for ClusterService {
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         let stale = read::context(&request)?.stale;
-        let status = self.known(stale, |known: &ClusterSnapshot<'_>| known.status()).await?;
+        let mut status = self.known(stale, |known: &ClusterSnapshot<'_>| known.status()).await?;
+        if stale {
+            // A certificate may be the reason that there is no leader.
+            status.concerns.extend(crate::certificate_health::own(&self.0));
+        }
         let (now_ms, release) = (self.0.env.clock.now().get(), env!("CARGO_PKG_VERSION").to_owned());
         Ok(Response::new(v1::StatusResponse { now_ms, release, ..status }))
     }
@@ -181,7 +187,7 @@ impl Cluster for ClusterService {
         let stale = read::context(&request)?.stale;
         let request = request.into_inner();
         let topology: TopologyName = read::parsed("topology", &request.topology)?;
-        let now = self.0.env.clock.now();
+        let now = self.0.cluster_time();
         let flows =
             if stale { Flows::default() } else { self.0.leading()?.counted(Some(topology.clone())).await?.flows };
         let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use squall_control::plan::{self, Move};
 use squall_control::{Command, Deployed, Envelope, Refusal, State, Submit, Target, Upgrade};
 use squall_proto::v1::{self, plan_request::What};
-use squall_types::cluster::{RequestId, TopologyName, UnixMillis};
+use squall_types::cluster::{Platform, RequestId, TopologyName, UnixMillis};
 use squall_types::codes;
 
+use super::rollback::{self, Undo};
 use super::upgrade::{self, Placed, UpgradeOptions};
 use super::{costs, read, rebalance, state_moves};
 use crate::convert;
@@ -20,7 +21,7 @@ use crate::soft_state::View;
 pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanResponse> {
     let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
     let view = core.leading()?.view().await?;
-    let (at, requests) = (core.env.clock.now(), [core.own().request, core.own().request]);
+    let (at, requests) = (core.cluster_time(), [core.own().request, core.own().request]);
     let state = core.read().clone();
     core.env.aside(move || planned(&state, &view, what, at, requests)).await
 }
@@ -35,7 +36,12 @@ fn planned(
     if let What::Rollback(request) = &what
         && let Some(undone) = undone(state, request)?
     {
-        return Ok(undone);
+        return match rollback::undo(state, view, &read::earlier(request)?.0, request, at) {
+            Undo::Resume(warning) => Ok(v1::PlanResponse { costs: Vec::from_iter(warning), ..undone }),
+            Undo::HandBack(it) => {
+                Ok(v1::PlanResponse { revision: undone.revision, ..upgraded(&it.after, view, &it.upgrade, at)? })
+            }
+        };
     }
     let (mut in_place, mut costs) = (Vec::new(), Vec::new());
     let command = match version_of(state, &what)? {
@@ -110,10 +116,13 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
         What::Submit(header) => {
             let how = UpgradeOptions::of(header.options.as_ref());
             let has_program = !header.package.is_empty();
-            let (submit, _) = read::submit(header.clone())?;
+            let (mut submit, _) = read::submit(header.clone())?;
             read::attachments(state, &submit.description)?;
+            upgrade::prepare(state, &mut submit, how)?;
             // The package and attachments are not uploaded for a plan, so leave them out.
-            let description = read::checked(read::topology(&submit.description)?)?.describe().to_string().into();
+            let mut description = read::checked(read::topology(&submit.description)?)?.describe();
+            Platform::of(&submit.description).into_iter().flatten().for_each(|it| it.add_to(&mut description));
+            let description = description.to_string().into();
             Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, how)))
         }
         What::Rebalance(request) => {
@@ -124,12 +133,8 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
         What::Rollback(request) => {
             let (name, to) = read::earlier(request)?;
             let has_program = upgrade::has_package(state, &name, to);
-            Ok(Some(Versioned {
-                name,
-                to: Target::Earlier(to),
-                has_program,
-                how: UpgradeOptions::back(request.in_place),
-            }))
+            let (to, _) = rollback::target(state, &name, to, request.reset_parallelism)?;
+            Ok(Some(Versioned { name, to, has_program, how: UpgradeOptions::back(request.in_place) }))
         }
         What::Kill(_) | What::Drain(_) => Ok(None),
     }

@@ -5,19 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use squall_control::plan::WorkerStatus;
 use squall_control::{Capacity, Command, Line, Refusal, Registration};
 use squall_proto::v1::worker_message::Kind;
 use squall_proto::v1::{self, worker_link_server::WorkerLink};
-use squall_types::cluster::{ClusterId, Fingerprint, WorkerIncarnation, WorkerName};
+use squall_types::cluster::{ClusterId, Fingerprint, Platform, Revision, WorkerIncarnation, WorkerName};
 use squall_types::codes;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::read;
+use crate::clocks::MAX_SKEW;
 use crate::convert::message;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
 use crate::leader_handle::{Attached, LeaderHandle, LeaderMessage, Link, Witnessed};
+use crate::platforms;
 use crate::request_context::RequestContext;
 use crate::tokens::{Caller, Denied};
 
@@ -29,6 +32,11 @@ const DOWN: usize = 64;
 const MOST_SLOTS: usize = 1_024;
 /// The most workers that one speaks of.
 const MOST_WITNESSED: usize = 4_096;
+
+/// The largest message from a worker. It fits the reports of [`MOST_SLOTS`] slots, whatever `limits.message` is.
+pub(crate) const MAX_MESSAGE: usize = 32 << 20;
+/// The most tags that a registration can hold.
+const MAX_TAGS: usize = 64;
 
 /// The most concerns of a worker that are shown.
 const MOST_CONCERNS: usize = 64;
@@ -84,11 +92,19 @@ impl Serving {
         let registration = registration(&hello)?;
         let (reports, witnessed) = (reports(&hello.reports)?, witnessed(&hello.witnessed)?);
         self.belongs(&hello)?;
+        if let Some(next_incarnation) = self.next_incarnation(&worker, &hello).await? {
+            let welcome = v1::Welcome { next_incarnation, ..v1::Welcome::default() };
+            let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
+            // The worker hangs up once it has read that.
+            let _ = tokio::time::timeout(HELLO, self.up.message()).await;
+            return Ok(());
+        }
         self.register(&worker, &registration).await?;
         let ticket = self.core.env.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         self.welcome(ticket.clone()).await;
         let (incarnation, down) = (registration.incarnation, self.down.clone());
-        let attached = Attached { worker, incarnation, reports, witnessed, down, ticket };
+        let applied = Revision::new(hello.revision);
+        let attached = Attached { worker, incarnation, reports, witnessed, applied, down, ticket };
         let (link, replaced) = self.leading.attach(attached).await?;
         let ended = tokio::select! {
             ended = self.listen(&link) => ended,
@@ -113,6 +129,22 @@ impl Serving {
         let cluster = self.core.me.cluster;
         let belongs = hello.cluster_id.is_empty() || hello.cluster_id == cluster.to_string();
         if belongs { Ok(()) } else { Err(stranger(&hello.cluster_id, cluster)) }
+    }
+
+    /// Returns the incarnation that a daemon must take if it only looks older than the registered one.
+    ///
+    /// Incarnations start at the wall clock. A daemon with an empty disk is therefore refused if its own clock was
+    /// behind at its start, or its predecessor's was ahead.
+    async fn next_incarnation(&self, worker: &WorkerName, hello: &v1::Hello) -> Answer<Option<u64>> {
+        let known = self.core.read().worker(worker).map_or(0, |it| it.registration.incarnation.get());
+        if known <= hello.incarnation || hello.started_ms == 0 {
+            return Ok(None);
+        }
+        let was_wrong = known < hello.started_ms || known > self.core.wall_time().plus(MAX_SKEW).get();
+        let view = self.leading.view().await?;
+        let status = view.workers.get(worker).map(|it| it.standing);
+        let is_gone = matches!(status, Some(WorkerStatus::CutOff | WorkerStatus::Left | WorkerStatus::Dead));
+        Ok((was_wrong && is_gone).then(|| known.saturating_add(1)))
     }
 
     async fn register(&self, worker: &WorkerName, registration: &Registration) -> Answer<()> {
@@ -146,6 +178,7 @@ impl Serving {
                 heartbeat_ms: self.leading.heartbeat_millis(),
                 masters: state.members().values().map(|member| member.seat.address.to_string()).collect(),
                 ticket,
+                next_incarnation: 0,
             }
         };
         // One that can't be told is gone, which listening finds out.
@@ -163,12 +196,14 @@ impl Serving {
                 Kind::Hello(_) => return Err(out_of_turn("the worker sent a second hello")),
                 Kind::Heartbeat(beat) => {
                     let settled = beat.leaving && self.leading.is_settled(&self.core.read(), &link.worker);
-                    let answer = v1::MasterHeartbeat { number: beat.number, settled };
+                    let answer = v1::MasterHeartbeat { number: beat.number, settled, next_bytes: 0 };
                     // A worker that takes no answers is deaf; its own clock tells it so.
                     let _ = self.down.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
                     let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
                     let concerns = beat.concerns.into_iter().take(MOST_CONCERNS).collect();
-                    LeaderMessage::Beat { link: link.clone(), reports, concerns, witnessed, leaving: beat.leaving }
+                    self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
+                    let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
+                    LeaderMessage::Beat { link: link.clone(), reports, concerns, witnessed, applied, leaving }
                 }
                 Kind::Stats(stats) => LeaderMessage::Stats { link: link.clone(), stats },
                 Kind::ProbeResult(result) => LeaderMessage::Probed { id: result.id, answered: result.answered },
@@ -183,6 +218,8 @@ pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
     let capacity = hello.capacity.unwrap_or_default();
     let slots = u16::try_from(hello.slots).ok().filter(|slots| usize::from(*slots) <= MOST_SLOTS);
     let tags = hello.tags.iter().map(|tag| Line::new(tag).map_err(|error| Fault::field("hello.tags", error)));
+    let platform = hello.platform.parse::<Platform>().ok().filter(|_| hello.tags.len() < MAX_TAGS);
+    let tags = tags.chain(platform.map(|platform| Ok(platforms::host_tag(&platform))));
     Ok(Registration {
         incarnation: WorkerIncarnation::new(hello.incarnation),
         address: read::parsed("hello.address", &hello.address)?,

@@ -41,10 +41,12 @@ enum Begun {
 /// Looks whether a wish was fulfilled before, and whether the members are as its maker has seen them.
 async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
     core.barrier().await?;
+    core.repair_time(Some(meta.request.made_at())).await?;
+    let now = core.wall_time();
     // Seen before the state is: a change in between makes the members others than these.
     let members = core.log.status().borrow().members.clone();
     let state = core.read();
-    if let Some(revision) = state.answered(meta.request, core.env.clock.now())? {
+    if let Some(revision) = state.answered(meta.request, now)? {
         return Ok(Begun::Done(revision));
     }
     meta.expected.map_or(Ok(()), |expected| state.members_as_at(expected))?;
@@ -54,7 +56,7 @@ async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
 /// What a change of the members is bound to; its note says whose it is, once all masters can read that.
 fn terms(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> Terms {
     let ProposalMeta { request, actor, origin, .. } = meta.clone();
-    let author = Author { request, at: core.env.clock.now(), actor, origin };
+    let author = Author { request, at: core.wall_time(), actor, origin };
     let note = if core.read().level() >= Author::LEVEL { author.encode() } else { Vec::new() };
     Terms { seen: Some(members), note }
 }
@@ -83,8 +85,9 @@ pub(crate) async fn remove(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterN
 pub(crate) async fn replace(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
     let out = ProposalMeta { request: first_step(meta.request), ..meta.clone() };
     let begun = begin(core, meta).await;
+    let now = core.wall_time();
     // Asked again after the first step alone: the members aren't those that its maker has seen, and the old one isn't among them.
-    if !matches!(begun, Ok(Begun::Done(_))) && core.read().answered(out.request, core.env.clock.now())?.is_some() {
+    if !matches!(begun, Ok(Begun::Done(_))) && core.read().answered(out.request, now)?.is_some() {
         return Err(half_done(name));
     }
     let members = match begun? {

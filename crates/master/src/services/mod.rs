@@ -7,8 +7,10 @@ mod dry_run;
 pub(crate) mod link;
 mod logs;
 mod members;
+mod overrides;
 pub(crate) mod read;
 mod rebalance;
+mod rollback;
 mod state_moves;
 pub(crate) mod store;
 #[cfg(test)]

@@ -33,11 +33,11 @@ pub(crate) fn parsed<T: FromStr<Err: Display>>(field: &str, text: &str) -> Answe
     text.parse().map_err(|error| Fault::field(field, error))
 }
 
-/// What a mutation says of itself.
+/// Reads a call's optional metadata. Without a request id, the call uses the one that a master generated.
 pub(crate) fn meta(mutation: Option<v1::Mutation>, context: RequestContext) -> Answer<ProposalMeta> {
-    let mutation =
-        mutation.ok_or_else(|| Fault::field("mutation", "required for every call that changes the cluster"))?;
-    let request = parsed("mutation.request_id", &mutation.request_id)?;
+    let mutation = mutation.unwrap_or_default();
+    let generated = context.request.filter(|_| mutation.request_id.is_empty());
+    let request = generated.map_or_else(|| parsed("mutation.request_id", &mutation.request_id), Ok)?;
     Ok(ProposalMeta {
         request,
         at: None,

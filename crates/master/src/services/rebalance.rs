@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use squall_control::{Deployed, Rebalance, State, Submit};
 
-use super::read;
 use super::upgrade::UpgradeOptions;
+use super::{overrides, read};
 use crate::fault::Answer;
 
 /// How a version with more tasks comes. Its program is the one that runs, so once it has the keyed state there is nothing to wait for.
 pub(crate) const fn how(in_place: bool) -> UpgradeOptions {
-    UpgradeOptions { update: true, in_place, keeps: Duration::ZERO }
+    UpgradeOptions { update: true, in_place, keeps: Duration::ZERO, reset_parallelism: false }
 }
 
 /// The version of a topology that has the tasks for a rebalance; nothing, if those that it has are enough, or nothing of it can run.
@@ -22,19 +22,13 @@ pub(crate) fn grown(state: &State, rebalance: &Rebalance) -> Answer<Option<Submi
     };
     let Some(topology) = topology.filter(|it| too_few(it)) else { return Ok(None) };
     let current = topology.current();
-    let mut grown = read::topology(&current.description)?;
-    for component in &mut grown.components {
-        let id = &component.id;
-        let set = || topology.parallelism().get(id).map(|spread| spread.executors);
-        let Some(executors) = rebalance.parallelism.get(id).copied().or_else(set) else { continue };
-        component.parallelism = executors;
-        component.tasks = topology.tasks(id).unwrap_or_default().max(executors);
-    }
+    let description = overrides::rebalanced(topology, rebalance)?;
+    read::topology(&description)?;
     let mut options = topology.options().clone();
     options.max_slots = rebalance.max_slots.or(options.max_slots).filter(|slots| *slots > 0);
     Ok(Some(Submit {
         name: rebalance.name.clone(),
-        description: topology.shape().describe(&read::checked(grown)?).into(),
+        description: description.into(),
         package: current.package,
         config: current.config.clone(),
         options,

@@ -21,6 +21,19 @@ fn groups(topology: &Deployed) -> u32 {
     topology.shape().checked().topology().key_groups.into()
 }
 
+/// Returns `true` if a version has a component that can hold keyed state.
+pub(crate) fn has_state(topology: &Deployed) -> bool {
+    keyed(topology).next().is_some()
+}
+
+/// Describes the keyed state that the upgrade of `name` in progress does not transfer.
+pub(crate) fn warnings(state: &State, name: &TopologyName) -> Vec<String> {
+    let Some((current, standby)) = state.topology(name).zip(state.beside(name)) else { return Vec::new() };
+    let (old, new) = if standby.is_new() { (current, standby.other()) } else { (standby.other(), current) };
+    let dropped = inherited(old, new).into_iter().filter(|it| !it.text.is_empty());
+    dropped.map(|it| format!("keyed state of {}: {}", it.component, it.text)).collect()
+}
+
 /// All that a version keeps, with what becomes of it.
 pub(crate) fn lost(topology: &Deployed, text: &str) -> Vec<v1::StateMove> {
     let lost = |(_, component): (usize, String)| state(topology, component, groups(topology), text);

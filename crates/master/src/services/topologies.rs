@@ -2,20 +2,23 @@
 
 use std::sync::Arc;
 
-use squall_control::{Command, Deployed, Outcome, RollbackReason, Submit, Target, UpgradeStep};
+use squall_control::{Command, Deployed, Outcome, RollbackReason, Stage, State, Submit, Target, UpgradeStep};
+use squall_daemon::redact::Redaction;
 use squall_proto::v1::{self, topologies_server::Topologies};
-use squall_types::cluster::TopologyName;
+use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
 use squall_types::codes;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{dry_run, logs, read, rebalance, upgrade};
+use super::rollback::{self, HandBack, Undo};
+use super::{dry_run, logs, overrides, read, rebalance, state_moves, upgrade};
 use crate::convert;
 use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
-use crate::health::components;
+use crate::health::{components, progress};
 use crate::health_issues::recent;
 use crate::packages;
 use crate::soft_state::View;
+use crate::trial::{self, Verdict};
 
 /// Answers what operators ask about topologies.
 #[derive(Clone)]
@@ -38,7 +41,7 @@ impl TopologiesService {
         &self,
         name: &str,
         stale: bool,
-        show: impl FnOnce(&Deployed) -> T,
+        show: impl FnOnce(&State, &Deployed) -> T,
     ) -> Result<Response<T>, Status> {
         let name: TopologyName = read::parsed("name", name)?;
         if !stale {
@@ -47,7 +50,7 @@ impl TopologiesService {
         let state = self.0.read();
         let unknown = || if stale { perhaps_unknown(&name) } else { state.unknown_topology(&name).into() };
         let topology = state.topology(&name).ok_or_else(unknown)?;
-        Ok(Response::new(show(topology)))
+        Ok(Response::new(show(&state, topology)))
     }
 
     /// Submits a topology, as a version beside the one that runs where there is one, or in its place.
@@ -71,7 +74,55 @@ impl TopologiesService {
         unplaced
     }
 
-    async fn submitted(&self, outcome: &Outcome, name: &TopologyName) -> Response<v1::SubmitResponse> {
+    /// Rolls back the upgrade in progress, whose stage began at `since` and whose old version is `old`.
+    async fn undo(
+        &self,
+        meta: ProposalMeta,
+        name: &TopologyName,
+        request: v1::RollbackRequest,
+        (since, old): (Revision, TopologyVersion),
+    ) -> Answer<Response<v1::SubmitResponse>> {
+        let view = self.0.leading()?.view().await?;
+        let (now, wall_time) = (self.0.cluster_time(), self.0.wall_time());
+        let (state, topology) = (self.0.read().clone(), name.clone());
+        // A hand-back takes two commands, so it must not start for a request that the second would refuse or repeat.
+        let is_expected = meta.expected.is_none_or(|it| Some(it) == state.topology(name).map(Deployed::revision));
+        let warning = if is_expected && state.answered(meta.request, wall_time)?.is_none() {
+            match self.0.env.aside(move || rollback::undo(&state, &view, &topology, &request, now)).await {
+                Undo::Resume(warning) => warning,
+                Undo::HandBack(hand_back) => {
+                    let HandBack { finish, upgrade, warnings, .. } = *hand_back;
+                    self.0.decide(self.0.renewed(meta.clone()), finish).await?;
+                    let outcome = upgrade::begin(&self.0, meta, upgrade).await?;
+                    return Ok(self.submitted(&outcome, name, warnings).await);
+                }
+            }
+        } else {
+            None
+        };
+        let command = Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::ByHand) };
+        let outcome = self.0.decide(meta, command).await?;
+        if convert::version(&outcome) > 0 {
+            // This is a retry of the request that began the upgrade.
+            return Ok(self.submitted(&outcome, name, Vec::new()).await);
+        }
+        Ok(Response::new(v1::SubmitResponse {
+            applied: Some(convert::applied(&outcome)),
+            name: name.to_string(),
+            version: old.get(),
+            warnings: Vec::from_iter(warning),
+            ..v1::SubmitResponse::default()
+        }))
+    }
+
+    async fn submitted(
+        &self,
+        outcome: &Outcome,
+        name: &TopologyName,
+        mut warnings: Vec<String>,
+    ) -> Response<v1::SubmitResponse> {
+        warnings.extend(state_moves::warnings(&self.0.read(), name));
+        let beside = self.0.read().beside(name).is_some();
         // What a rollback undid made no version: the one that was there goes on.
         let current = || self.0.read().topology(name).map_or(0, |it| it.current().version.get());
         Response::new(v1::SubmitResponse {
@@ -79,9 +130,24 @@ impl TopologiesService {
             version: Some(convert::version(outcome)).filter(|version| *version > 0).unwrap_or_else(current),
             unplaced: self.unplaced(name).await,
             name: name.to_string(),
-            beside: self.0.read().beside(name).is_some(),
+            beside,
+            warnings,
         })
     }
+}
+
+/// Returns the health issues of all topologies, or of one, that their slots' states do not show.
+fn issues(state: &State, view: &View, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
+    [recent(state, now, only), components::concerns(state, view, only), progress::tuples(state, view, only)].concat()
+}
+
+/// Describes the standby version of a topology that is being upgraded.
+fn standby(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Option<v1::Beside> {
+    let standby = state.beside(name)?;
+    // Without a standby period, the upgrade ends in a moment and clients should wait for that.
+    let is_ending = standby.stage() == Stage::Wait && standby.keeps().is_zero();
+    let on_trial = is_ending || trial::judge(state, view, name, now) != Verdict::Passed;
+    Some(v1::Beside { on_trial, ..convert::beside(standby, &view.reported) })
 }
 
 /// This master doesn't know it, and nobody knows whether that is the latest.
@@ -104,15 +170,16 @@ impl Topologies for TopologiesService {
         let header = parts.header().await?;
         let meta = read::meta(header.mutation.clone(), context)?;
         let how = upgrade::UpgradeOptions::of(header.options.as_ref());
-        let (submit, size) = read::submit(header)?;
+        let (mut submit, size) = read::submit(header)?;
         read::attachments(&self.0.read(), &submit.description)?;
+        let warnings = upgrade::prepare(&self.0.read(), &mut submit, how)?;
         if let Some(id) = submit.package {
             let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
             packages::put_unless_there(&self.0, by, id, size, &mut parts).await?;
         }
         let name = submit.name.clone();
         let outcome = self.submit_as(meta, submit, how).await?;
-        Ok(self.submitted(&outcome, &name).await)
+        Ok(self.submitted(&outcome, &name, warnings).await)
     }
 
     async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
@@ -134,30 +201,40 @@ impl Topologies for TopologiesService {
         };
         let now = self.0.cluster_time();
         let state = self.0.read();
-        let recent = [recent(&state, now, None), components::concerns(&state, &view, None)].concat();
+        let recent = issues(&state, &view, now, None);
         let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &view.reported), &recent);
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
     }
 
     async fn get(&self, request: Request<v1::GetTopologyRequest>) -> Result<Response<v1::Topology>, Status> {
-        let stale = read::context(&request)?.stale;
+        let context = read::context(&request)?;
+        let (stale, sees_values) = (context.stale, context.caller.may(self.0.settings_role).is_ok());
+        let redaction = if sees_values { Redaction::LikelySecrets } else { Redaction::AllValues };
         let view = if stale { View::default() } else { self.0.leading()?.view().await? };
         let (name, now) = (request.into_inner().name, self.0.cluster_time());
-        let show = |topology: &Deployed| v1::Topology { stale, ..convert::topology(topology, &view.reported) };
-        let mut answer = self.latest(&name, stale, show).await?;
-        let beside = name.parse().ok().and_then(|name| self.0.read().beside(&name).cloned());
-        answer.get_mut().moving = name.parse().is_ok_and(|name| convert::is_moving(&self.0.read(), &name));
-        answer.get_mut().beside = beside.map(|beside| convert::beside(&beside, &view.reported));
-        let concerns = |name| {
-            let state = self.0.read();
-            [recent(&state, now, Some(&name)), components::concerns(&state, &view, Some(&name))].concat()
+        // Everything that `--wait` compares must come from the same state.
+        let read = |state: &State, topology: &Deployed| {
+            let name = topology.name();
+            let progress = v1::Topology {
+                moving: convert::is_moving(state, name),
+                beside: standby(state, &view, name, now),
+                unapplied: progress::unapplied(topology, &view),
+                ..v1::Topology::default()
+            };
+            (topology.clone(), progress, issues(state, &view, now, Some(name)))
         };
-        let recent = name.parse().ok().map(concerns).unwrap_or_default();
-        let topology = answer.get_mut();
-        topology.summary = topology.summary.take().map(|summary| convert::judged(summary, &recent));
-        topology.concerns.extend(recent);
-        Ok(answer)
+        let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
+        // Redacting a large description takes long enough to delay heartbeats.
+        let show = move || {
+            let v1::Topology { moving, beside, unapplied, .. } = progress;
+            let mut shown = convert::topology(&topology, &view.reported, redaction);
+            shown.parallelism.extend(overrides::parallelism(&topology));
+            shown.summary = shown.summary.take().map(|summary| convert::judged(summary, &issues));
+            shown.concerns.extend(issues);
+            v1::Topology { stale, moving, beside, unapplied, ..shown }
+        };
+        Ok(Response::new(self.0.env.aside(show).await))
     }
 
     async fn activate(&self, request: Request<v1::ActivateRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -201,7 +278,7 @@ impl Topologies for TopologiesService {
 
     async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {
         let stale = read::context(&request)?.stale;
-        let show = |topology: &Deployed| v1::VersionsResponse { stale, ..convert::versions(topology) };
+        let show = |_: &State, topology: &Deployed| v1::VersionsResponse { stale, ..convert::versions(topology) };
         self.latest(&request.into_inner().name, stale, show).await
     }
 
@@ -209,33 +286,29 @@ impl Topologies for TopologiesService {
         let context = read::context(&request)?;
         let request = request.into_inner();
         let (name, to) = read::earlier(&request)?;
-        let meta = read::meta(request.mutation, context)?;
-        let how = upgrade::UpgradeOptions::back(request.in_place);
+        let meta = read::meta(request.mutation.clone(), context)?;
+        self.0.repair_time(Some(meta.request.made_at())).await?;
         let now = self.0.cluster_time();
         let undone = {
             let state = self.0.read();
             let again = matches!(state.answered(meta.request, now), Ok(Some(_)));
             upgrade::to_undo(&state, &name, to, again)?
         };
-        if let Some((since, version)) = undone {
-            let command =
-                Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::ByHand) };
-            let outcome = self.0.decide(meta, command).await?;
-            let applied = Some(convert::applied(&outcome));
-            let (version, unplaced) = (version.get(), Vec::new());
-            let name = name.to_string();
-            return Ok(Response::new(v1::SubmitResponse { applied, version, unplaced, name, beside: false }));
+        if let Some(undone) = undone {
+            return Ok(self.undo(meta, &name, request, undone).await?);
         }
-        let beside = {
+        let how = upgrade::UpgradeOptions::back(request.in_place);
+        let (beside, (target, warnings)) = {
             let state = self.0.read();
-            upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how)
+            let beside = upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how);
+            (beside, rollback::target(&state, &name, to, request.reset_parallelism)?)
         };
-        let outcome = if beside {
-            upgrade::begin(&self.0, meta, how.to(name.clone(), Target::Earlier(to))).await?
-        } else {
-            self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?
+        let outcome = match target {
+            target if beside => upgrade::begin(&self.0, meta, how.to(name.clone(), target)).await?,
+            Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
+            Target::Submitted(submit) => self.0.decide(meta, Command::Submit(Box::new(submit))).await?,
         };
-        Ok(self.submitted(&outcome, &name).await)
+        Ok(self.submitted(&outcome, &name, warnings).await)
     }
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<logs::Lines>, Status> {

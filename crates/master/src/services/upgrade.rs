@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall_control::plan::{self, Plan};
 use squall_control::{
-    Assignment, Command, Deployed, Outcome, Stage, StandbyVersion, State, Supported, Target, Upgrade,
+    Assignment, Command, Deployed, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade,
 };
 use squall_proto::v1;
 use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
@@ -30,11 +30,13 @@ pub(crate) struct UpgradeOptions {
     /// Where the old one is, which ends first.
     pub in_place: bool,
     pub keeps: Duration,
+    /// Discards the values that rebalances have set.
+    pub reset_parallelism: bool,
 }
 
 impl Default for UpgradeOptions {
     fn default() -> Self {
-        Self { update: false, in_place: false, keeps: KEEPS }
+        Self { update: false, in_place: false, keeps: KEEPS, reset_parallelism: false }
     }
 }
 
@@ -44,6 +46,7 @@ impl UpgradeOptions {
             update: options.update,
             in_place: options.in_place,
             keeps: options.keep_old_ms.map_or(KEEPS, Duration::from_millis).min(LONGEST),
+            reset_parallelism: options.reset_parallelism,
         })
     }
 
@@ -55,6 +58,13 @@ impl UpgradeOptions {
     pub(crate) fn to(self, name: TopologyName, to: Target) -> Upgrade {
         Upgrade { name, to, assignment: None, keeps: self.keeps }
     }
+}
+
+/// Checks a submission's platform and carries rebalances over to it. Returns warnings for the caller.
+pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -> Answer<Vec<String>> {
+    crate::platforms::check(state, submit)?;
+    let running = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism);
+    running.map_or(Ok(Vec::new()), |running| super::overrides::carry_over(running, submit))
 }
 
 /// Whether a new version is started beside the one that runs: it is to be, it can be, and there is one that runs.
@@ -100,6 +110,7 @@ pub(crate) fn place(state: &State, view: &View, upgrade: &Upgrade, now: UnixMill
     let candidate = state.candidate(upgrade)?.ok_or_else(|| Fault::from(state.unknown_topology(&upgrade.name)))?;
     let mut input = planner_input(state, &view.workers, now);
     stand_beside(&mut input.topologies, &upgrade.name, planned_as_it_is(&candidate));
+    crate::platforms::tag_workers(&mut input);
     let plan = sound(&input, plan::plan(&input))?;
     let beside = upgrade.name.beside();
     if let Some(planned) = plan.assignments.get(&beside) {

@@ -1,9 +1,13 @@
 //! The leader's unreplicated knowledge of workers and slots. A new leader rebuilds it from heartbeats.
 
+mod applied;
 mod flows;
+mod progress;
 mod reported;
 mod view;
 
+pub(crate) use applied::{Applied, AppliedRevisions};
 pub(crate) use flows::{Flows, Mark, Roots};
+pub(crate) use progress::{ComponentProgress, Outcomes, SlotHistory, VersionProgress};
 pub(crate) use reported::SlotReports;
 pub(crate) use view::{ComponentReport, SlotMetrics, View, WorkerView, is_gone};

@@ -133,6 +133,12 @@ impl SlotReports {
         self.report(&slot.worker, slot.number)
     }
 
+    /// Returns the latest reports of a worker's slots.
+    pub(crate) fn on(&self, worker: &WorkerName) -> impl Iterator<Item = (SlotId, &v1::SlotReport)> {
+        let reports = self.workers.get(worker).into_iter().flat_map(|slots| &slots.reports);
+        reports.map(move |(number, report)| (SlotId { worker: worker.clone(), number: *number }, report))
+    }
+
     fn report(&self, worker: &WorkerName, number: u16) -> Option<&v1::SlotReport> {
         self.workers.get(worker)?.reports.get(&number)
     }

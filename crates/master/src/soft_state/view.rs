@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use squall_control::Deployed;
 use squall_control::plan::{Stuck, WorkerStatus};
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, WorkerName};
 
 use super::flows::{Flows, Roots};
 use super::reported::SlotReports;
+use super::{Applied, VersionProgress};
 
 /// A worker as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub(crate) struct View {
     pub reported: SlotReports,
     /// The latest health issues reported by each worker.
     pub concerns: BTreeMap<WorkerName, Vec<v1::Concern>>,
+    /// The health issues of the masters' certificates.
+    pub certificates: Vec<v1::Concern>,
     /// Daemons rejected because a newer one registered their name, with the reason.
     pub turned_away: BTreeMap<WorkerName, String>,
     /// The secrets that authenticate this leader to connected workers.
@@ -55,6 +59,12 @@ pub(crate) struct View {
     pub roots: BTreeMap<String, Roots>,
     /// The spouts, and the components that report a problem.
     pub components: Vec<ComponentReport>,
+    /// The progress of each running version, by topology and version number.
+    pub progress: BTreeMap<(String, u64), VersionProgress>,
+    /// The desired state that each worker has applied.
+    pub applied: BTreeMap<WorkerName, Applied>,
+    /// Health issues about wrong clocks.
+    pub clocks: Vec<v1::Concern>,
     /// Rules that the last plan broke.
     pub broken: Vec<String>,
     /// Executors that should leave a worker which is being drained, and can't.
@@ -62,6 +72,11 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// Returns a version's progress, if any of its slots has recent metrics.
+    pub(crate) fn progress_of(&self, version: &Deployed) -> Option<&VersionProgress> {
+        self.progress.get(&(version.name().to_string(), version.current().version.get()))
+    }
+
     /// Returns whether the worker's daemon has a stream to this leader.
     pub(crate) fn is_heard(&self, worker: &WorkerName) -> bool {
         self.tickets.contains_key(worker)

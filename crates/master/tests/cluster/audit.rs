@@ -80,9 +80,10 @@ async fn leadership_is_transferred_once_for_each_request() {
     let transfer = v1::TransferLeadershipRequest { mutation: mutation(), to: to.clone() };
     let answer = within(three.get(follower).cluster().transfer_leadership(transfer.clone())).await.unwrap();
     assert_eq!(answer.into_inner().leader, to);
-    let without = v1::TransferLeadershipRequest { mutation: None, ..transfer.clone() };
+    let mutation = Some(v1::Mutation { request_id: "7".to_owned(), expected_revision: None });
+    let invalid = v1::TransferLeadershipRequest { mutation, ..transfer.clone() };
     assert_eq!(
-        within(three.get(follower).cluster().transfer_leadership(without)).await.unwrap_err().code(),
+        within(three.get(follower).cluster().transfer_leadership(invalid)).await.unwrap_err().code(),
         Code::InvalidArgument
     );
     let again = within(three.get(follower).cluster().transfer_leadership(transfer)).await.unwrap();

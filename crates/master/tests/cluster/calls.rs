@@ -45,7 +45,7 @@ async fn raw(master: &Master, path: &'static str, encoding: Option<&'static str>
     let mut client = tonic::client::Grpc::new(master.channel());
     within(client.ready()).await.unwrap();
     // A number where the services of this test expect text.
-    let mut request = tonic::Request::new(v1::MasterHeartbeat { number: 7, settled: false });
+    let mut request = tonic::Request::new(v1::MasterHeartbeat { number: 7, ..Default::default() });
     if let Some(encoding) = encoding {
         request.metadata_mut().insert("grpc-encoding", encoding.parse().unwrap());
     }
@@ -76,7 +76,6 @@ async fn what_can_t_be_read_is_refused_and_its_field_named() {
     let activate = |mutation, name: &str| v1::ActivateRequest { mutation, name: name.to_owned() };
     let bad_id = Some(v1::Mutation { request_id: "7".to_owned(), expected_revision: None });
     for (request, field) in [
-        (activate(None, "words"), "mutation"),
         (activate(bad_id, "words"), "mutation.request_id"),
         (activate(mutation(), "a b"), "name"),
         (activate(mutation(), &"x".repeat(100_000)), "name"),
@@ -139,7 +138,7 @@ async fn a_topology_s_versions_are_listed_and_one_is_gone_back_to() {
     let update = v1::SubmitHeader { options: Some(options), ..header("words", 3) };
     let updated = within(master.topologies().submit(submission(update))).await.unwrap().into_inner();
     assert_eq!(updated.version, 2);
-    let rollback = v1::RollbackRequest { mutation: mutation(), name: "words".to_owned(), version: 0, in_place: false };
+    let rollback = v1::RollbackRequest { mutation: mutation(), name: "words".to_owned(), ..Default::default() };
     let what = v1::plan_request::What::Rollback(v1::RollbackRequest { mutation: None, ..rollback.clone() });
     let planned = within(master.topologies().plan(v1::PlanRequest { what: Some(what) })).await.unwrap().into_inner();
     assert_eq!(planned.unplaced.len(), 2, "version 1 has two executors, and there is no worker: {planned:?}");

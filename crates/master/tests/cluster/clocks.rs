@@ -1,4 +1,4 @@
-//! Tests that a leader with a wrong clock affects only the calls made while it leads.
+//! Tests that wrong clocks are reported, and do no harm once they are corrected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,7 +13,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use crate::packages::{package, put};
-use crate::support::{Master, Worker, config, header, hello, mutation, submission, submit, within};
+use crate::support::{Master, Worker, config, header, hello, mutation, now, said, submission, submit, until, within};
+use crate::three::Three;
 
 /// The machine's clock, so many milliseconds ahead.
 #[derive(Clone)]
@@ -80,4 +81,94 @@ async fn a_package_may_take_longer_to_come_than_request_ids_are_good_for() {
     parts.send(v1::PutBlobRequest { part: Some(Part::Chunk(bytes.into())) }).await.unwrap();
     drop(parts);
     assert_eq!(within(arrives).await.unwrap().unwrap().into_inner().received, 1_000);
+}
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Submits a topology from a client that has this clock.
+async fn submit_by(master: &Master, name: &str, clock: &Ahead) -> Result<(), tonic::Status> {
+    let mutation = v1::Mutation { request_id: RequestId::new(clock.now(), 1).to_string(), expected_revision: None };
+    let header = v1::SubmitHeader { mutation: Some(mutation), ..header(name, 1) };
+    within(master.topologies().submit(submission(header))).await.map(drop)
+}
+
+async fn clock_issues(master: &Master) -> Vec<String> {
+    let issues = master.status().await.concerns.into_iter().filter(|it| it.code == "SQ6530");
+    issues.map(|it| format!("{}: {}", it.subject, it.cause)).collect()
+}
+
+#[tokio::test]
+async fn changes_work_again_after_a_master_and_its_client_were_a_day_ahead() {
+    for restarts in [false, true] {
+        let (disk, clock) = (tempfile::tempdir().unwrap(), Ahead(Arc::default()));
+        let mut master = start_by(&disk, clock.clone()).await;
+        clock.0.store(DAY_MS, Relaxed);
+        submit_by(&master, "ahead", &clock).await.unwrap();
+        clock.0.store(0, Relaxed);
+        if restarts {
+            within(master.node.shutdown()).await.unwrap();
+            master = start_by(&disk, clock.clone()).await;
+        }
+        let issues = clock_issues(&master).await;
+        assert!(issues.len() == 1 && issues[0].ends_with("behind the cluster time"), "{issues:?}");
+        submit(&master, "words", 1).await.unwrap();
+        assert!(master.get("words").await.unwrap().summary.unwrap().submitted_at_ms <= now().get() + 30_000);
+        assert_eq!(clock_issues(&master).await, [""; 0]);
+        let kill = v1::KillRequest { mutation: mutation(), name: "ahead".to_owned(), wait_ms: Some(1) };
+        within(master.topologies().kill(kill)).await.unwrap();
+        until(async || master.get("ahead").await.is_err()).await;
+    }
+}
+
+#[tokio::test]
+async fn three_masters_outvote_a_wrong_clock_and_rewind_after_all_were_wrong() {
+    let (mut three, clocks) = (Three::new(), [(); 3].map(|()| Ahead(Arc::default())));
+    for (number, clock) in clocks.iter().enumerate() {
+        let env = Env { clock: Arc::new(clock.clone()), ..Env::machine() };
+        let node = Node::start(three.configs[number].clone(), Secured::plain(), env).await.unwrap();
+        three.nodes[number] = Some(Master { node });
+    }
+    let leader = three.leader().await;
+    let master = three.get(leader);
+    clocks[leader].0.store(DAY_MS, Relaxed);
+    let is_named = |issue: &String| issue.starts_with(&format!("master m{leader}: ")) && issue.contains("ahead of");
+    until(async || clock_issues(master).await.iter().any(is_named)).await;
+    let refused = submit_by(master, "ahead", &clocks[leader]).await.unwrap_err();
+    assert_eq!(Failure::from_status(&refused).unwrap().code.to_string(), "SQ5005");
+    submit(master, "words", 1).await.unwrap();
+
+    clocks.iter().for_each(|clock| clock.0.store(DAY_MS, Relaxed));
+    until(async || submit_by(master, "ahead", &clocks[leader]).await.is_ok()).await;
+    clocks.iter().for_each(|clock| clock.0.store(0, Relaxed));
+    // The leader sees the others' corrected clocks first, and then needs no client to repair the time.
+    let events = v1::WatchRequest { from_oldest: true, ..v1::WatchRequest::default() };
+    let mut events = within(master.cluster().watch(events)).await.unwrap().into_inner();
+    while within(events.message()).await.unwrap().unwrap().kind != "clock-rewound" {}
+    until(async || clock_issues(master).await.is_empty()).await;
+    submit(master, "other", 1).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_workers_wrong_clock_is_reported_and_does_not_lock_its_name() {
+    let disk = tempfile::tempdir().unwrap();
+    let master = start(&disk, Duration::ZERO).await;
+    let started = |at| v1::Hello { incarnation: at, started_ms: at, ..hello("w1") };
+    let ahead = now().get() + DAY_MS;
+    let first = Worker::attach(&master, started(ahead)).await.unwrap();
+    until(async || {
+        let beat = v1::Heartbeat { now_ms: now().get() + DAY_MS, ..v1::Heartbeat::default() };
+        first.up.send(said(v1::worker_message::Kind::Heartbeat(beat))).await.unwrap();
+        clock_issues(&master).await.concat().starts_with("worker w1: the clock is ")
+    })
+    .await;
+    first.up.send(said(v1::worker_message::Kind::Goodbye(v1::Goodbye {}))).await.unwrap();
+    // Its successor has a correct clock and an empty disk.
+    until(async || {
+        let hello = tokio_stream::once(said(v1::worker_message::Kind::Hello(started(now().get()))));
+        let mut link = v1::worker_link_client::WorkerLinkClient::new(master.channel());
+        let answer = link.link(hello).await.unwrap().into_inner().message().await.ok().flatten();
+        matches!(answer.and_then(|it| it.kind), Some(v1::master_message::Kind::Welcome(it)) if it.next_incarnation == ahead + 1)
+    })
+    .await;
+    assert!(Worker::attach(&master, v1::Hello { incarnation: ahead + 1, ..started(now().get()) }).await.is_ok());
 }

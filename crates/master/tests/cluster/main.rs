@@ -2,10 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on says where")]
 
+mod addresses;
 mod alone;
 mod audit;
 mod calls;
 mod clocks;
+mod deployments;
 mod events;
 mod packages;
 mod reborn;

@@ -74,6 +74,16 @@ pub async fn within<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, what).await.expect("it takes too long")
 }
 
+/// Polls until `condition` holds.
+pub async fn until(mut condition: impl AsyncFnMut() -> bool) {
+    within(async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
+}
+
 impl Master {
     pub fn channel(&self) -> Channel {
         Channel::from_shared(format!("http://{}", self.node.address())).unwrap().connect_lazy()

@@ -24,7 +24,7 @@ pub struct Three {
 
 impl Three {
     /// Ports from the kernel, given back just before the masters take them.
-    fn new() -> Self {
+    pub fn new() -> Self {
         let held: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let addresses: Vec<_> = held.iter().map(|it| it.local_addr().unwrap()).collect();
         let disks: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();

@@ -21,7 +21,7 @@ async fn a_worker_is_welcomed_told_what_to_run_and_answered_each_beat() {
     let beat = v1::Heartbeat { number: 7, ..v1::Heartbeat::default() };
     worker.up.send(said(Up::Heartbeat(beat))).await.unwrap();
     let answer = within(worker.down.message()).await.unwrap().unwrap().kind.unwrap();
-    assert_eq!(answer, Down::Heartbeat(v1::MasterHeartbeat { number: 7, settled: false }));
+    assert_eq!(answer, Down::Heartbeat(v1::MasterHeartbeat { number: 7, ..Default::default() }));
     let seen = workers(&master).await.remove(0);
     assert_eq!((seen.state(), seen.admin(), seen.slots), (v1::WorkerState::Alive, v1::WorkerAdmin::Open, 4));
 }

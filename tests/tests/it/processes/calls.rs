@@ -84,7 +84,7 @@ impl At {
             ..submission(&name, 1, mutation())
         };
         assert_eq!(self.submit(vec![v1::submit_request::Part::Header(update)]).await.version, 2);
-        let back = v1::RollbackRequest { mutation: mutation(), name: name.clone(), version: 1, in_place: false };
+        let back = v1::RollbackRequest { mutation: mutation(), name: name.clone(), version: 1, ..Default::default() };
         assert_eq!(self.topologies.rollback(back).await.unwrap().into_inner().version, 3);
         let stale = Mutation { expected_revision: Some(first.revision), ..mutation().unwrap() };
         let stale = v1::ActivateRequest { mutation: Some(stale), name };

@@ -190,7 +190,7 @@ def main(addresses):
             yield topologies_pb2.SubmitRequest(chunk=package[at : at + (1 << 20)])
 
     header = topologies_pb2.SubmitHeader(
-        mutation=mutation(), description=description("words"), package=digest, package_size=len(package)
+        description=description("words"), package=digest, package_size=len(package)
     )
     submitted = taken(lambda: topologies[0].Submit(parts(header), **LIMIT))
     assert submitted.name == "words" and submitted.version == 1, submitted

@@ -100,7 +100,9 @@ async fn a_version_that_dies_once_it_runs_is_undone_to_the_state_at_the_switch()
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
     oracle.makes_progress().await;
-    taken(&oracle.version(&cluster, &["--update", "--wait", "--set", "dies=true"]));
+    assert!(!oracle.version(&cluster, &["--update", "--wait", "--set", "dies=true"]).status.success());
+    let status = cluster.json(&["status"]).unwrap().to_string();
+    assert!(status.contains("SQ5032") && !status.contains("STATE_LOST"), "{status}");
     happens(&cluster, "upgrade-finished", 1).await;
     assert!(events(&cluster).contains("resumes from its keyed state at the switch"), "{}", events(&cluster));
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
@@ -119,7 +121,8 @@ async fn one_may_go_back_by_hand_while_the_old_version_waits() {
     oracle.makes_progress().await;
     let refused = oracle.version(&cluster, &["--update"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("SQ5029"));
-    taken(&cluster.squall(&["rollback", "oracle", "--wait"]));
+    let rollback = cluster.json(&["rollback", "oracle", "--discard-state", "--wait"]).unwrap();
+    assert!(rollback["warnings"].to_string().contains("are discarded"), "{rollback}");
     happens(&cluster, "upgrade-finished", 1).await;
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before.clone()));
     oracle.makes_progress().await;

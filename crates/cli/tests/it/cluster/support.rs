@@ -113,8 +113,8 @@ fn obeyed(slot: &v1::DesiredSlot) -> v1::SlotReport {
     }
 }
 
-fn beat(slots: &[v1::SlotReport]) -> Up_ {
-    Up_::Heartbeat(v1::Heartbeat { reports: slots.to_vec(), ..v1::Heartbeat::default() })
+fn beat(slots: &[v1::SlotReport], revision: u64) -> Up_ {
+    Up_::Heartbeat(v1::Heartbeat { reports: slots.to_vec(), revision, ..v1::Heartbeat::default() })
 }
 
 /// A worker that is let in, beats, and finds whom it is to probe. It goes away without a word when it is dropped.
@@ -147,17 +147,18 @@ impl Worker {
         assert!(matches!(down.message().await.unwrap().unwrap().kind, Some(Down::Welcome(_))));
         tokio::spawn(async move {
             let mut beats = tokio::time::interval(Duration::from_millis(200));
-            let mut slots = Vec::new();
+            let (mut slots, mut revision) = (Vec::new(), 0);
             loop {
                 let answer = tokio::select! {
-                    _ = beats.tick() => beat(&slots),
+                    _ = beats.tick() => beat(&slots, revision),
                     told = down.message() => match told {
                         Ok(Some(v1::MasterMessage { kind: Some(Down::Probe(probe)) })) => {
                             Up_::ProbeResult(v1::ProbeResult { id: probe.id, answered: false })
                         }
                         Ok(Some(v1::MasterMessage { kind: Some(Down::Desired(desired)) })) => {
                             slots = desired.slots.iter().map(obeyed).collect();
-                            beat(&slots)
+                            revision = desired.revision;
+                            beat(&slots, revision)
                         }
                         Ok(Some(_)) => continue,
                         Ok(None) | Err(_) => return,

@@ -39,7 +39,7 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     assert_eq!((code, stdout.as_str()), (0, "word-count is submitted as version 2\n"), "{stderr}");
     assert!(stderr.ends_with(": already uploaded\n"), "{stderr}");
     // The one before is still there, and goes on.
-    assert_eq!(up.run("rollback word-count@1 --wait").1, "word-count is rolled back as version 1\n");
+    assert_eq!(up.run("rollback word-count@1 --discard-state --wait").1, "word-count is rolled back as version 1\n");
     let again = format!("submit {program} --update --in-place --wait");
     assert_eq!(up.run(&again).1, "word-count is submitted as version 3\n");
     assert_eq!(up.run("rollback word-count@1 --in-place --wait").1, "word-count is rolled back as version 4\n");

@@ -139,6 +139,8 @@ pub fn workers(mood: Mood) -> v1::WorkersResponse {
         silent_ms: 120,
         quarantined_until_ms: 0,
         revision: 5,
+        platform: "linux-x86_64".to_owned(),
+        stopping: Vec::new(),
     };
     let (alive, open) = (v1::WorkerState::Alive, v1::WorkerAdmin::Open);
     let workers = match mood {
@@ -236,8 +238,10 @@ pub fn topology(mood: Mood) -> v1::Topology {
             ends_at_ms: THEN + 60_000,
             executors: Vec::new(),
             slots: Vec::new(),
+            on_trial: false,
         }),
         moving: false,
+        unapplied: Vec::new(),
     }
 }
 
@@ -262,7 +266,13 @@ fn processes(mood: Mood) -> Vec<v1::SlotStatus> {
 
 pub fn submitted(mood: Mood) -> v1::SubmitResponse {
     let unplaced = executors(mood).into_iter().filter(|executor| executor.slot.is_none()).collect();
-    v1::SubmitResponse { applied: Some(applied()), name: "word-count".to_owned(), version: 3, unplaced, beside: false }
+    v1::SubmitResponse {
+        applied: Some(applied()),
+        name: "word-count".to_owned(),
+        version: 3,
+        unplaced,
+        ..Default::default()
+    }
 }
 
 pub fn versions(mood: Mood) -> v1::VersionsResponse {

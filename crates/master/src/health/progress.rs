@@ -1,0 +1,182 @@
+//! Health issues about work that is not getting done: tuples that never complete, and changes that never apply.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use squall_control::plan::WorkerStatus;
+use squall_control::{Deployed, Lifecycle, State};
+use squall_proto::v1;
+use squall_types::cluster::{SlotId, TopologyName, WorkerName};
+use squall_types::codes;
+use squall_types::topology::Delivery;
+
+use super::components::printable;
+use crate::health_issues::{amber, failing_tuples, red};
+use crate::soft_state::{ComponentProgress, VersionProgress, View};
+
+/// A component is failing once it has had failures and no success for this long.
+const FAILING: Duration = Duration::from_secs(3);
+/// A failing component with no new or pending tuples for this long is idle.
+const IDLE: Duration = Duration::from_secs(10);
+/// The lower bound on the time that roots may stay pending, for topologies with a very short message timeout.
+const MIN_PENDING: Duration = Duration::from_secs(5);
+/// The time that a worker may take to apply a desired state.
+const APPLY: Duration = Duration::from_secs(10);
+
+/// Returns the issues about the tuples of all topologies, or of one.
+pub(crate) fn tuples(state: &State, view: &View, only: Option<&TopologyName>) -> Vec<v1::Concern> {
+    let topologies = state.topologies().values().filter(|it| only.is_none_or(|only| only == it.name()));
+    let issue = |topology: &Deployed| {
+        let name = topology.name();
+        let progress = view.progress_of(topology).filter(|_| topology.lifecycle() == Lifecycle::Active);
+        match progress.and_then(|progress| failing(progress).or_else(|| blocked(topology, progress))) {
+            Some(cause) => {
+                let next_step = format!("squall top {name} shows where tuples stop; squall logs {name} shows errors");
+                Some(red(format!("topology {name}"), codes::NO_PROGRESS, cause, next_step))
+            }
+            None => failing_tuples(name, *view.roots.get(name.as_str())?),
+        }
+    };
+    topologies.filter_map(issue).collect()
+}
+
+/// Describes a component whose tuples all fail. A bolt is preferred, because it is closer to the cause.
+fn failing(progress: &VersionProgress) -> Option<String> {
+    let is_failing = |it: &ComponentProgress| {
+        let has_input = it.pending > 0 || it.since_failure.is_some_and(|since| since < IDLE);
+        it.failing_for >= FAILING && it.since_success >= FAILING && has_input
+    };
+    let (name, it) = progress.components.iter().filter(|(_, it)| is_failing(it)).min_by_key(|(_, it)| it.is_spout)?;
+    let (name, seconds) = (printable(name), it.failing_for.as_secs());
+    Some(match it.is_spout {
+        true => format!("every tuple of spout {name} has failed or timed out for {seconds} s"),
+        false => format!("bolt {name} has failed every tuple for {seconds} s{}", last_error(it)),
+    })
+}
+
+/// Formats a component's last error as the end of a sentence.
+pub(crate) fn last_error(component: &ComponentProgress) -> String {
+    if component.last_error.is_empty() { String::new() } else { format!(": {}", printable(&component.last_error)) }
+}
+
+/// Returns the time for which a version's roots may be pending without an ack, or `None` if it does not ack roots.
+pub(crate) fn ack_deadline(version: &Deployed) -> Option<Duration> {
+    let topology = version.shape().checked().topology();
+    (topology.delivery == Delivery::AtLeastOnce).then_some(topology.message_timeout.max(MIN_PENDING))
+}
+
+/// Describes a spout that has had pending roots and no ack for the message timeout.
+pub(crate) fn blocked(version: &Deployed, progress: &VersionProgress) -> Option<String> {
+    let deadline = ack_deadline(version)?;
+    let (name, it) = progress.components.iter().find(|(_, it)| it.pending_for.min(it.since_success) >= deadline)?;
+    let (name, seconds) = (printable(name), it.pending_for.as_secs());
+    Some(format!("spout {name} has {} pending tuples, and none has been acked for {seconds} s", it.pending))
+}
+
+/// Reports the live workers that do not apply their desired state.
+pub(super) fn workers_behind(view: &View) -> Vec<v1::Concern> {
+    use WorkerStatus::{CutOff, Dead, Left};
+    let is_live =
+        |name: &WorkerName| view.workers.get(name).is_some_and(|it| !matches!(it.standing, CutOff | Dead | Left));
+    let behind = view.applied.iter().filter(|(name, it)| it.behind_for >= APPLY && is_live(name));
+    let issues = behind.map(|(name, it)| {
+        let seconds = it.behind_for.as_secs();
+        let cause = format!("the worker has not applied changes for {seconds} s; its slots follow older instructions");
+        let next_step = "check the worker's log and disk; upgrade the worker if it is older than the masters";
+        amber(format!("worker {name}"), codes::WORKER_BEHIND, cause, next_step)
+    });
+    issues.collect()
+}
+
+/// Describes each slot that has not applied the latest change to a topology.
+pub(crate) fn unapplied(topology: &Deployed, view: &View) -> Vec<String> {
+    let is_active = topology.lifecycle() == Lifecycle::Active;
+    let reason = |slot: &SlotId| {
+        if view.applied.get(&slot.worker).is_none_or(|it| it.revision < topology.revision()) {
+            return Some(format!("slot {slot}: its worker has not applied the change"));
+        }
+        let action = if is_active { "started" } else { "stopped" };
+        let active = view.reported.of_version(slot, topology)?.active?;
+        (active != is_active).then(|| format!("slot {slot}: its process has not {action} its spouts"))
+    };
+    let slots: BTreeSet<_> = topology.slots().filter(|_| topology.current().package.is_some()).collect();
+    slots.into_iter().filter_map(reason).collect()
+}
+
+/// Returns the topologies that have a process on a worker, in a slot that is no longer assigned to them.
+pub(super) fn stopping(state: &State, view: &View, worker: &WorkerName) -> Vec<String> {
+    let is_stopping = |(slot, report): &(SlotId, &v1::SlotReport)| {
+        !matches!(report.state(), v1::SlotState::Waiting | v1::SlotState::Kept)
+            && state.slots().get(slot).is_none_or(|name| name.as_str() != report.topology)
+    };
+    let names = view.reported.on(worker).filter(is_stopping).map(|(_, report)| report.topology.clone());
+    names.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::Command;
+
+    use super::*;
+    use crate::soft_state::{Applied, WorkerView};
+    use crate::testing::{History, blob, slot, topology, worker};
+
+    fn running() -> History {
+        let mut history = History::new(1);
+        history.registers("w", 1, "w:7500");
+        history.stores(blob(1), &[1]);
+        history.submits("words", Some(blob(1)));
+        history.assigns("words", &[slot("w", 0)]);
+        history
+    }
+
+    #[test]
+    fn a_topology_with_input_and_no_acks_is_red_and_an_idle_one_is_not() {
+        let history = running();
+        for (case, seconds, cause) in [
+            ("idle", vec![(0, 0, 0); 99], None),
+            ("busy", vec![(9, 0, 9); 99], None),
+            ("some failures", vec![(1, 9, 0); 99], None),
+            ("one burst of failures", [vec![(0, 9, 0)], vec![(0, 0, 0); 5]].concat(), None),
+            ("failing, then idle", [vec![(0, 9, 0); 9], vec![(0, 0, 0); 10]].concat(), None),
+            ("recovered", [vec![(0, 9, 0); 9], vec![(1, 0, 0)]].concat(), None),
+            ("idle, then one pending", [vec![(0, 0, 0); 99], vec![(0, 0, 1); 29]].concat(), None),
+            ("failing", vec![(0, 9, 0); 4], Some("every tuple of spout words has failed or timed out for 3 s")),
+            ("stuck", vec![(0, 0, 7); 31], Some("spout words has 7 pending tuples, and none has been acked for 30 s")),
+        ] {
+            let progress = [(("words".to_owned(), 1), VersionProgress::replay(&slot("w", 0), &seconds))].into();
+            let issues = tuples(&history.state, &View { progress, ..View::default() }, None);
+            let issues: Vec<_> = issues.iter().map(|it| (it.health(), it.cause.as_str())).collect();
+            assert_eq!(issues, Vec::from_iter(cause.map(|cause| (v1::Health::Red, cause))), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_change_is_applied_once_the_worker_and_the_process_confirm_it() {
+        let (mut history, mut view) = (running(), View::default());
+        let before = history.state.revision();
+        history.done(Command::Deactivate(topology("words")));
+        let mut unapplied = |revision, active| {
+            let report =
+                v1::SlotReport { topology: "words".to_owned(), topology_version: 1, active, ..Default::default() };
+            view.reported.take(&worker("w"), &[report]);
+            view.applied.insert(worker("w"), Applied { revision, ..Applied::default() });
+            unapplied(history.state.topology(&topology("words")).unwrap(), &view).concat()
+        };
+        assert_eq!(unapplied(before, None), "slot w/0: its worker has not applied the change");
+        assert_eq!(unapplied(before.next(), Some(true)), "slot w/0: its process has not stopped its spouts");
+        assert_eq!([unapplied(before.next(), Some(false)), unapplied(before.next(), None)], ["", ""]);
+    }
+
+    #[test]
+    fn a_live_worker_that_stays_behind_is_reported() {
+        let issues = |standing, behind_for| {
+            let seen =
+                WorkerView { standing, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
+            let applied = [(worker("w"), Applied { behind_for, ..Applied::default() })].into();
+            workers_behind(&View { workers: [(worker("w"), seen)].into(), applied, ..View::default() }).len()
+        };
+        assert_eq!([issues(WorkerStatus::Open, APPLY), issues(WorkerStatus::Open, APPLY / 2)], [1, 0]);
+        assert_eq!(issues(WorkerStatus::Dead, APPLY), 0);
+    }
+}

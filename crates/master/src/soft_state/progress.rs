@@ -1,0 +1,197 @@
+//! Follows each component's successes and failures across metric samples.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use squall_proto::v1;
+use squall_types::cluster::SlotId;
+use tokio::time::Instant;
+
+/// The number of samples with finished tuples that make up the recent failure rate. Slots send one a second.
+const RECENT_SAMPLES: usize = 30;
+
+/// Counts of finished tuples: roots for a spout, and inputs for a bolt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Outcomes {
+    pub finished: u64,
+    pub failed: u64,
+}
+
+impl Outcomes {
+    /// Reads the cumulative counts. Roots that were lost with a process say nothing about the code, and are left out.
+    const fn of(stats: &v1::ComponentStats) -> Self {
+        let failed = stats.failed.saturating_add(stats.timed_out);
+        Self { finished: if stats.is_spout { stats.acked.saturating_add(failed) } else { stats.executed }, failed }
+    }
+
+    fn since(self, earlier: Self) -> Self {
+        let failed = self.failed.saturating_sub(earlier.failed);
+        // A bolt can fail a tuple that it received in an earlier sample.
+        Self { finished: self.finished.saturating_sub(earlier.finished).max(failed), failed }
+    }
+
+    const fn plus(self, other: Self) -> Self {
+        Self {
+            finished: self.finished.saturating_add(other.finished),
+            failed: self.failed.saturating_add(other.failed),
+        }
+    }
+
+    /// Returns the share of failures, or 0 if nothing has finished.
+    pub(crate) fn failure_rate(self) -> f64 {
+        self.failed as f64 / self.finished.max(1) as f64
+    }
+}
+
+/// A component's progress over all slots of one topology version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ComponentProgress {
+    pub is_spout: bool,
+    /// The outcomes of the last 30 seconds in which tuples finished.
+    pub recent: Outcomes,
+    /// The outcomes of the last second in which tuples finished.
+    pub latest: Outcomes,
+    /// The time since the last success, or since the first sample.
+    pub since_success: Duration,
+    /// The time from the first to the last failure since the last success.
+    pub failing_for: Duration,
+    /// The time since the last of those failures.
+    pub since_failure: Option<Duration>,
+    /// A spout's pending roots.
+    pub pending: u64,
+    /// The time for which roots have been pending without an ack.
+    pub pending_for: Duration,
+    /// The last error of a failing component.
+    pub last_error: String,
+    /// The fatal error that the component reports.
+    pub fatal: Option<String>,
+}
+
+impl ComponentProgress {
+    fn merge(&mut self, other: Self) {
+        (self.recent, self.latest) = (self.recent.plus(other.recent), self.latest.plus(other.latest));
+        self.since_success = self.since_success.min(other.since_success);
+        self.failing_for = self.failing_for.max(other.failing_for);
+        self.since_failure = self.since_failure.into_iter().chain(other.since_failure).min();
+        self.pending = self.pending.saturating_add(other.pending);
+        self.pending_for = self.pending_for.max(other.pending_for);
+        if self.last_error.is_empty() {
+            self.last_error = other.last_error;
+        }
+        self.fatal = self.fatal.take().or(other.fatal);
+    }
+}
+
+/// The progress of one topology version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct VersionProgress {
+    pub components: BTreeMap<String, ComponentProgress>,
+    /// The slots that have sent several samples, with the incarnation that sent them.
+    pub steady: BTreeMap<SlotId, u64>,
+}
+
+#[derive(Debug)]
+struct ComponentHistory {
+    total: Outcomes,
+    recent: VecDeque<Outcomes>,
+    succeeded_at: Instant,
+    /// The first and last failure since `succeeded_at`.
+    failing: Option<(Instant, Instant)>,
+    pending_since: Option<Instant>,
+}
+
+impl ComponentHistory {
+    fn new(now: Instant) -> Self {
+        let (total, recent) = Default::default();
+        Self { total, recent, succeeded_at: now, failing: None, pending_since: None }
+    }
+
+    fn add(&mut self, now: Instant, stats: &v1::ComponentStats) {
+        let total = Outcomes::of(stats);
+        let new = total.since(std::mem::replace(&mut self.total, total));
+        if new.finished > 0 {
+            if self.recent.len() == RECENT_SAMPLES {
+                self.recent.pop_front();
+            }
+            self.recent.push_back(new);
+        }
+        if new.finished > new.failed {
+            (self.succeeded_at, self.failing, self.pending_since) = (now, None, None);
+        } else if new.failed > 0 {
+            self.failing = Some((self.failing.map_or(now, |(first, _)| first), now));
+        }
+        self.pending_since = (stats.is_spout && stats.pending > 0).then(|| self.pending_since.unwrap_or(now));
+    }
+
+    fn progress(&self, now: Instant, stats: &v1::ComponentStats) -> ComponentProgress {
+        ComponentProgress {
+            is_spout: stats.is_spout,
+            recent: self.recent.iter().copied().fold(Outcomes::default(), Outcomes::plus),
+            latest: self.recent.back().copied().unwrap_or_default(),
+            since_success: now.duration_since(self.succeeded_at),
+            failing_for: self.failing.map_or(Duration::ZERO, |(first, last)| last.duration_since(first)),
+            since_failure: self.failing.map(|(_, last)| now.duration_since(last)),
+            pending: if stats.is_spout { stats.pending } else { 0 },
+            pending_for: self.pending_since.map_or(Duration::ZERO, |since| now.duration_since(since)),
+            last_error: if self.total.failed > 0 { stats.last_error.clone() } else { String::new() },
+            fatal: stats.problem.as_ref().filter(|it| it.fatal).map(|it| it.cause.clone()),
+        }
+    }
+}
+
+/// The history of one slot incarnation.
+#[derive(Debug, Default)]
+pub(crate) struct SlotHistory {
+    components: BTreeMap<String, ComponentHistory>,
+    samples: u32,
+}
+
+impl SlotHistory {
+    /// Adds a sample.
+    pub(crate) fn add(&mut self, now: Instant, stats: &v1::SlotStats) {
+        self.samples = self.samples.saturating_add(1);
+        let mut before = std::mem::take(&mut self.components);
+        for component in &stats.components {
+            let known = before.remove_entry(&component.component);
+            let (name, mut history) =
+                known.unwrap_or_else(|| (component.component.clone(), ComponentHistory::new(now)));
+            history.add(now, component);
+            self.components.insert(name, history);
+        }
+    }
+
+    /// Adds this slot's share to a version's progress. `stats` is the latest sample.
+    pub(crate) fn report(&self, now: Instant, slot: &SlotId, stats: &v1::SlotStats, to: &mut VersionProgress) {
+        if self.samples > 1 {
+            to.steady.insert(slot.clone(), stats.incarnation);
+        }
+        for component in stats.components.iter().filter(|it| it.tasks > 0) {
+            let Some(history) = self.components.get(&component.component) else { continue };
+            let progress = history.progress(now, component);
+            match to.components.get_mut(&component.component) {
+                Some(sum) => sum.merge(progress),
+                None => _ = to.components.insert(component.component.clone(), progress),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+impl VersionProgress {
+    /// Replays one slot's samples of the spout `words`, a second apart. Each gives the acked and failed roots of that
+    /// second, and the pending roots at its end.
+    pub(crate) fn replay(slot: &SlotId, seconds: &[(u64, u64, u64)]) -> Self {
+        let (mut history, mut now, mut progress) = (SlotHistory::default(), Instant::now(), Self::default());
+        let spout =
+            v1::ComponentStats { component: "words".to_owned(), is_spout: true, tasks: 1, ..Default::default() };
+        let mut stats = v1::SlotStats { components: vec![spout], ..Default::default() };
+        for (acked, failed, pending) in seconds {
+            let spout = &mut stats.components[0];
+            (spout.acked, spout.failed, spout.pending) = (spout.acked + acked, spout.failed + failed, *pending);
+            now += Duration::from_secs(1);
+            history.add(now, &stats);
+        }
+        history.report(now, slot, &stats, &mut progress);
+        progress
+    }
+}

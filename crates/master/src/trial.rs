@@ -1,0 +1,158 @@
+//! Compares a new version with the one on standby, to decide whether an upgrade has succeeded.
+
+use std::time::Duration;
+
+use squall_control::{Deployed, Stage, State};
+use squall_proto::v1;
+use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
+
+use crate::health::components::printable;
+use crate::health::progress::{ack_deadline, blocked, last_error};
+use crate::soft_state::{ComponentProgress, Outcomes, VersionProgress, View};
+
+/// The topology setting that turns the comparison off when it is `false`.
+const SETTING: &str = "squall.rollback_on_failures";
+/// The time after the switch before a version can pass, and for which it must be worse before it is rolled back.
+pub(crate) const OBSERVE: Duration = Duration::from_secs(3);
+/// The rise in the failure rate that counts as worse.
+const MARGIN: f64 = 0.1;
+/// The fewest additional failures that count as worse.
+const MIN_FAILURES: f64 = 5.0;
+
+/// The result of the comparison so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The new version is no worse, is idle, or is not on trial.
+    Passed,
+    /// The leader has no metrics of one of the versions.
+    Unknown,
+    /// The new version is starting, or none of its tuples has succeeded yet.
+    Unproven,
+    /// The new version is worse, for this reason.
+    Worse(String),
+}
+
+/// Judges the current version of a topology whose previous version is on standby.
+pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Verdict {
+    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait && !it.keeps().is_zero());
+    let Some((standby, new)) = standby.zip(state.topology(name)) else { return Verdict::Passed };
+    if new.shape().checked().topology().config.get(SETTING).and_then(serde_json::Value::as_bool) == Some(false) {
+        return Verdict::Passed;
+    }
+    let Some((before, after)) = view.progress_of(standby.other()).zip(view.progress_of(new)) else {
+        return Verdict::Unknown;
+    };
+    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after)) {
+        return Verdict::Worse(reason);
+    }
+    let is_steady = |slot: &SlotId| {
+        view.reported.of_version(slot, new).is_some_and(|report| {
+            report.state() == v1::SlotState::Running
+                && !report.lifecycle_busy
+                && after.steady.get(slot) == Some(&report.incarnation)
+        })
+    };
+    let has_started = now.since(standby.since_at()) >= OBSERVE && state.change(name).is_none();
+    if has_started && new.slots().all(is_steady) && !awaits_success(new, before, after) {
+        Verdict::Passed
+    } else {
+        Verdict::Unproven
+    }
+}
+
+/// Returns the longest time by which an undecided trial extends the standby period.
+pub(crate) fn extension(new: &Deployed) -> Duration {
+    ack_deadline(new).unwrap_or_default().saturating_add(OBSERVE * 3)
+}
+
+/// Returns a component's failure rate in the old version. A new component is held to the old version's worst.
+fn baseline(before: &VersionProgress, name: &str) -> f64 {
+    let rate = |it: &ComponentProgress| it.recent.failure_rate().max(it.latest.failure_rate());
+    before.components.get(name).map_or_else(|| before.components.values().map(rate).fold(0.0, f64::max), rate)
+}
+
+/// Returns `true` if a component has had input but no success, although it had some in the old version.
+fn awaits_success(new: &Deployed, before: &VersionProgress, after: &VersionProgress) -> bool {
+    after.components.iter().any(|(name, it)| {
+        let has_input = it.recent.failed > 0 || it.pending > 0 && ack_deadline(new).is_some();
+        has_input && it.recent.finished == it.recent.failed && baseline(before, name) < 1.0 - MARGIN
+    })
+}
+
+/// Describes a component that is failing in the new version and was not in the old one.
+fn worse(before: &VersionProgress, after: &VersionProgress) -> Option<String> {
+    let fatal = after.components.iter().find_map(|(name, it)| Some((name, it.fatal.as_ref()?)));
+    if let Some((name, cause)) = fatal.filter(|_| before.components.values().all(|it| it.fatal.is_none())) {
+        return Some(format!("component {} failed: {}", printable(name), printable(cause)));
+    }
+    let is_worse = |(name, it): &(&String, &ComponentProgress)| {
+        let (baseline, finished) = (baseline(before, name), it.recent.finished as f64);
+        // Twice the square root is at least four standard deviations, so chance alone does not roll a version back.
+        let allowed = (MARGIN * finished).max(2.0 * finished.sqrt()).max(MIN_FAILURES);
+        it.recent.failed as f64 - baseline * finished >= allowed && it.latest.failure_rate() >= baseline + MARGIN
+    };
+    let (name, it) = after.components.iter().filter(is_worse).min_by_key(|(_, it)| it.is_spout)?;
+    let (Outcomes { finished, failed }, percent) = (it.recent, baseline(before, name) * 100.0);
+    Some(format!(
+        "{failed} of {finished} tuples failed in {}, up from {percent:.0}%{}",
+        printable(name),
+        last_error(it)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::{Advance, Command, UpgradeStep};
+
+    use super::*;
+    use crate::testing::{History, slot, topology, worker};
+
+    type Seconds = Vec<(u64, u64, u64)>;
+
+    /// Judges a version that has run for as many seconds as it has samples.
+    fn verdict(old: &Seconds, new: &Seconds) -> Verdict {
+        let (mut history, name, mut view) = (History::new(1), topology("words"), View::default());
+        history.registers("w", 1, "w:7500");
+        history.submits("words", None);
+        history.assigns("words", &[slot("w", 0)]);
+        history.upgrades("words", &[slot("w", 1)]);
+        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+            history.steps("words", step);
+        }
+        let parent = history.state.topology(&name).unwrap().parent();
+        history.done(Command::Advance { name: name.clone(), parent, to: Advance::Finish });
+        let (topology, state) = ("words".to_owned(), v1::SlotState::Running.into());
+        let report = v1::SlotReport { number: 1, topology, topology_version: 2, state, ..Default::default() };
+        view.reported.take(&worker("w"), &[report]);
+        view.progress.insert(("words".to_owned(), 1), VersionProgress::replay(&slot("w", 0), old));
+        view.progress.insert(("words".to_owned(), 2), VersionProgress::replay(&slot("w", 1), new));
+        judge(&history.state, &view, &name, history.now.plus(Duration::from_secs(new.len() as u64)))
+    }
+
+    #[test]
+    fn a_version_is_worse_only_if_it_fails_clearly_more_than_its_predecessor() {
+        let (good, flaky, broken) = (vec![(100, 0, 5); 9], vec![(70, 30, 5); 9], vec![(0, 100, 5); 9]);
+        let worse = |reason: &str| Verdict::Worse(reason.to_owned());
+        for (case, old, new, expected) in [
+            ("as good", &good, good.clone(), Verdict::Passed),
+            ("idle", &good, vec![(0, 0, 0); 9], Verdict::Passed),
+            ("as flaky", &flaky, vec![(68, 32, 5); 9], Verdict::Passed),
+            ("the same outage", &[good.clone(), vec![(0, 100, 5)]].concat(), broken.clone(), Verdict::Passed),
+            ("recovered", &good, [vec![(0, 500, 5)], good.clone()].concat(), Verdict::Passed),
+            ("few tuples", &good, vec![(1, 1, 0); 3], Verdict::Passed),
+            ("just started", &good, vec![(100, 0, 5); 2], Verdict::Unproven),
+            ("no ack yet", &good, vec![(0, 0, 5); 9], Verdict::Unproven),
+            ("its only tuples failed", &good, vec![(0, 1, 0); 3], Verdict::Unproven),
+            ("all fail", &good, broken.clone(), worse("900 of 900 tuples failed in words, up from 0%")),
+            ("more fail", &flaky, vec![(40, 60, 5); 9], worse("540 of 900 tuples failed in words, up from 30%")),
+            (
+                "stuck",
+                &good,
+                vec![(0, 0, 5); 31],
+                worse("spout words has 5 pending tuples, and none has been acked for 30 s"),
+            ),
+        ] {
+            assert_eq!(verdict(old, &new), expected, "{case}");
+        }
+    }
+}
