@@ -6,7 +6,8 @@ WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p squall-cli
 
-# Topology programs must be built against this image's C library version or an older one.
+# This image has glibc 2.36. A program needs a glibc at least as new as the one it was built with, so build topologies
+# on Debian 12 or an older system, or link them statically.
 FROM debian:bookworm-slim
 # tini runs as PID 1 and reaps orphaned processes. It exits when its child does, so `keep` restarts the daemon.
 RUN apt-get update && apt-get install -y --no-install-recommends tini procps ca-certificates && rm -rf /var/lib/apt/lists/* \
