@@ -175,6 +175,8 @@ pub struct Worker {
     pub silent_ms: u64,
     /// The end of a quarantine, in RFC 3339.
     pub quarantined_until: Option<String>,
+    /// The operating system and CPU architecture. Empty if the worker has not reported them.
+    pub platform: String,
     /// The revision of the last change.
     pub revision: u64,
 }
@@ -194,6 +196,7 @@ impl From<&v1::Worker> for Worker {
             used: (&it.used.unwrap_or_default()).into(),
             executors: it.executors,
             incarnation: it.incarnation,
+            platform: it.platform.clone(),
             silent_ms: it.silent_ms,
             quarantined_until: optional_utc(it.quarantined_until_ms),
             revision: it.revision,

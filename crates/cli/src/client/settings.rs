@@ -80,10 +80,13 @@ impl Settings {
             let variable = lookup(&format!("SQUALL_{}", key.to_uppercase())).filter(|value| !value.is_empty());
             variable.or_else(|| file.get(key)?.as_str().map(str::to_owned))
         };
-        let path = |flag: &Option<PathBuf>, key| flag.clone().or_else(|| of(key).map(PathBuf::from));
+        // A path that cannot be expanded is reported when it is read.
+        let expand =
+            |path: PathBuf| squall_daemon::config::expand_home(&path, lookup("HOME").as_deref()).unwrap_or(path);
+        let path = |flag: &Option<PathBuf>, key| flag.clone().or_else(|| of(key).map(PathBuf::from)).map(expand);
         let output = match (flags.output, of("output")) {
             (Some(output), _) => output,
-            (None, Some(text)) => Output::from_str(&text, false).map_err(|_| SettingsError::Output)?,
+            (None, Some(text)) => Output::from_str(&text, true).map_err(|_| SettingsError::Output)?,
             (None, None) => Output::default(),
         };
         let connect = flags.connect.clone().or_else(|| of("connect"));
@@ -119,9 +122,20 @@ impl Settings {
             (Some(ca), None) => certs::Client::with_authority(ca, time)?,
             (Some(ca), Some((cert, key))) => {
                 let files = TlsFiles { cert: cert.clone(), key: key.clone(), ca: ca.clone() };
-                certs::Client::with_certificate(&Material::read(&files, now(), "user")?, time)
+                let material = Material::read(&files, now(), "user")?;
+                warn_of_expiry(material.expiry().certificate);
+                certs::Client::with_certificate(&material, time)
             }
         })
+    }
+}
+
+/// Prints one warning if the client certificate expires within a week.
+fn warn_of_expiry(end: squall_types::cluster::UnixMillis) {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    if end < now().plus(7 * certs::DAY) {
+        let code = squall_types::codes::CERT_EXPIRING;
+        ONCE.call_once(|| eprintln!("warning: {code}: the client certificate expires at {}", end.utc()));
     }
 }
 

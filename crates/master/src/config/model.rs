@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use squall_control::Supported;
-use squall_types::cluster::{FeatureLevel, MasterName};
+use squall_types::cluster::{FeatureLevel, MasterName, Role};
 
 use super::{HostPort, Http, Log, LogFormat, LogLevel, Size, Tls, TlsFiles, name_of};
 
@@ -57,6 +57,15 @@ pub struct Dashboard {
 pub struct Tokens {
     /// Unset: off loopback they must, unless `insecure` is set.
     pub required: Option<bool>,
+    /// Whether the `read` role may see the values of settings and download attachments.
+    pub read_settings: bool,
+}
+
+impl Tokens {
+    /// Returns the lowest role that may see the values of settings and download attachments.
+    pub const fn settings_role(&self) -> Role {
+        if self.read_settings { Role::Read } else { Role::Operate }
+    }
 }
 
 /// How workers are watched over.
@@ -104,7 +113,11 @@ impl MasterConfig {
 
     /// Where others reach it, given the address that it got when it bound [`MasterConfig::listen`].
     pub fn advertised(&self, bound: SocketAddr) -> HostPort {
-        self.advertise.clone().unwrap_or_else(|| bound.into())
+        // `listen = "localhost:7400"` is read as an IP address, but `masters` keeps the name.
+        let is_own =
+            |it: &&HostPort| it.host() == "localhost" && bound == SocketAddr::from(([127, 0, 0, 1], it.port()));
+        let by_name = self.masters.iter().find(is_own).filter(|_| !self.masters.contains(&bound.into()));
+        self.advertise.as_ref().or(by_name).cloned().unwrap_or_else(|| bound.into())
     }
 
     /// What it is called: unless it is given, the host where others reach it, with the port if that isn't the usual one.
@@ -113,6 +126,13 @@ impl MasterConfig {
             let name = name_of(&self.advertised(bound), PORT);
             MasterName::new(&name).expect("a sanitised, truncated host is a valid name")
         })
+    }
+
+    /// Returns `true` if `name` can be the default name from an address that this master has left. If the address is
+    /// still listed, the data directory is a copy of that master's.
+    pub(crate) fn was_named(&self, name: &MasterName) -> bool {
+        let is_listed = self.masters.iter().any(|listed| name_of(listed, PORT) == name.as_str());
+        self.name.is_none() && !self.masters.is_empty() && !is_listed
     }
 
     /// The feature level that it takes part in.

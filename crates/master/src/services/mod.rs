@@ -8,8 +8,10 @@ pub(crate) mod link;
 pub(crate) mod live;
 mod logs;
 mod members;
+mod overrides;
 pub(crate) mod read;
 mod rebalance;
+mod rollback;
 mod state_moves;
 pub(crate) mod store;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Tests commands against real daemon processes.
 
+mod certificates;
 mod dashboard;
 mod demo;
 mod packages;
