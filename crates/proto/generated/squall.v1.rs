@@ -247,6 +247,54 @@ pub struct SlotStats {
     /// Number of peer slots and streams that the slot rejected or disconnected.
     #[prost(uint64, tag = "7")]
     pub refused: u64,
+    /// Set by the slot that coordinates the topology's checkpoints.
+    #[prost(message, optional, tag = "30")]
+    pub checkpoints: ::core::option::Option<CheckpointStats>,
+}
+/// The checkpoints of a topology, as its coordinator sees them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckpointStats {
+    /// Number of the latest committed checkpoint, or 0 if none is known. The next four fields describe it.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Time since the commit.
+    #[prost(uint64, tag = "2")]
+    pub age_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// Time from the barrier to the commit.
+    #[prost(uint64, tag = "4")]
+    pub duration_ms: u64,
+    /// The longest time for which a lane took no rows while it saved its state.
+    #[prost(uint64, tag = "5")]
+    pub pause_ms: u64,
+    /// The latest generation. Each start, recovery, migration and upgrade begins a new one.
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    /// Generations that failed since the coordinator's process started.
+    #[prost(uint64, tag = "7")]
+    pub rollbacks: u64,
+    /// The task or store that an overdue checkpoint waits for. Empty if no checkpoint is overdue.
+    #[prost(string, tag = "8")]
+    pub late: ::prost::alloc::string::String,
+    /// Generations that failed since the last commit.
+    #[prost(uint32, tag = "9")]
+    pub failures: u32,
+    /// The cause of the latest failure. Empty once a checkpoint has been committed since.
+    #[prost(string, tag = "10")]
+    pub last_error: ::prost::alloc::string::String,
+    /// True if `last_error` needs an operator, such as a damaged checkpoint.
+    #[prost(bool, tag = "11")]
+    pub permanent: bool,
+    /// The slots or store that the next generation waits for. Empty while a generation runs or none is wanted.
+    #[prost(string, tag = "12")]
+    pub waiting_for: ::prost::alloc::string::String,
+    /// Time since the last generation stopped, while `waiting_for` is set.
+    #[prost(uint64, tag = "13")]
+    pub waiting_ms: u64,
+    /// Advice for the operator about `last_error`. May be empty.
+    #[prost(string, tag = "14")]
+    pub next_step: ::prost::alloc::string::String,
 }
 /// The metrics of one component's tasks in one slot.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4423,6 +4471,499 @@ pub mod blobs_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetCheckpointsRequest {
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetCheckpointsResponse {
+    /// Unset if the topology has never started with checkpoints in this store.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub head: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCheckpointFileRequest {
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadCheckpointFileResponse {
+    /// At most 2 MiB. Unset if the file does not exist.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub data: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetCheckpointHoldRequest {
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+    /// `hold-NUMBER-EXPIRY`: the checkpoint's number, and the time at which the hold ends, in Unix milliseconds.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Removes the hold instead of creating it.
+    #[prost(bool, tag = "3")]
+    pub release: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetCheckpointHoldResponse {}
+/// Generated client implementations.
+pub mod checkpoints_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct CheckpointsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl CheckpointsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> CheckpointsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CheckpointsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            CheckpointsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the head: the record that lists a topology's retained checkpoints.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetCheckpointsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetCheckpointsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Checkpoints/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("squall.v1.Checkpoints", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one checkpoint file. Requires the operate role, because files contain the topology's data.
+        pub async fn read_file(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadCheckpointFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadCheckpointFileResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Checkpoints/ReadFile",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.v1.Checkpoints", "ReadFile"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates or removes a hold, which keeps a checkpoint from being deleted while it is copied. The call is idempotent.
+        pub async fn set_hold(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetCheckpointHoldRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCheckpointHoldResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Checkpoints/SetHold",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.v1.Checkpoints", "SetHold"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod checkpoints_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with CheckpointsServer.
+    #[async_trait]
+    pub trait Checkpoints: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the head: the record that lists a topology's retained checkpoints.
+        async fn get(
+            &self,
+            request: tonic::Request<super::GetCheckpointsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetCheckpointsResponse>,
+            tonic::Status,
+        >;
+        /// Returns one checkpoint file. Requires the operate role, because files contain the topology's data.
+        async fn read_file(
+            &self,
+            request: tonic::Request<super::ReadCheckpointFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadCheckpointFileResponse>,
+            tonic::Status,
+        >;
+        /// Creates or removes a hold, which keeps a checkpoint from being deleted while it is copied. The call is idempotent.
+        async fn set_hold(
+            &self,
+            request: tonic::Request<super::SetCheckpointHoldRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCheckpointHoldResponse>,
+            tonic::Status,
+        >;
+    }
+    #[derive(Debug)]
+    pub struct CheckpointsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> CheckpointsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for CheckpointsServer<T>
+    where
+        T: Checkpoints,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/squall.v1.Checkpoints/Get" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSvc<T: Checkpoints>(pub Arc<T>);
+                    impl<
+                        T: Checkpoints,
+                    > tonic::server::UnaryService<super::GetCheckpointsRequest>
+                    for GetSvc<T> {
+                        type Response = super::GetCheckpointsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetCheckpointsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Checkpoints>::get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Checkpoints/ReadFile" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadFileSvc<T: Checkpoints>(pub Arc<T>);
+                    impl<
+                        T: Checkpoints,
+                    > tonic::server::UnaryService<super::ReadCheckpointFileRequest>
+                    for ReadFileSvc<T> {
+                        type Response = super::ReadCheckpointFileResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadCheckpointFileRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Checkpoints>::read_file(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadFileSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Checkpoints/SetHold" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetHoldSvc<T: Checkpoints>(pub Arc<T>);
+                    impl<
+                        T: Checkpoints,
+                    > tonic::server::UnaryService<super::SetCheckpointHoldRequest>
+                    for SetHoldSvc<T> {
+                        type Response = super::SetCheckpointHoldResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetCheckpointHoldRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Checkpoints>::set_hold(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetHoldSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for CheckpointsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "squall.v1.Checkpoints";
+    impl<T> tonic::server::NamedService for CheckpointsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkerMessage {
     #[prost(oneof = "worker_message::Kind", tags = "1, 2, 3, 4, 5")]
@@ -4550,6 +5091,9 @@ pub struct SlotReport {
     /// A component is in prepare, open, cleanup or close and has not passed its deadline.
     #[prost(bool, tag = "16")]
     pub lifecycle_busy: bool,
+    /// For the coordinator of checkpoints: generations that a component ended since the last commit.
+    #[prost(uint32, tag = "30")]
+    pub failed_generations: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Goodbye {}

@@ -12,10 +12,13 @@ use squall_types::cluster::{
 use crate::internal;
 
 /// The protocol level of this build. Earlier levels are also supported.
-pub const LEVEL: u32 = 4;
+pub const LEVEL: u32 = 5;
 
 /// The first level at which a worker relays cell requests.
 pub const CELLS_LEVEL: u32 = 4;
+
+/// The first level at which a worker relays operations on checkpoint files.
+pub const FILES_LEVEL: u32 = 5;
 
 /// The maximum number of cell requests that a slot has in flight.
 pub const MAX_CELL_REQUESTS: usize = 8;

@@ -10,12 +10,13 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 9] = [
+const MASTERS: [&str; 10] = [
     "squall/v1/common.proto",
     "squall/v1/stats.proto",
     "squall/v1/topologies.proto",
     "squall/v1/cluster.proto",
     "squall/v1/blobs.proto",
+    "squall/v1/checkpoints.proto",
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",
     "squall/internal/v1/packages.proto",
