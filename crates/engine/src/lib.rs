@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod backoff;
+pub mod checkpoint;
 pub mod edges;
 pub mod fencing;
 pub mod groups;

@@ -39,7 +39,7 @@ pub enum Mark {
     Watermark(Timestamp),
     /// The sender has reached this watermark, if any, and holds back no receiver until it sends another.
     Idle(Option<Timestamp>),
-    /// A checkpoint's barrier, with its number. The tag is kept for checkpoints; nothing emits it today.
+    /// The barrier of the checkpoint with this number. The checkpoint includes exactly the rows before it.
     Barrier(u64),
     /// Nothing follows by the way of this number, which the slot has given it. It stays within the slot.
     Ended(u64),

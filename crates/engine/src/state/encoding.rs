@@ -49,6 +49,32 @@ impl Encoding {
     }
 }
 
+/// Encodes a single value, such as a sink's staged output. The first byte names the encoding.
+///
+/// # Errors
+/// Fails if no encoding can write the value and read it back.
+pub fn encode_value<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
+    let encode = |encoding: Encoding| -> Result<Vec<u8>, Error> {
+        let mut bytes = vec![encoding as u8];
+        encoding.write(value, &mut bytes)?;
+        Ok(bytes)
+    };
+    if super::form::is_primitive::<T>() {
+        return encode(Encoding::Postcard);
+    }
+    let checked = |encoding| encode(encoding).and_then(|bytes| decode_value::<T>(&bytes).map(|_| bytes));
+    checked(Encoding::MessagePack).or_else(|error| checked(Encoding::ReadableMessagePack).map_err(|_| error))
+}
+
+/// Decodes the result of [`encode_value`].
+///
+/// # Errors
+/// Fails if the bytes do not hold a `T`.
+pub fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    let (tag, bytes) = bytes.split_first().ok_or("the value is empty")?;
+    Encoding::ALL.get(usize::from(*tag)).ok_or("the value has an unknown encoding")?.read(bytes)
+}
+
 /// Returns a checksum for comparing entries whose types need not implement `PartialEq`.
 ///
 /// It covers field names and values but ignores their order, because equal hash maps iterate in different orders.
@@ -141,6 +167,19 @@ mod tests {
         assert_eq!(round_trip(Tagged::Host { address: [192, 0, 2, 1].into() }), 2);
         assert_eq!(round_trip(Sparse { first: None, pairs: Vec::new() }), 2);
         assert_eq!(round_trip((json!(1), Value::Bytes([1, 2].into()))), 2);
+    }
+
+    #[test]
+    fn single_values_round_trip_and_foreign_bytes_are_errors() {
+        fn check<V: StateValue + PartialEq + Debug>(value: V) {
+            assert_eq!(super::decode_value::<V>(&super::encode_value(&value).unwrap()).unwrap(), value);
+        }
+        check(());
+        check(vec![(1u8, "a".to_owned())]);
+        check(vec![Value::Null, Value::Float(0.5), Value::Bytes([1, 2].into()), squall_types::Timestamp::MIN.into()]);
+        check(Tagged::Host { address: [192, 0, 2, 1].into() });
+        check(Sparse { first: None, pairs: vec![(5, 0)] });
+        assert!([&[][..], &[9, 1], &[0, 1, 1]].iter().all(|bytes| super::decode_value::<u8>(bytes).is_err()));
     }
 
     #[test]

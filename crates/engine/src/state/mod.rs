@@ -19,6 +19,7 @@ use std::marker::PhantomData;
 use squall_types::KeyGroup;
 
 use codec::{RawGroup, Snapshot};
+pub use encoding::{decode_value, encode_value};
 pub use error::StateError;
 pub use form::entry;
 pub use group_map::{GroupMap, Key, StateKey, StateValue};

@@ -97,6 +97,7 @@ impl Topology {
             isolated: None,
             stuck_after: None,
             compress_between_zones: true,
+            checkpoints: None,
             config: Config::new(),
             components: Vec::new(),
         }

@@ -2,6 +2,8 @@
 
 mod advice;
 mod checked;
+mod checkpoint_store;
+mod checkpoints;
 mod defaults;
 mod describe;
 mod event_time;
@@ -21,6 +23,8 @@ mod validate_input;
 mod tests;
 
 pub use checked::{Checked, InputRef, Source};
+pub use checkpoint_store::CheckpointStore;
+pub use checkpoints::Checkpoints;
 pub use keying::{Keying, NotKeyed};
 pub use model::{
     Component, Config, Delivery, Execution, Fields, Grouping, Input, Kind, Resources, StateFormat, StreamDecl, Topology,

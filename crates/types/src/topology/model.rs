@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Tables;
+use super::{Checkpoints, Tables};
 use crate::{ComponentId, StreamId};
 
 /// Settings that a component reads from its context, by key.
@@ -223,6 +223,9 @@ pub struct Topology {
     /// Whether tuples are compressed on their way to another zone.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
     pub compress_between_zones: bool,
+    /// The checkpoint settings, if the topology takes checkpoints.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoints: Option<Checkpoints>,
     /// Settings for all components.
     pub config: Config,
     /// Spouts and bolts, in declared order.

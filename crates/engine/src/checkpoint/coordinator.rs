@@ -1,0 +1,210 @@
+//! The coordinator of one generation.
+//!
+//! At most one checkpoint is in progress, and it is never aborted. A failure ends the generation instead.
+
+use std::collections::BTreeSet;
+
+/// The interval is at least this many times the longest pause, which keeps pauses under 5% of the time.
+const PAUSE_FACTOR: u64 = 20;
+
+/// A report from a participant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The participant has restored its state and can reach all its receivers.
+    Ready,
+    /// The participant's part of a checkpoint is durable.
+    Saved {
+        /// The checkpoint's number.
+        checkpoint: u64,
+        /// The longest time for which one of its lanes took no rows.
+        pause_ns: u64,
+    },
+    /// The participant's sinks have committed this checkpoint.
+    Committed(u64),
+    /// The participant needs another checkpoint as soon as possible.
+    Request,
+    /// All sources of the participant have sent their final watermark.
+    Finished,
+    /// The participant's transactional sinks are closed.
+    Closed,
+}
+
+/// The reason a generation ended without a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ended {
+    /// All sources reached the end of their input.
+    Finished,
+    /// A stop was requested.
+    Stopped,
+}
+
+/// A step that the coordinator's owner must perform.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Tell all participants to start their sources.
+    Start,
+    /// Tell all participants to send a barrier.
+    Barrier {
+        /// The checkpoint's number.
+        checkpoint: u64,
+        /// Whether sources must stop before the barrier.
+        last: bool,
+    },
+    /// Write the manifest and swap the head, then call [`Coordinator::published`]. The swap is the commit point.
+    Publish(u64),
+    /// Tell all participants to commit.
+    Commit(u64),
+    /// Tell all participants that the last checkpoint is committed everywhere, and to close their sinks.
+    Close(Ended),
+    /// The generation is over.
+    End(Ended),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Restoring,
+    Running,
+    Saving,
+    Publishing,
+    Published,
+    Committing,
+    Closing(Ended),
+    Ended,
+}
+
+/// Decides when checkpoints begin and commit. Participants are numbered from 0.
+#[derive(Clone, Debug)]
+pub struct Coordinator {
+    participants: usize,
+    interval_ns: u64,
+    phase: Phase,
+    /// The checkpoint in progress, or else the latest.
+    checkpoint: u64,
+    /// The participants that have not completed the current phase.
+    awaited: BTreeSet<usize>,
+    finished: BTreeSet<usize>,
+    began_ns: u64,
+    pause_ns: u64,
+    requested: bool,
+    stopping: bool,
+    /// Set once a last barrier has been sent.
+    ending: Option<Ended>,
+}
+
+impl Coordinator {
+    /// Creates a coordinator that continues after checkpoint `latest`, which is 0 for a new lineage.
+    pub fn new(participants: usize, latest: u64, interval_ns: u64) -> Self {
+        Self {
+            participants,
+            interval_ns,
+            phase: Phase::Restoring,
+            checkpoint: latest,
+            awaited: (0..participants).collect(),
+            finished: BTreeSet::new(),
+            began_ns: 0,
+            pause_ns: 0,
+            requested: false,
+            stopping: false,
+            ending: None,
+        }
+    }
+
+    /// Records a report. Returns `false` and ignores it if it is a duplicate or belongs to another phase.
+    pub fn report(&mut self, participant: usize, event: Event) -> bool {
+        match (event, self.phase) {
+            (Event::Ready, Phase::Restoring) | (Event::Closed, Phase::Closing(_)) => self.awaited.remove(&participant),
+            (Event::Saved { checkpoint, pause_ns }, Phase::Saving) if checkpoint == self.checkpoint => {
+                self.pause_ns = self.pause_ns.max(pause_ns);
+                self.awaited.remove(&participant)
+            }
+            (Event::Committed(checkpoint), Phase::Committing) if checkpoint == self.checkpoint => {
+                self.awaited.remove(&participant)
+            }
+            (Event::Request, _) => !std::mem::replace(&mut self.requested, true),
+            (Event::Finished, _) => participant < self.participants && self.finished.insert(participant),
+            _ => false,
+        }
+    }
+
+    /// Records that [`Action::Publish`] has succeeded.
+    pub fn published(&mut self) {
+        if self.phase == Phase::Publishing {
+            self.phase = Phase::Published;
+        }
+    }
+
+    /// Makes the next checkpoint the last one, and begins it as soon as possible.
+    pub fn stop(&mut self) {
+        self.stopping = true;
+    }
+
+    /// Returns the next step, if one is due. Call this until it returns `None`.
+    pub fn poll(&mut self, now_ns: u64) -> Option<Action> {
+        if !self.awaited.is_empty() {
+            return None;
+        }
+        match self.phase {
+            Phase::Restoring => {
+                (self.phase, self.began_ns) = (Phase::Running, now_ns);
+                if self.stopping { self.begin_if_due(now_ns) } else { Some(Action::Start) }
+            }
+            Phase::Running => self.begin_if_due(now_ns),
+            Phase::Saving => {
+                self.phase = Phase::Publishing;
+                Some(Action::Publish(self.checkpoint))
+            }
+            Phase::Published => {
+                self.await_all(Phase::Committing);
+                Some(Action::Commit(self.checkpoint))
+            }
+            // A commit can reject rows, which need one more checkpoint to reach their own sink.
+            Phase::Committing => match self.ending.filter(|_| !self.requested) {
+                Some(ended) => {
+                    self.await_all(Phase::Closing(ended));
+                    Some(Action::Close(ended))
+                }
+                None => {
+                    self.phase = Phase::Running;
+                    self.begin_if_due(now_ns)
+                }
+            },
+            Phase::Closing(ended) => {
+                self.phase = Phase::Ended;
+                Some(Action::End(ended))
+            }
+            Phase::Publishing | Phase::Ended => None,
+        }
+    }
+
+    /// Returns when the next periodic checkpoint begins, or `None` while one is in progress.
+    pub fn deadline_ns(&self) -> Option<u64> {
+        let interval_ns = self.interval_ns.max(self.pause_ns.saturating_mul(PAUSE_FACTOR));
+        (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(interval_ns))
+    }
+
+    /// Returns the participants that have not completed the current phase.
+    pub fn awaited(&self) -> impl Iterator<Item = usize> {
+        self.awaited.iter().copied()
+    }
+
+    /// Returns the longest pause that has been reported for the current checkpoint.
+    pub fn pause_ns(&self) -> u64 {
+        self.pause_ns
+    }
+
+    fn begin_if_due(&mut self, now_ns: u64) -> Option<Action> {
+        let finished = self.finished.len() == self.participants;
+        let last = finished || self.stopping;
+        if !last && !self.requested && self.deadline_ns().is_some_and(|due_ns| now_ns < due_ns) {
+            return None;
+        }
+        self.ending = last.then_some(if finished { Ended::Finished } else { Ended::Stopped });
+        (self.checkpoint, self.began_ns, self.pause_ns, self.requested) = (self.checkpoint + 1, now_ns, 0, false);
+        self.await_all(Phase::Saving);
+        Some(Action::Barrier { checkpoint: self.checkpoint, last })
+    }
+
+    fn await_all(&mut self, phase: Phase) {
+        (self.phase, self.awaited) = (phase, (0..self.participants).collect());
+    }
+}

@@ -1,0 +1,99 @@
+//! Unit tests of the coordinator and of alignment.
+
+use super::{Action, Alignment, Coordinator, Ended, Event};
+
+/// Returns a coordinator of two participants that started at time 0, after checkpoint 4, with an interval of 100.
+fn started() -> Coordinator {
+    let mut coordinator = Coordinator::new(2, 4, 100);
+    coordinator.report(0, Event::Ready);
+    assert_eq!(coordinator.poll(0), None, "sources wait for every participant");
+    coordinator.report(1, Event::Ready);
+    assert_eq!(coordinator.poll(0), Some(Action::Start));
+    coordinator
+}
+
+fn all(coordinator: &mut Coordinator, event: Event) {
+    assert!(coordinator.report(0, event) && coordinator.report(1, event));
+}
+
+/// Completes a checkpoint whose barrier has been sent.
+fn complete(coordinator: &mut Coordinator, checkpoint: u64, pause_ns: u64) {
+    all(coordinator, Event::Saved { checkpoint, pause_ns });
+    assert_eq!(coordinator.poll(0), Some(Action::Publish(checkpoint)));
+    assert_eq!(coordinator.poll(u64::MAX), None, "nothing commits before the swap");
+    coordinator.published();
+    assert_eq!(coordinator.poll(0), Some(Action::Commit(checkpoint)));
+    assert_eq!(coordinator.poll(u64::MAX), None, "the next checkpoint waits for the commits");
+    all(coordinator, Event::Committed(checkpoint));
+}
+
+fn barrier(checkpoint: u64, last: bool) -> Option<Action> {
+    Some(Action::Barrier { checkpoint, last })
+}
+
+#[test]
+fn checkpoints_follow_the_interval_unless_the_pause_is_long() {
+    let mut coordinator = started();
+    assert_eq!((coordinator.poll(99), coordinator.poll(100)), (None, barrier(5, false)));
+    assert_eq!(coordinator.deadline_ns(), None);
+    complete(&mut coordinator, 5, 1);
+    assert_eq!((coordinator.poll(150), coordinator.poll(200)), (None, barrier(6, false)));
+    complete(&mut coordinator, 6, 30);
+    assert_eq!((coordinator.poll(250), coordinator.deadline_ns()), (None, Some(800)));
+    coordinator.report(1, Event::Request);
+    assert_eq!(coordinator.poll(250), barrier(7, false));
+}
+
+#[test]
+fn stale_and_repeated_reports_do_not_complete_a_checkpoint() {
+    let mut coordinator = started();
+    coordinator.poll(100);
+    let saved = |checkpoint| Event::Saved { checkpoint, pause_ns: 0 };
+    assert!(coordinator.report(0, saved(5)));
+    for (participant, event) in
+        [(0, saved(5)), (1, saved(4)), (1, Event::Committed(5)), (1, Event::Ready), (2, saved(5))]
+    {
+        assert!(!coordinator.report(participant, event));
+    }
+    coordinator.published();
+    assert_eq!((coordinator.poll(1_000), coordinator.awaited().collect()), (None, vec![1]));
+}
+
+#[test]
+fn the_end_of_input_needs_a_barrier_that_follows_it() {
+    let mut coordinator = started();
+    coordinator.report(0, Event::Finished);
+    assert_eq!((coordinator.poll(50), coordinator.poll(100)), (None, barrier(5, false)));
+    coordinator.report(1, Event::Finished);
+    complete(&mut coordinator, 5, 0);
+    assert_eq!(coordinator.poll(101), barrier(6, true));
+    coordinator.report(0, Event::Request);
+    complete(&mut coordinator, 6, 0);
+    assert_eq!(coordinator.poll(102), barrier(7, true));
+    complete(&mut coordinator, 7, 0);
+    assert_eq!((coordinator.poll(103), coordinator.poll(999)), (Some(Action::Close(Ended::Finished)), None));
+    all(&mut coordinator, Event::Closed);
+    assert_eq!((coordinator.poll(103), coordinator.poll(999)), (Some(Action::End(Ended::Finished)), None));
+}
+
+#[test]
+fn a_stop_during_the_restore_starts_no_source() {
+    let mut coordinator = Coordinator::new(2, 0, 100);
+    coordinator.stop();
+    all(&mut coordinator, Event::Ready);
+    assert_eq!(coordinator.poll(0), barrier(1, true));
+    complete(&mut coordinator, 1, 0);
+    assert_eq!(coordinator.poll(0), Some(Action::Close(Ended::Stopped)));
+}
+
+#[test]
+fn a_sender_is_held_from_its_barrier_until_the_last_one() {
+    let mut alignment = Alignment::of(2);
+    assert!(!alignment.arrive((0, 1)) && !alignment.arrive((0, 1)));
+    assert!(alignment.holds((0, 1)) && !alignment.holds((1, 1)));
+    assert!(alignment.arrive((1, 1)) && !alignment.holds((0, 1)));
+    let mut open_ended = Alignment::default();
+    assert!(!open_ended.arrive((0, 0)) && open_ended.holds((0, 0)));
+    open_ended.release();
+    assert!(!open_ended.holds((0, 0)));
+}

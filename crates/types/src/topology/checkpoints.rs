@@ -1,0 +1,105 @@
+//! The checkpoint settings of a topology.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Checked, CheckpointStore, Delivery, Topology};
+
+/// Turns on checkpoints: periodic, consistent copies of keyed state, timers, source positions and staged output.
+///
+/// After a failure, the whole topology restarts from the newest checkpoint. Checkpoints replace acks, so the
+/// topology's [`Delivery`] has no effect.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Checkpoints {
+    /// The time between the starts of two checkpoints. It is extended if saving would pause a task for more than 5%
+    /// of the time.
+    #[serde(with = "crate::duration")]
+    pub interval: Duration,
+    /// The location of the checkpoints.
+    #[serde(default, skip_serializing_if = "CheckpointStore::is_default")]
+    pub store: CheckpointStore,
+}
+
+impl Checkpoints {
+    /// The interval of [`Checkpoints::default`].
+    pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
+    /// The shortest allowed interval.
+    pub const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+    /// Takes a checkpoint every `interval`, in the default store.
+    pub fn new(interval: Duration) -> Self {
+        Self { interval, store: CheckpointStore::default() }
+    }
+
+    /// Sets the store.
+    #[must_use]
+    pub fn store(self, store: impl Into<CheckpointStore>) -> Self {
+        Self { store: store.into(), ..self }
+    }
+}
+
+impl Default for Checkpoints {
+    fn default() -> Self {
+        Self::new(Self::DEFAULT_INTERVAL)
+    }
+}
+
+impl Topology {
+    /// Returns `true` if rows are tracked with acks: delivery is at least once, and there are no checkpoints.
+    pub fn is_tracked(&self) -> bool {
+        self.delivery == Delivery::AtLeastOnce && self.checkpoints.is_none()
+    }
+}
+
+impl Checked {
+    /// Returns the reason why the topology cannot run with its checkpoint settings, if there is one.
+    pub fn checkpoint_problem(&self) -> Option<String> {
+        if self.topology().checkpoints.as_ref()?.interval < Checkpoints::MIN_INTERVAL {
+            let shortest = crate::duration::format(Checkpoints::MIN_INTERVAL);
+            return Some(format!("the checkpoint interval must be at least {shortest}"));
+        }
+        let bolt = &self.component((0..self.components().len()).find(|index| self.in_cycle(*index))?).id;
+        Some(format!("bolt {bolt:?} is part of a cycle, and checkpoints cannot save rows on a cycle"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Component, Fields, Grouping, Input, Kind, StreamDecl};
+    use super::*;
+    use crate::StreamId;
+
+    /// A spout `s`, and a bolt `b` that subscribes to `inputs`.
+    fn topology(inputs: &[&str], checkpoints: Option<Checkpoints>) -> Checked {
+        let stream = StreamId::default_stream;
+        let component = |id: &str, kind| Component {
+            streams: vec![StreamDecl::new(stream(), Fields::new(["n"]))],
+            ..Component::new(id.into(), kind)
+        };
+        let inputs = inputs.iter().map(|from| Input::new((*from).into(), stream(), Grouping::Shuffle)).collect();
+        let components = vec![component("s", Kind::Spout), Component { inputs, ..component("b", Kind::Bolt) }];
+        Topology { checkpoints, components, ..Topology::new("t") }.validate().unwrap()
+    }
+
+    #[test]
+    fn the_description_has_checkpoints_only_if_they_are_set() {
+        let plain = topology(&["s"], None);
+        assert!(plain.describe().get("checkpoints").is_none() && plain.topology().is_tracked());
+        let checked = topology(&["s"], Some(Checkpoints::default()));
+        assert_eq!(checked.describe()["checkpoints"], serde_json::json!({"interval": "1s"}));
+        assert_eq!(&serde_json::from_value::<Topology>(checked.describe()).unwrap(), checked.topology());
+        assert!(!checked.topology().is_tracked());
+    }
+
+    #[test]
+    fn cycles_and_short_intervals_are_problems_only_with_checkpoints() {
+        assert_eq!(topology(&["s", "b"], None).checkpoint_problem(), None);
+        assert_eq!(topology(&["s"], Some(Checkpoints::default())).checkpoint_problem(), None);
+        let cycle = topology(&["s", "b"], Some(Checkpoints::default())).checkpoint_problem().unwrap();
+        assert!(cycle.contains("\"b\" is part of a cycle"), "{cycle}");
+        let short = topology(&["s"], Some(Checkpoints::new(Duration::ZERO))).checkpoint_problem().unwrap();
+        assert!(short.contains("at least 10ms"), "{short}");
+    }
+}
