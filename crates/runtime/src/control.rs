@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use squall_types::{ComponentId, TaskId};
 
 use crate::api::Fencing;
+use crate::checkpoint::Participant;
 use crate::health::Health;
 use crate::token::Notify;
 
@@ -67,6 +68,8 @@ pub struct Control {
     pub health: Health,
     /// Becomes `true` when a component reports a fatal error.
     pub failed: tokio::sync::watch::Sender<bool>,
+    /// The slot's part in checkpoints, if the topology takes them.
+    pub participant: Option<Participant>,
 }
 
 impl Control {
@@ -91,6 +94,7 @@ impl Control {
             fencing: Fencing::default(),
             health: Health::default(),
             failed: tokio::sync::watch::Sender::default(),
+            participant: None,
         }
     }
 
@@ -98,6 +102,12 @@ impl Control {
     #[must_use]
     pub fn with_health(self, health: Health) -> Self {
         Self { health, ..self }
+    }
+
+    /// Sets the slot's part in checkpoints.
+    #[must_use]
+    pub fn with_participant(self, participant: Option<Participant>) -> Self {
+        Self { participant, ..self }
     }
 
     /// Counts a lane whose spouts may emit.
@@ -164,7 +174,7 @@ impl Control {
 
     /// Whether ticks rest.
     pub fn is_frozen(&self) -> bool {
-        self.frozen.load(Ordering::Acquire)
+        self.frozen.load(Ordering::Acquire) || self.participant.as_ref().is_some_and(Participant::is_frozen)
     }
 
     /// Has a lane woken when something changes.
@@ -207,6 +217,9 @@ impl Control {
 
     /// Has a task's lane stop it between two rows and start it anew, as if it had panicked.
     pub fn kill(&self, task: TaskId) {
+        if let Some(participant) = &self.participant {
+            return participant.fail(format!("task {task} was killed"));
+        }
         let mut kills = self.kills.lock().unwrap_or_else(PoisonError::into_inner);
         kills.push(task);
         self.kill_count.store(kills.len(), Ordering::Release);

@@ -10,6 +10,7 @@
 //! to stop.
 
 mod api;
+pub mod checkpoint;
 mod clock;
 mod control;
 pub mod harness;
@@ -51,8 +52,8 @@ pub use slot::{
     Options, Program, Slot, StartError, Traffic,
 };
 pub use source::{
-    Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Source, SourceCollector, SourceEvent, SourceSettings,
-    Split, SplitHandle, declare_source,
+    Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rewind, Source, SourceCollector, SourceEvent,
+    SourceSettings, Split, SplitHandle, declare_source,
 };
 pub use tap::Tap;
 pub use token::Token;

@@ -70,6 +70,8 @@ impl Returns {
 #[must_use = "dropping a token fails its tuple"]
 pub struct Token {
     anchors: Vec<(RootId, AtomicU64)>,
+    /// Whether the lane waits for the token: it has anchors, or the topology takes checkpoints.
+    awaited: bool,
     returns: Arc<Returns>,
     node: u16,
     task: Option<u16>,
@@ -79,13 +81,14 @@ pub struct Token {
 impl Token {
     pub(crate) fn new(
         anchors: Vec<Anchor>,
+        awaited: bool,
         returns: Arc<Returns>,
         node: u16,
         task: Option<u16>,
         taken_ns: u64,
     ) -> Self {
         let anchors = anchors.into_iter().map(|a| (a.root, AtomicU64::new(a.edge.to_bits()))).collect();
-        Self { anchors, returns, node, task, taken_ns }
+        Self { anchors, awaited, returns, node, task, taken_ns }
     }
 
     /// Acks the tuple.
@@ -114,7 +117,7 @@ impl Token {
     }
 
     fn give_back(&mut self, acked: bool) {
-        if self.anchors.is_empty() {
+        if !std::mem::take(&mut self.awaited) {
             return;
         }
         let anchors = std::mem::take(&mut self.anchors)

@@ -109,7 +109,8 @@ impl Collector<'_> {
 
     /// Defers the input tuple's ack until the returned token is acked. Dropping the token fails the tuple.
     ///
-    /// Each call returns a new token, and all of them must be acked.
+    /// Each call returns a new token, and all of them must be acked. A checkpoint waits for all tokens, and the task
+    /// receives no rows meanwhile, so with checkpoints ack them in `flush`, a tick, a timer or another thread.
     pub fn keep(&mut self) -> Token {
         let mut anchors = Vec::new();
         let ids = &mut self.outputs.ids;
@@ -122,11 +123,13 @@ impl Collector<'_> {
         }
         // Only the first token counts as the tuple in metrics.
         let counts = !std::mem::replace(&mut self.row.kept, true);
-        if counts && !anchors.is_empty() {
+        self.run.open_tokens.iter_mut().for_each(|open| *open += 1);
+        let awaited = !anchors.is_empty() || self.run.open_tokens.is_some();
+        if counts && awaited {
             self.run.keep(self.row.source, &anchors);
         }
         let (run, task) = (&self.run, counts.then_some(self.row.source));
-        Token::new(anchors, run.returns.clone(), run.node, task, run.began_ns)
+        Token::new(anchors, awaited, run.returns.clone(), run.node, task, run.began_ns)
     }
 
     /// Fails the input tuple, even if `execute` returns `Ok`.

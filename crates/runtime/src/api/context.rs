@@ -37,6 +37,8 @@ pub struct TaskInfo {
     pub keying: Arc<Keying>,
     /// Whether the topology tracks roots and reports their outcome to spouts.
     pub tracked: bool,
+    /// Whether the topology takes checkpoints.
+    pub checkpoints: bool,
     /// The source of the task's fencing tokens.
     pub fencing: Fencing,
 }
@@ -169,7 +171,13 @@ macro_rules! common {
             found.map_or(&[], |(_, tasks)| tasks)
         }
 
-        /// Returns `true` if delivery is at least once. Otherwise, spouts receive no acks or failures.
+        /// Returns `true` if the topology takes checkpoints.
+        pub fn has_checkpoints(&self) -> bool {
+            self.info.checkpoints
+        }
+
+        /// Returns `true` if delivery is at least once and the topology takes no checkpoints. Otherwise, spouts receive
+        /// no acks or failures.
         pub fn is_tracked(&self) -> bool {
             self.info.tracked
         }

@@ -70,6 +70,11 @@ impl Rejecter {
         Ok(Some((Self::new(info, metrics, on_error.unwrap_or_default()), StreamHandle::new(stream))))
     }
 
+    /// Returns the policy.
+    pub fn on_error(&self) -> OnError {
+        self.on_error
+    }
+
     /// Records a bad record and returns the policy. The caller then emits, drops or fails the record.
     pub fn record(&self, position: &str, reason: &str) -> OnError {
         if self.on_error == OnError::Fail {

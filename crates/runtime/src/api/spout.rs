@@ -105,6 +105,12 @@ pub trait Spout: Send + 'static {
         None
     }
 
+    /// Returns the interface for checkpoints, if the spout can resume from one.
+    #[doc(hidden)]
+    fn rewindable(&mut self) -> Option<&mut dyn crate::checkpoint::Rewindable> {
+        None
+    }
+
     /// Returns `false` if the spout's roots are exempt from the message timeout.
     #[doc(hidden)]
     fn times_out(&self) -> bool {

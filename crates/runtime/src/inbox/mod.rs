@@ -4,6 +4,9 @@
 //! sender cannot starve it. An oversized message passes alone. [`Inbox::push`] ignores the bound and is served first. A
 //! refused message stays with its sender; only a closed inbox discards messages.
 //!
+//! Barriers are aligned at the entrance: after a sender's barrier, its messages are refused until the barriers of all
+//! senders have entered. Setting them aside in the lane instead would block other senders on a shared channel.
+//!
 //! A wake-up costs as much as a thousand cheap rows, so a busy sender wakes the receiver once per turn, and blocked
 //! senders wake together when half of the bound is free. No lock is held across an await or a wake-up.
 
@@ -13,6 +16,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use squall_engine::checkpoint::Alignment;
 use tokio::time::{Instant, sleep_until};
 
 /// What an inbox carries.
@@ -25,6 +29,10 @@ pub trait Message: Default {
     fn sender(&self) -> (u16, u16);
     /// Empties it; its buffers are used again.
     fn recycle(&mut self);
+    /// Returns `true` if the message ends with a checkpoint barrier.
+    fn has_barrier(&self) -> bool {
+        false
+    }
 }
 
 /// What the bound needs to know of a parcel.
@@ -117,6 +125,7 @@ struct State<T> {
     /// The receiver has nothing to do and has sent all that it had.
     idle: bool,
     gate: Gate,
+    alignment: Alignment,
 }
 
 impl<T> State<T> {
@@ -175,12 +184,30 @@ impl<T: Message> Inbox<T> {
                 notified: false,
                 idle: false,
                 gate: Gate::Open,
+                alignment: Alignment::default(),
             }),
             bound,
             queued_rows: AtomicU32::new(0),
             row_cost_ns: AtomicU32::new(0),
             blocked_ns: AtomicU64::new(0),
         }
+    }
+
+    /// Creates an inbox that releases its senders once `senders` barriers have entered. The receiver of any other inbox
+    /// must call [`release`](Self::release).
+    pub fn aligned(bound: Bound, senders: usize) -> Self {
+        let inbox = Self::new(bound);
+        inbox.lock().alignment = Alignment::of(senders);
+        inbox
+    }
+
+    /// Admits the senders again that were held after their barriers.
+    pub fn release(&self) {
+        let mut state = self.lock();
+        state.alignment.release();
+        let waiting = std::mem::take(&mut state.waiting);
+        drop(state);
+        waiting.into_iter().for_each(Waker::wake);
     }
 
     /// An inbox that takes nothing: its senders wait until they are [let go](Self::leave).
@@ -199,6 +226,7 @@ impl<T: Message> Inbox<T> {
 
     fn fits(&self, state: &State<T>, message: Size) -> bool {
         match state.gate {
+            Gate::Open if state.alignment.holds(message.sender) => false,
             Gate::Open => {
                 let most = self.bound.rows_at(self.row_cost_ns.load(Relaxed));
                 let within = state.rows + message.rows <= most && state.bytes + message.bytes <= self.bound.bytes;
@@ -266,6 +294,10 @@ impl<T: Message> Inbox<T> {
         state.pushed += 1;
         state.idle = false;
         self.queued_rows.store(u32::try_from(state.rows).unwrap_or(u32::MAX), Relaxed);
+        let mut released = Vec::new();
+        if message.has_barrier() && state.alignment.arrive(message.sender()) {
+            released = std::mem::take(&mut state.waiting);
+        }
         if urgent {
             state.urgent.push_back(message);
         } else {
@@ -280,6 +312,7 @@ impl<T: Message> Inbox<T> {
         if let Some(waker) = receiver {
             waker.wake();
         }
+        released.into_iter().for_each(Waker::wake);
         spare.recycle();
         spare
     }

@@ -110,6 +110,9 @@ impl Node {
         let mut collector = Collector { outputs: &mut self.outputs, state, run, row };
         match catch_unwind(AssertUnwindSafe(|| call(&mut **bolt, &mut collector))) {
             Ok(result) => {
+                if collector.row.failed {
+                    self.roll_back(task, "it failed a record outside `execute`");
+                }
                 let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
                 let Some(failure) = result.err().or(emitted) else {
                     self.tasks[task].run.emitted += (self.outputs.appended - before) as u64;

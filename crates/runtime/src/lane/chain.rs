@@ -468,7 +468,11 @@ impl Chain {
                 }
             }
             self.run.give_back(returned.node, returned.task);
+            self.run.open_tokens.iter_mut().for_each(|open| *open -= 1);
             let node = &self.nodes[usize::from(returned.node)];
+            if !returned.acked {
+                node.roll_back(returned.task.map_or(0, usize::from), "a token was failed or dropped");
+            }
             let mut metrics = node.metrics.tasks();
             let Some(task) = returned.task.and_then(|task| metrics.get_mut(usize::from(task))) else { continue };
             if returned.acked {

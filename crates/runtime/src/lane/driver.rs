@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use squall_engine::state::TimeDomain;
 use squall_types::{Mark, TaskId, Timestamp};
 use tokio::time::sleep_until;
 
 use super::chain::{Chain, Step};
+use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::mailbox::LaneEvent;
 use super::transfer::Transfer;
 use crate::api::{Failure, TaskInfo};
@@ -15,6 +17,7 @@ use crate::clock::Clock;
 use crate::control::{Control, Phase};
 use crate::health::Stage;
 use crate::output::target::FlushPolicy;
+use crate::slot::StartError;
 
 /// A partial batch is sent once its first row is this old.
 pub const MAX_AGE_NS: u64 = 1_000_000;
@@ -82,6 +85,18 @@ pub trait Head: Sized {
     /// Does the work that cannot wait for a blocked lane or a slow batch. The lane was just blocked for `waited_ns`.
     fn service(&mut self, chain: &Chain, control: &Control, waited_ns: u64);
 
+    /// Restores the head's own tasks from the generation's checkpoint.
+    fn restore(_lane: &mut Lane<Self>, _checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
+        Ok(())
+    }
+
+    /// Brings the head's own tasks to a barrier and saves them. Returns `None` if the slot stops or a task fails.
+    async fn save(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints, _number: u64) -> Option<HeadEntries> {
+        let head = &lane.chain.nodes[0];
+        let own = head.outputs.task_ids.iter().filter(|_| head.tasks.is_empty());
+        Some(HeadEntries { entries: own.map(|task| checkpoints.entry(*task)).collect(), all_assigned: true })
+    }
+
     /// Winds down tasks that are leaving. Returns `true` once they have no work in flight.
     fn quiesce(&mut self, _tasks: &BTreeSet<TaskId>, _now_ns: u64) -> bool {
         true
@@ -102,18 +117,29 @@ pub struct Lane<H> {
     pub(super) chain: Chain,
     pub(super) control: Arc<Control>,
     pub(super) transfer: Transfer,
-    ticks: Vec<Tick>,
-    turn_began_ns: u64,
+    pub(super) checkpoints: Option<LaneCheckpoints>,
+    pub(super) ticks: Vec<Tick>,
+    pub(super) turn_began_ns: u64,
     /// When the bolts' `flush` was last called.
-    flushed_ns: u64,
+    pub(super) flushed_ns: u64,
     /// The lane was serviced in the middle of this iteration. That may have produced work, so it must not go idle.
-    serviced: bool,
+    pub(super) serviced: bool,
 }
 
 impl<H: Head> Lane<H> {
     /// Creates a lane whose tasks are not prepared yet.
     pub fn new(head: H, chain: Chain, control: Arc<Control>, ticks: Vec<Tick>, transfer: Transfer) -> Self {
-        Self { head, chain, control, transfer, ticks, turn_began_ns: 0, flushed_ns: 0, serviced: false }
+        Self {
+            head,
+            chain,
+            control,
+            transfer,
+            checkpoints: None,
+            ticks,
+            turn_began_ns: 0,
+            flushed_ns: 0,
+            serviced: false,
+        }
     }
 
     /// Prepares the chained bolts, then the head.
@@ -128,6 +154,7 @@ impl<H: Head> Lane<H> {
 
     /// Runs until the slot stops, all tasks have left, or the migration that created the lane is cancelled.
     pub async fn run(mut self) {
+        self.await_start().await;
         self.await_state().await;
         loop {
             self.service(0);
@@ -136,7 +163,7 @@ impl<H: Head> Lane<H> {
                 break;
             }
             if let Some(mark) = self.transfer.take_deferred(&self.chain) {
-                self.pass_mark(mark).await;
+                self.pass_watermark(mark).await;
             }
             self.chain.follow_kills(&self.control);
             let busy = H::work(&mut self).await;
@@ -205,7 +232,7 @@ impl<H: Head> Lane<H> {
     }
 
     /// Yields the core if the lane has used up its turn.
-    async fn yield_if_due(&mut self) {
+    pub(super) async fn yield_if_due(&mut self) {
         if self.chain.now_ns().saturating_sub(self.turn_began_ns) >= TURN_NS {
             self.send(FlushPolicy::Older(MAX_AGE_NS)).await;
             tokio::task::yield_now().await;
@@ -217,9 +244,31 @@ impl<H: Head> Lane<H> {
     pub(super) async fn send(&mut self, policy: FlushPolicy) {
         while self.chain.flush(policy).is_some() {
             let Some(blocked) = self.chain.flush(FlushPolicy::All) else { continue };
+            self.set_blocked(true);
             let waited_ns = self.block_on(blocked.room(), u64::MAX).await;
+            self.set_blocked(false);
             blocked.inbox.add_blocked_ns(waited_ns);
             self.chain.add_blocked_ns(waited_ns);
+        }
+    }
+
+    fn set_blocked(&self, blocked: bool) {
+        self.checkpoints.iter().for_each(|checkpoints| checkpoints.status.blocked.store(blocked, Ordering::Relaxed));
+    }
+
+    /// Waits until a token returns, a tick or timer is due, or `until_ns`, and makes the calls that are due. It does so
+    /// even before a last barrier, because that barrier waits for the tokens.
+    pub(super) async fn await_callbacks(&mut self, until_ns: u64) {
+        let due = self.ticks.iter().map(|tick| tick.next_ns).chain(self.chain.timer_deadline_ns());
+        self.block_on(std::future::pending(), due.fold(until_ns, u64::min)).await;
+        for index in 0..self.ticks.len() {
+            let node = self.ticks[index].node;
+            if self.ticks[index].fire(self.chain.now_ns()) {
+                self.call_chain(node, Callback::Tick).await;
+            }
+        }
+        if let Some(until) = self.chain.due_timers(TimeDomain::Processing) {
+            self.fire_timers(TimeDomain::Processing, until).await;
         }
     }
 
@@ -235,7 +284,7 @@ impl<H: Head> Lane<H> {
     }
 
     /// Waits for `event`, `until_ns` or anything that needs service. Returns the time waited.
-    async fn block_on(&mut self, event: impl Future<Output = ()>, until_ns: u64) -> u64 {
+    pub(super) async fn block_on(&mut self, event: impl Future<Output = ()>, until_ns: u64) -> u64 {
         let (clock, began_ns) = (self.chain.run.clock, self.chain.now_ns());
         let until_ns = self.transfer.next_check_ns().into_iter().fold(until_ns.min(began_ns + BLOCKED_NS), u64::min);
         tokio::select! {
@@ -325,7 +374,7 @@ impl<H: Head> Lane<H> {
     }
 
     /// Calls `flush` on all bolts, parents first, and processes their output.
-    async fn flush_bolts(&mut self) {
+    pub(super) async fn flush_bolts(&mut self) {
         self.flushed_ns = self.chain.now_ns();
         for node in 0..self.chain.nodes.len() {
             if !self.flush_node(node).await {
@@ -358,7 +407,7 @@ impl<H: Head> Lane<H> {
 
     /// Fires timers up to `until` for at most [`SLOW_BATCH_NS`]. Sends their output after each step, so that it stays
     /// bounded. Returns `false` if the slot stops first.
-    async fn fire_timers(&mut self, domain: TimeDomain, until: Timestamp) -> bool {
+    pub(super) async fn fire_timers(&mut self, domain: TimeDomain, until: Timestamp) -> bool {
         let end_ns = self.chain.now_ns() + SLOW_BATCH_NS;
         while self.chain.nodes[0].next_timer(domain).is_some_and(|at| at <= until) && self.chain.now_ns() < end_ns {
             if self.is_stopping() || !self.await_restart(0).await {
@@ -389,8 +438,19 @@ impl<H: Head> Lane<H> {
         H::call(self, node, Callback::Watermark(to)).await
     }
 
-    /// Delivers a mark to every node, parents first, and forwards it behind their output.
+    /// Handles a mark that all senders have reached.
     pub(super) async fn pass_mark(&mut self, mark: Mark) {
+        match (mark, &self.checkpoints) {
+            (Mark::Barrier(number), Some(checkpoints)) => {
+                let checkpoints = checkpoints.clone();
+                Box::pin(self.pass_barrier(&checkpoints, number)).await;
+            }
+            _ => self.pass_watermark(mark).await,
+        }
+    }
+
+    /// Delivers a mark to every node, parents first, and forwards it behind their output.
+    pub(super) async fn pass_watermark(&mut self, mark: Mark) {
         let is_event_time = matches!(mark, Mark::Watermark(_) | Mark::Idle(_));
         if is_event_time {
             self.chain.refresh_routes();
@@ -412,6 +472,11 @@ impl<H: Head> Lane<H> {
                 return;
             }
         }
+        self.forward_mark(mark).await;
+    }
+
+    /// Sends all output, followed by a mark.
+    pub(super) async fn forward_mark(&mut self, mark: Mark) {
         self.send(FlushPolicy::All).await;
         self.chain.mark(mark);
         self.send(FlushPolicy::All).await;

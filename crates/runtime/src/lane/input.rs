@@ -47,6 +47,10 @@ impl BatchInput {
         if self.feedback[usize::from(input)] {
             control.add_feedback(-i64::from(rows));
         }
-        self.marks.receive(chain, (input, sender), mark?)
+        let mark = self.marks.receive(chain, (input, sender), mark?);
+        if let Some(Mark::Barrier(_)) = mark {
+            self.inbox.release();
+        }
+        mark
     }
 }

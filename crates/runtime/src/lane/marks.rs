@@ -139,9 +139,6 @@ impl Marks {
     }
 
     /// A sender's mark has come; these are the tasks in whose name it is. Returns the mark to pass on, if all have now got so far.
-    ///
-    /// Rows that come behind a barrier while others still owe it are not held back: what is passed on is in order with the rows of
-    /// each sender, but it is no consistent cut yet.
     pub fn advance(&mut self, input: u16, sender: u16, tasks: &[TaskId], mark: Mark) -> Option<Mark> {
         let counted = self.inputs[usize::from(input)].as_mut()?;
         if usize::from(sender) < counted.sources.lanes {

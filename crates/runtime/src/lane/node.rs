@@ -11,7 +11,8 @@ use squall_types::{ComponentId, EdgeId, Tuple};
 
 use crate::api::reject::{Rejecter, row_json};
 use crate::api::work::{Failed, Rows, RunCounts, Work};
-use crate::api::{Bolt, BoltContext, Collector, Failure, Row, TaskInfo};
+use crate::api::{Bolt, BoltContext, Collector, Failure, OnError, Row, TaskInfo};
+use crate::checkpoint::Participant;
 use crate::clock::Clock;
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::acks::AckOut;
@@ -114,6 +115,8 @@ pub struct Node {
     pub(super) flushes: Option<usize>,
     /// How far the forwarded watermark lags the received one.
     pub(super) watermark_delay: Duration,
+    /// Set if the topology takes checkpoints.
+    pub(super) participant: Option<Participant>,
 }
 
 impl Node {
@@ -142,6 +145,7 @@ impl Node {
             timer_turn: 0,
             flushes: None,
             watermark_delay: Duration::ZERO,
+            participant: None,
         }
     }
 
@@ -267,16 +271,26 @@ impl Node {
     fn failed(&mut self, task: usize, failed: Failed, rows: &Rows<'_>, run: &mut Run, acks: &mut AckOut) {
         let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
         self.outputs.withdraw(acks);
+        // Under checkpoints, a dead letter replaces the rollback that an error would cause.
+        let rejects = self.outputs.rejects.get(task).is_some_and(|(it, _)| it.on_error() == OnError::Reject);
+        let dead_letter = failed.failure.as_ref().filter(|_| rejects && self.participant.is_some()).map(Failure::said);
         let failure = failed.failure.or(emitted);
-        if let Some(reason) = run.rejection.take().filter(|_| failure.is_none())
+        if let Some(reason) = run.rejection.take().filter(|_| failure.is_none()).or(dead_letter)
             && self.reject((task, failed.head, failed.kept), &reason, rows, run)
         {
             return;
         }
         run.heads.fail(failed.head, failure.as_ref().map(|failure| failure.said().into()));
-        if let Some(failure) = failure {
-            self.record_error_untimed(task, &failure, false, &run.clock);
+        match failure {
+            Some(failure) => self.record_error_untimed(task, &failure, false, &run.clock),
+            None => self.roll_back(task, "it failed a tuple"),
         }
+    }
+
+    /// Ends the generation if the topology takes checkpoints, because a failed call keeps its state changes.
+    #[cold]
+    pub(super) fn roll_back(&self, task: usize, cause: &str) {
+        self.participant.iter().for_each(|it| it.fail_task(&self.component, self.outputs.task_ids[task], cause));
     }
 
     /// Rejects the row before the cursor. Returns `false` if the policy is to fail it.
@@ -317,6 +331,7 @@ impl Node {
     /// Counts an error of a task, and keeps it.
     pub fn record_error(&self, task: usize, failure: &Failure, panic: bool) {
         let (what, backtrace) = (failure.said(), failure.backtrace());
+        self.roll_back(task, &what);
         let failures = {
             let mut metrics = self.metrics.tasks();
             let errors = &mut metrics[task].errors;

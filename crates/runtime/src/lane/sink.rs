@@ -9,6 +9,7 @@ use squall_types::{Anchor, Batch, EdgeId, Mark, Schema, TaskId, Timestamp, Value
 use tokio::time::sleep_until;
 
 use super::chain::Chain;
+use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
 use super::input::BatchInput;
 use crate::api::reject::Rejecter;
@@ -16,7 +17,7 @@ use crate::api::{BoltContext, Failure, HealthReporter, StreamHandle, TaskInfo};
 use crate::control::{Control, Phase};
 use crate::output::target::FlushPolicy;
 use crate::output::{AckBatch, NO_HEAD, Origin};
-use crate::sink::{Batching, Chunk, Link, Progress, Rejected, SinkFactory, Writer};
+use crate::sink::{Batching, Chunk, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, Writer};
 use crate::source::nanos;
 use crate::store::Store;
 
@@ -66,10 +67,11 @@ impl Held {
 }
 
 /// A prepared task.
-struct SinkTask {
-    writer: Writer,
-    link: Arc<Link>,
-    limits: Batching,
+pub(super) struct SinkTask {
+    pub writer: Writer,
+    pub link: Arc<Link>,
+    pub limits: Batching,
+    transactional: bool,
     held: VecDeque<Held>,
     committed_ns: u64,
     failed: bool,
@@ -80,19 +82,34 @@ struct SinkTask {
 /// The tasks of one sink executor. The lane's chain is a single node that holds the `rejected` stream.
 pub struct SinkHead {
     input: BatchInput,
-    parts: SinkParts,
-    tasks: Vec<SinkTask>,
+    pub(super) parts: SinkParts,
+    pub(super) tasks: Vec<SinkTask>,
     held_bytes: usize,
     /// The time of the next check for slow commits, while rows are held.
     check_ns: Option<u64>,
     /// The final watermark, which must follow the last rejected row.
-    final_mark: Option<Mark>,
+    pub(super) final_mark: Option<Mark>,
+    /// Whether the tasks commit with checkpoints.
+    pub(super) transactional: bool,
+    /// The bytes of the rows since the last barrier, and whether they have caused a request for a checkpoint.
+    pub(super) unstaged_bytes: usize,
+    pub(super) requested: bool,
 }
 
 impl SinkHead {
     /// Creates a head whose tasks are not prepared yet.
     pub fn new(input: BatchInput, parts: SinkParts) -> Self {
-        Self { input, parts, tasks: Vec::new(), held_bytes: 0, check_ns: None, final_mark: None }
+        Self {
+            input,
+            parts,
+            tasks: Vec::new(),
+            held_bytes: 0,
+            check_ns: None,
+            final_mark: None,
+            transactional: false,
+            unstaged_bytes: 0,
+            requested: false,
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -130,6 +147,7 @@ impl SinkHead {
                 let bytes = heap_bytes + size_of_val(&*values);
                 held.bytes = bytes + size_of_val(&*held.anchors) + CHUNK_OVERHEAD;
                 self.held_bytes += held.bytes;
+                self.unstaged_bytes = self.unstaged_bytes.saturating_add(bytes);
                 task.held.push_back(held);
                 let schema = self.parts.schemas[usize::from(batch.input)].clone();
                 task.writer.send(Chunk { schema, values, rows: rows.len(), bytes });
@@ -141,7 +159,7 @@ impl SinkHead {
     }
 
     /// Tells the spouts that their rows are waiting rather than lost, and reports overdue commits.
-    fn check_slow_commits(&mut self, chain: &mut Chain) {
+    pub(super) fn check_slow_commits(&mut self, chain: &mut Chain) {
         let (now_ns, interval_ns) = (chain.now_ns(), self.check_interval_ns());
         if self.check_ns.is_none_or(|check_ns| now_ns < check_ns) {
             return;
@@ -170,6 +188,12 @@ impl Head for SinkHead {
     async fn prepare(lane: &mut Lane<Self>) -> Prepared {
         for index in 0..lane.head.parts.infos.len() {
             let task = lane.new_task(index).map_err(|failure| (lane.head.parts.infos[index].clone(), failure))?;
+            if let Some(SinkCheckpoints { participant, info, .. }) =
+                task.link.checkpoints.as_ref().filter(|_| task.transactional)
+            {
+                participant.add_sink(info.component.clone(), info.task);
+                lane.head.transactional = true;
+            }
             lane.head.tasks.push(task);
         }
         Ok(())
@@ -187,13 +211,15 @@ impl Head for SinkHead {
         }
         lane.head.check_slow_commits(&mut lane.chain);
         if let Some(mark) = lane.head.final_mark.take_if(|_| lane.head.held_bytes == 0) {
-            lane.pass_mark(mark).await;
+            lane.pass_watermark(mark).await;
         }
-        if lane.head.is_full() {
+        if lane.head.is_full() || lane.awaits_checkpoint() {
             return false;
         }
         let Some(mut batch) = lane.head.input.take(&mut lane.chain) else { return false };
-        if batch.rows > 0 {
+        // Ticks can go on after the last checkpoint, when nothing can commit their rows.
+        let is_closed = lane.head.transactional && lane.progress().is_some_and(|progress| progress.closed.is_some());
+        if batch.rows > 0 && !is_closed {
             lane.head.distribute(&mut batch, &lane.chain);
         }
         match lane.head.input.finish(batch, &mut lane.chain, &lane.control, &lane.transfer.mailbox) {
@@ -208,6 +234,10 @@ impl Head for SinkHead {
     }
 
     async fn idle(lane: &mut Lane<Self>, deadline_ns: Option<u64>) {
+        if lane.awaits_checkpoint() {
+            lane.block_on(std::future::pending(), deadline_ns.unwrap_or(u64::MAX)).await;
+            return;
+        }
         let head = &lane.head;
         let deadline = deadline_ns.into_iter().chain(head.check_ns).min().map(|ns| lane.chain.run.clock.instant(ns));
         match deadline.filter(|_| head.is_full()) {
@@ -222,6 +252,10 @@ impl Head for SinkHead {
     }
 
     fn service(&mut self, _: &Chain, _: &Control, _: u64) {}
+
+    async fn save(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints, number: u64) -> Option<HeadEntries> {
+        lane.stage(checkpoints, number).await
+    }
 
     fn quiesce(&mut self, _: &BTreeSet<TaskId>, _: u64) -> bool {
         self.tasks.iter().all(|task| task.held.is_empty() || task.failed)
@@ -247,9 +281,9 @@ impl Lane<SinkHead> {
             let mut sink = (self.head.parts.factory)();
             let (clock, store) = (&self.chain.run.clock, Some(&self.head.parts.store));
             sink.prepare(&mut BoltContext { info, clock, metrics, state: None, store })?;
-            Ok((sink.batching(), sink))
+            Ok((sink.batching(), sink.is_transactional(), sink))
         };
-        let (limits, sink) = catch_unwind(AssertUnwindSafe(prepare))
+        let (limits, transactional, sink) = catch_unwind(AssertUnwindSafe(prepare))
             .unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))?;
         let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
         let link = Arc::new(Link {
@@ -259,21 +293,37 @@ impl Lane<SinkHead> {
             written: metrics.counter("written"),
             progress: Default::default(),
             input_ended: Default::default(),
+            checkpoints: self.checkpoints.as_ref().map(|checkpoints| SinkCheckpoints {
+                participant: checkpoints.participant.clone(),
+                info: info.clone(),
+                schema: self.head.parts.schemas[0].clone(),
+            }),
         });
         let (writer, health) = (Writer::new(sink, link.clone()), metrics.health(info));
-        Ok(SinkTask { writer, link, limits, held: VecDeque::new(), committed_ns: 0, failed: false, health })
+        Ok(SinkTask {
+            writer,
+            link,
+            limits,
+            transactional,
+            held: VecDeque::new(),
+            committed_ns: 0,
+            failed: false,
+            health,
+        })
     }
 
     /// Acks the chunks that a task has committed, and emits their rejected rows.
-    async fn ack_committed(&mut self, index: usize) {
+    pub(super) async fn ack_committed(&mut self, index: usize) {
         let (task, now_ns) = (&mut self.head.tasks[index], self.chain.now_ns());
         let Progress { chunks, rejected, busy_ns, failed, .. } = {
             let mut progress = task.link.progress();
-            let next = Progress { retrying: progress.retrying, failed: progress.failed, ..Progress::default() };
+            let (retrying, failed, staged) = (progress.retrying, progress.failed, progress.staged.take());
+            let next = Progress { retrying, failed, staged, ..Progress::default() };
             std::mem::replace(&mut *progress, next)
         };
         task.failed = failed;
-        if chunks == 0 {
+        if chunks == 0 && rejected.is_empty() {
+            self.chain.nodes[0].metrics.tasks()[index].busy_ns += busy_ns;
             return;
         }
         task.committed_ns = now_ns;
@@ -289,7 +339,7 @@ impl Lane<SinkHead> {
                 metrics.process.record(now_ns.saturating_sub(held.sent_ns), held.rows as u64);
             }
             metrics.busy_ns += busy_ns;
-            metrics.execute.record(busy_ns / rows, rows);
+            metrics.execute.record(busy_ns / rows.max(1), rows);
             metrics.emitted += rejected.len() as u64;
         }
         self.emit_rejected(index as u16, rejected, &mut anchors).await;
@@ -343,7 +393,8 @@ impl Lane<SinkHead> {
         }
         self.chain.acks.touch(self.chain.now_ns());
         self.chain.nodes[0].metrics.tasks()[index].failed += rows;
-        if rows > tracked || rows > 0 && self.is_stopping() {
+        // Under checkpoints, the next generation writes these rows.
+        if self.checkpoints.is_none() && (rows > tracked || rows > 0 && self.is_stopping()) {
             task.health.fatal(&format!("the sink stopped with {rows} rows that it had not written"));
         }
     }
@@ -354,7 +405,8 @@ impl Lane<SinkHead> {
         }
         let mut closing = Vec::new();
         for (index, task) in std::mem::take(&mut self.head.tasks).into_iter().enumerate() {
-            if task.held.is_empty() { closing.push(task.writer.close()) } else { self.abort(index, task).await }
+            let is_committed = self.progress().map_or(task.held.is_empty(), |progress| progress.closed.is_some());
+            if is_committed { closing.push(task.writer.close()) } else { self.abort(index, task).await }
         }
         futures_util::future::join_all(closing).await;
     }

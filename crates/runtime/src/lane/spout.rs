@@ -8,14 +8,17 @@ use squall_engine::marks::Watermarks;
 use squall_types::{Mark, TaskId, Timestamp};
 
 use super::chain::Chain;
+use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
 use super::spout_cell::{Due, SpoutCell, SpoutEnv};
+use crate::checkpoint::{LaneReport, Participant};
 use crate::clock::Clock;
 use crate::control::{Control, Phase};
 use crate::health::Stage;
 use crate::inbox::{Inbox, Message};
 use crate::output::target::FlushPolicy;
 use crate::output::{AckBatch, Run};
+use crate::slot::StartError;
 
 /// The time that a leaving spout's pending roots have to complete. They then fail as lost.
 pub const TREES: Duration = Duration::from_secs(10);
@@ -36,7 +39,7 @@ enum SpoutState {
 /// The spout tasks of a lane.
 pub struct SpoutHead {
     inbox: Arc<Inbox<AckBatch>>,
-    cells: Vec<Box<dyn SpoutCell>>,
+    pub(super) cells: Vec<Box<dyn SpoutCell>>,
     watermarks: Watermarks,
     state: SpoutState,
     active: bool,
@@ -49,6 +52,9 @@ pub struct SpoutHead {
     /// The deadline for the pending roots of spouts that are leaving or closing.
     quiesce_by_ns: Option<u64>,
     recorded_ns: u64,
+    /// The latest checkpoints that the tasks have begun to save and have committed.
+    pub(super) barrier: u64,
+    pub(super) committed: u64,
 }
 
 impl SpoutHead {
@@ -67,10 +73,18 @@ impl SpoutHead {
             losses: 0,
             quiesce_by_ns: None,
             recorded_ns: 0,
+            barrier: 0,
+            committed: 0,
         }
     }
 
-    fn follow_phase(&mut self, phase: Phase) {
+    fn follow_phase(&mut self, control: &Control) {
+        // Under checkpoints the last barrier replaces the drain, and no row may follow it.
+        let phase = if control.participant.is_some() && control.phase() == Phase::Draining {
+            Phase::Inactive
+        } else {
+            control.phase()
+        };
         let active = phase == Phase::Active;
         if std::mem::replace(&mut self.active, active) != active {
             self.cells.iter_mut().for_each(|cell| if active { cell.activate() } else { cell.deactivate() });
@@ -106,6 +120,7 @@ impl SpoutHead {
     /// Returns `true` if a spout may be called. A leaving spout replays failed rows even in a paused topology.
     fn may_emit(&self, cell: &dyn SpoutCell, control: &Control) -> bool {
         let running = self.active || self.draining || cell.leaves();
+        let running = running && control.participant.as_ref().is_none_or(Participant::lets_sources_run);
         running && self.state != SpoutState::Closed && !control.holds_spouts() && cell.has_room()
     }
 
@@ -140,7 +155,7 @@ impl Head for SpoutHead {
 
     async fn work(lane: &mut Lane<Self>) -> bool {
         let was_active = lane.head.active;
-        lane.head.follow_phase(lane.control.phase());
+        lane.head.follow_phase(&lane.control);
         if lane.head.active && !was_active {
             lane.chain.nodes[0].metrics.event_times.activate(lane.head.cells.len(), lane.chain.now_ns());
         }
@@ -149,7 +164,7 @@ impl Head for SpoutHead {
             lane.head.cells.iter_mut().filter(|cell| cell.task() == task).for_each(|cell| cell.kill(&mut env));
         }
         lane.follow_upgrade().await;
-        let mut called = false;
+        let mut called = lane.follow_checkpoints().await;
         for index in 0..lane.head.cells.len() {
             if lane.head.may_emit(&*lane.head.cells[index], &lane.control)
                 && lane.head.cells[index].take_due(lane.chain.now_ns())
@@ -167,6 +182,7 @@ impl Head for SpoutHead {
             && head.cells.iter().all(|cell| cell.is_done())
         {
             head.ended = true;
+            lane.control.participant.iter().for_each(|participant| participant.report(LaneReport::Finished));
             lane.control.spout_lane_ended();
         }
         if called {
@@ -211,6 +227,14 @@ impl Head for SpoutHead {
         }
     }
 
+    fn restore(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
+        lane.restore_sources(checkpoints)
+    }
+
+    async fn save(lane: &mut Lane<Self>, checkpoints: &LaneCheckpoints, _: u64) -> Option<HeadEntries> {
+        lane.save_sources(checkpoints).await
+    }
+
     fn quiesce(&mut self, tasks: &BTreeSet<TaskId>, now_ns: u64) -> bool {
         let by_ns = self.quiesce_by_ns.unwrap_or(now_ns.saturating_add(TREES_NS));
         let mut settled = true;
@@ -240,6 +264,7 @@ impl Head for SpoutHead {
     }
 
     async fn close(lane: &mut Lane<Self>) {
+        lane.commit_sources();
         lane.head.close_cells(|_| true).await;
         if !lane.head.ended {
             lane.control.spout_lane_ended();
@@ -282,7 +307,7 @@ impl Lane<SpoutHead> {
     }
 
     /// Calls a spout once and runs the chain on its rows. Returns `false` if the slot stops first.
-    async fn call_spout(&mut self, index: usize) -> bool {
+    pub(super) async fn call_spout(&mut self, index: usize) -> bool {
         let began_ns = self.chain.now_ns();
         let cell = &mut self.head.cells[index];
         self.chain.nodes[0].metrics.run_begins(began_ns);
@@ -306,7 +331,7 @@ impl Lane<SpoutHead> {
     async fn advance_watermark(&mut self, index: usize, mark: Mark) {
         self.chain.nodes[0].metrics.event_times.advance(index, mark, self.chain.now_ns());
         if let Some(mark) = self.head.watermarks.advance(index, mark) {
-            self.pass_mark(mark).await;
+            self.pass_watermark(mark).await;
         }
     }
 }

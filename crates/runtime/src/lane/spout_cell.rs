@@ -5,6 +5,8 @@ use std::sync::Arc;
 use squall_types::{EdgeId, Mark, RootId, TaskId};
 
 use crate::api::{Boxed, Failure, TaskInfo};
+use crate::checkpoint::SaveOutcome;
+use crate::checkpoint::format::TaskEntry;
 use crate::clock::Clock;
 use crate::output::{Heads, Outputs};
 
@@ -100,6 +102,16 @@ pub trait SpoutCell: Send {
     fn record(&mut self);
     /// Restarts the task as if it had panicked between two calls.
     fn kill(&mut self, env: &mut SpoutEnv<'_>);
+    /// Resumes from the checkpoint entries of all tasks of the component.
+    fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String>;
+    /// Stops reading for a barrier. Returns `false` while the spout still has rows to emit.
+    fn hold(&mut self) -> bool;
+    /// Records the spout's position and resumes reading.
+    fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome;
+    /// Tells the spout that the checkpoint of the latest [`save`](Self::save) is durable.
+    fn commit(&mut self);
+    /// Returns the task's first error. Under checkpoints, it ends the generation.
+    fn first_error(&self) -> Option<&str>;
     /// Closes the spout.
     fn close(&mut self);
     /// Takes the work that must be awaited after [`close`](Self::close).

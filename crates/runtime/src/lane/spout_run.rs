@@ -1,6 +1,14 @@
 //! Counters that a spout task accumulates between two metric updates.
 
+use std::sync::Arc;
+
+use squall_engine::admission::Admission;
+use squall_engine::ledger::{FailureKind, Outcome, Settled};
+use squall_types::TaskId;
+
+use crate::api::Spout;
 use crate::metrics::{Errors, Latency};
+use crate::tap::Tap;
 
 /// What a task did since its figures were last written.
 #[derive(Default)]
@@ -40,6 +48,53 @@ impl SpoutRun {
         if self.same.1 > 0 {
             self.complete.record(self.same.0, self.same.1);
             self.same.1 = 0;
+        }
+    }
+}
+
+/// Counts the roots that the ledger settles, and tells the spout.
+pub struct Settle<'a, S> {
+    pub run: &'a mut SpoutRun,
+    pub admission: &'a mut Admission,
+    pub spout: &'a mut S,
+    pub now_ns: u64,
+    pub task: TaskId,
+    pub tap: Option<&'a dyn Tap>,
+    /// The message of the error that fails the root.
+    pub error: Option<Arc<str>>,
+}
+
+impl<S: Spout> Settle<'_, S> {
+    #[inline]
+    pub fn on(&mut self, settled: Settled<Option<S::Id>>) {
+        let Some(id) = settled.id else { return };
+        if let Some(tap) = self.tap {
+            tap.settled(self.task, settled.outcome, settled.emitted_ns);
+        }
+        let rows = S::root_rows(&id) as u64;
+        match settled.outcome {
+            Outcome::Acked => {
+                (0..rows).for_each(|_| self.admission.completed(settled.emitted_ns));
+                self.run.acked(self.now_ns.saturating_sub(settled.emitted_ns), rows);
+                self.spout.ack(id);
+            }
+            Outcome::Failed(kind) => {
+                match kind {
+                    FailureKind::Failed => {
+                        self.run.failed += rows;
+                        (0..rows).for_each(|_| self.admission.completed(settled.emitted_ns));
+                    }
+                    FailureKind::TimedOut => {
+                        self.run.timed_out += rows;
+                        (0..rows).for_each(|_| self.admission.timed_out(settled.emitted_ns, self.now_ns));
+                    }
+                    FailureKind::Lost => {
+                        self.run.lost_elsewhere += rows;
+                        (0..rows).for_each(|_| self.admission.lost(settled.emitted_ns));
+                    }
+                }
+                self.spout.fail_with(id, kind, self.error.take());
+            }
         }
     }
 }

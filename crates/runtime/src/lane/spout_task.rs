@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use squall_engine::admission::Admission;
 use squall_engine::backoff::RestartPolicy;
-use squall_engine::ledger::{FailureKind, Ledger, LedgerConfig, Outcome, Settled};
+use squall_engine::ledger::{Ledger, LedgerConfig};
 use squall_types::{EdgeId, Mark, RootId, TaskId};
 
 use super::room::Room;
 use super::spout_cell::{Due, SpoutCell, SpoutEnv};
-use super::spout_run::SpoutRun;
+use super::spout_run::{Settle, SpoutRun};
 use crate::api::{Boxed, Failure, LaneSink, Next, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
+use crate::checkpoint::format::TaskEntry;
+use crate::checkpoint::{Rewindable, SaveOutcome};
 use crate::clock::Clock;
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::AckBatch;
@@ -55,6 +57,9 @@ pub struct SpoutTask<S: Spout> {
     leaves: bool,
     /// The topology ends.
     drains: bool,
+    /// Under checkpoints: the rows since the last barrier, and those before it that are not committed.
+    uncommitted: (u64, u64),
+    first_error: Option<String>,
 }
 
 /// What a spout task is made of.
@@ -109,6 +114,8 @@ impl<S: Spout> SpoutTask<S> {
             given_up: 0,
             leaves: false,
             drains: false,
+            uncommitted: (0, 0),
+            first_error: None,
         }
     }
 
@@ -155,6 +162,7 @@ impl<S: Spout> SpoutTask<S> {
     fn record_error(&mut self, failure: &Failure, panic: bool) {
         let what = failure.said();
         tracing::error!(component = %self.info.component, task = self.info.task.get(), error = what, "a spout failed");
+        self.first_error.get_or_insert_with(|| what.clone());
         let errors = &mut self.run.errors;
         if panic {
             errors.panics += 1;
@@ -245,7 +253,9 @@ impl<S: Spout> SpoutTask<S> {
         };
         match outcome {
             Ok(next) => {
-                self.run.emitted += u64::from(env.outputs.emitted());
+                let emitted = u64::from(env.outputs.emitted());
+                self.run.emitted += emitted;
+                self.uncommitted.0 += if self.info.checkpoints { emitted } else { 0 };
                 self.due = match next {
                     Next::More if self.pace_ns > 0 => Due::At(env.now_ns + self.pace_ns),
                     Next::More => Due::Now,
@@ -264,53 +274,6 @@ impl<S: Spout> SpoutTask<S> {
                 self.record_error(&failure, false);
                 let delay = self.restart.after_panic(env.now_ns).max(RestartPolicy::FIRST_NS);
                 self.due = Due::After(env.now_ns + delay);
-            }
-        }
-    }
-}
-
-/// Books what the ledger settles, and tells the spout.
-struct Settle<'a, S> {
-    run: &'a mut SpoutRun,
-    admission: &'a mut Admission,
-    spout: &'a mut S,
-    now_ns: u64,
-    task: TaskId,
-    tap: Option<&'a dyn Tap>,
-    /// What the error said that fails the root.
-    error: Option<Arc<str>>,
-}
-
-impl<S: Spout> Settle<'_, S> {
-    #[inline]
-    fn on(&mut self, settled: Settled<Option<S::Id>>) {
-        let Some(id) = settled.id else { return };
-        if let Some(tap) = self.tap {
-            tap.settled(self.task, settled.outcome, settled.emitted_ns);
-        }
-        let rows = S::root_rows(&id) as u64;
-        match settled.outcome {
-            Outcome::Acked => {
-                (0..rows).for_each(|_| self.admission.completed(settled.emitted_ns));
-                self.run.acked(self.now_ns.saturating_sub(settled.emitted_ns), rows);
-                self.spout.ack(id);
-            }
-            Outcome::Failed(kind) => {
-                match kind {
-                    FailureKind::Failed => {
-                        self.run.failed += rows;
-                        (0..rows).for_each(|_| self.admission.completed(settled.emitted_ns));
-                    }
-                    FailureKind::TimedOut => {
-                        self.run.timed_out += rows;
-                        (0..rows).for_each(|_| self.admission.timed_out(settled.emitted_ns, self.now_ns));
-                    }
-                    FailureKind::Lost => {
-                        self.run.lost_elsewhere += rows;
-                        (0..rows).for_each(|_| self.admission.lost(settled.emitted_ns));
-                    }
-                }
-                self.spout.fail_with(id, kind, self.error.take());
             }
         }
     }
@@ -513,7 +476,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     }
 
     fn record_counts(&mut self) {
-        let pending = self.pending() as u64;
+        let pending = self.pending() as u64 + self.uncommitted.0 + self.uncommitted.1;
         let mut metrics = self.metrics.tasks();
         let task = &mut metrics[usize::from(self.index)];
         task.executed += std::mem::take(&mut self.run.calls);
@@ -552,6 +515,29 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
     fn kill(&mut self, env: &mut SpoutEnv<'_>) {
         env.outputs.begin();
         self.reset(None, env);
+    }
+
+    fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String> {
+        self.spout.rewindable().map_or(Ok(()), |spout| spout.restore(tasks))
+    }
+
+    fn hold(&mut self) -> bool {
+        self.spout.rewindable().is_none_or(Rewindable::hold)
+    }
+
+    fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
+        self.uncommitted.1 += std::mem::take(&mut self.uncommitted.0);
+        self.spout.rewindable().map_or(SaveOutcome::Halted, |spout| spout.save(entry))
+    }
+
+    fn commit(&mut self) {
+        self.call(|spout| spout.rewindable().into_iter().for_each(Rewindable::commit));
+        self.run.acked += std::mem::take(&mut self.uncommitted.1);
+        self.record_counts();
+    }
+
+    fn first_error(&self) -> Option<&str> {
+        self.first_error.as_deref()
     }
 
     fn close(&mut self) {

@@ -271,6 +271,7 @@ fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
         streams: Arc::from([]),
         keeps: Arc::default(),
         tracked: false,
+        checkpoints: false,
         fencing: crate::Fencing::default(),
     };
     let component_id = info.component.clone();
@@ -282,6 +283,18 @@ fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
 
 fn numbers(sender: u16, n: i64, mark: Option<Mark>) -> Batch {
     Batch { sender, width: 1, rows: 1, values: vec![n.into()], mark, ..Batch::default() }
+}
+
+#[test]
+fn an_inbox_refuses_a_sender_between_its_barrier_and_the_last_one() {
+    let inbox = Inbox::aligned(Bound::DEFAULT, 2);
+    let send = |sender, mark| inbox.try_send(numbers(sender, 1, mark), WakeReceiver::Now).is_ok();
+    assert!(send(0, Some(Mark::Barrier(1))));
+    let batch = inbox.take().unwrap();
+    inbox.done(1, batch.bytes(), batch);
+    assert!(!send(0, None) && !send(0, Some(Mark::Idle(None))), "the inbox is empty, but the sender is held");
+    assert!(send(1, None) && send(1, Some(Mark::Barrier(1))));
+    assert!(send(0, None) && send(1, None));
 }
 
 #[tokio::test]
@@ -319,6 +332,7 @@ async fn a_barrier_leaves_a_chain_behind_the_rows_before_it_once_every_sender_ha
         while let Some(batch) = out.take() {
             seen.extend(batch.values.iter().map(|n| format!("{n:?}")));
             seen.extend(batch.mark.map(|mark| format!("{mark:?}")));
+            batch.mark.iter().for_each(|_| out.release());
         }
     }
     let one = |n: i64| format!("{:?}", Value::from(n));

@@ -5,7 +5,6 @@
 //! After a migration the destination reports the loss, because the source slot may be about to exit.
 
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,8 +13,8 @@ use squall_types::cluster::AssignmentVersion;
 use squall_types::{Code, KeyGroup, Mark, TaskId};
 
 use super::chain::Chain;
+use super::checkpoint::guarded;
 use super::mailbox::{LaneCommand, LaneEvent, Mailbox, SnapshotRequest};
-use crate::api::Failure;
 use crate::health::{Health, Issue};
 use crate::transport::Copied;
 
@@ -261,12 +260,7 @@ fn with_state<T: Default>(
     action: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
 ) -> Result<T, String> {
     let Some((node, index)) = chain.find(task) else { return Ok(T::default()) };
-    let error = match catch_unwind(AssertUnwindSafe(|| action(node.tasks[index].state_mut()))) {
-        Ok(Ok(value)) => return Ok(value),
-        Ok(Err(error)) => format!("{}: {}", error.code(), Failure::from(error).chain()),
-        Err(panic) => format!("the state type's serde code {}", crate::panics::take(&*panic)),
-    };
-    Err(format!("{error} (component {})", node.component))
+    guarded(node.tasks[index].state_mut(), action).map_err(|error| format!("{error} (component {})", node.component))
 }
 
 /// Reports an issue in the slot's health and in the task's metrics.

@@ -29,6 +29,8 @@ pub struct Run {
     pub rejection: Option<String>,
     /// The watermark of each node.
     pub watermarks: Vec<Option<Timestamp>>,
+    /// The number of tokens that have not come back. Counted only under checkpoints.
+    pub open_tokens: Option<u64>,
     /// How many of its tuples each task, by node and place, keeps: tokens that haven't come back.
     kept: BTreeMap<(u16, u16), u64>,
     /// The spout tasks whose tuples the lane has begun to hold since it was last idle.
@@ -85,6 +87,11 @@ impl Run {
         }
     }
 
+    /// Returns the first node that keeps a tuple, or else the head.
+    pub fn keeping_node(&self) -> usize {
+        self.kept.iter().find(|(_, kept)| **kept > 0).map_or(0, |((node, _), _)| usize::from(*node))
+    }
+
     /// Whether a task keeps tuples.
     pub fn keeps(&self, node: u16, task: u16) -> bool {
         self.kept.get(&(node, task)).is_some_and(|kept| *kept > 0)
@@ -102,6 +109,7 @@ impl Run {
             has_input: false,
             rejection: None,
             watermarks: Vec::new(),
+            open_tokens: None,
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),
         }

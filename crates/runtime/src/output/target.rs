@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use squall_types::{Anchor, Batch, Route, Value};
+use squall_types::{Anchor, Batch, Mark, Route, Value};
 
 use super::outputs::{BATCH, BATCH_BYTES};
 use super::routing::Names;
@@ -23,6 +23,10 @@ impl Message for Batch {
 
     fn sender(&self) -> (u16, u16) {
         sender_of(self.input, self.sender)
+    }
+
+    fn has_barrier(&self) -> bool {
+        matches!(self.mark, Some(Mark::Barrier(_)))
     }
 
     fn recycle(&mut self) {

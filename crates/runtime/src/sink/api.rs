@@ -13,7 +13,8 @@ use crate::api::{BoltContext, Failure, Result};
 ///
 /// Each task runs on its own thread, with a tokio runtime that has I/O and time enabled. The methods may block on file
 /// I/O. The runtime calls `open`, then repeats `write` (one or more times), `stage` and `commit`, and finally calls
-/// `close`. Rows are acked after `commit`.
+/// `close`. Rows are acked after `commit`. A [transactional](Self::is_transactional) sink stages and commits once per
+/// checkpoint instead.
 ///
 /// After [`SinkError::retry`], the runtime repeats the same call with the same arguments until it succeeds. A failed
 /// call must therefore leave the sink in a state from which it can be repeated.
@@ -24,6 +25,16 @@ pub trait Sink: Send + 'static {
     /// Returns the limits at which written rows are committed.
     fn batching(&self) -> Batching {
         Batching::default()
+    }
+
+    /// Returns `true` if the sink commits with checkpoints, which makes its output exactly once. Called after
+    /// `prepare`, and ignored if the topology takes no checkpoints.
+    ///
+    /// The runtime then calls `stage` at every barrier, even without rows, saves the result in the checkpoint, and
+    /// calls `commit` with a [`CommitId`] once the checkpoint is durable. Rows of the next checkpoint may be written
+    /// in between. After a failure, a new instance repeats the commit, so `commit` must be idempotent for each ID.
+    fn is_transactional(&self) -> bool {
+        false
     }
 
     /// Reads the task's settings. It runs on a shared core, so it must not do I/O.
@@ -93,10 +104,47 @@ impl Default for Batching {
     }
 }
 
-/// Identifies a commit that belongs to a checkpoint. The runtime takes no checkpoints, so sinks never receive one.
+/// Identifies a commit that belongs to a checkpoint. A repeated commit has the same ID and the same staged output.
+///
+/// To make commits idempotent, store the last checkpoint number for each lineage, component and task index in the
+/// target, in the same transaction as the rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct CommitId {}
+pub struct CommitId {
+    lineage: String,
+    component: String,
+    task_index: usize,
+    checkpoint: u64,
+}
+
+impl CommitId {
+    /// Creates an ID, for example in a test of a sink.
+    pub fn new(lineage: &str, component: &str, task_index: usize, checkpoint: u64) -> Self {
+        Self { lineage: lineage.to_owned(), component: component.to_owned(), task_index, checkpoint }
+    }
+
+    /// Returns the identity of the sequence of checkpoints. A new topology has a new one, even if it starts from a
+    /// savepoint.
+    pub fn lineage(&self) -> &str {
+        &self.lineage
+    }
+
+    /// Returns the name of the sink.
+    pub fn component(&self) -> &str {
+        &self.component
+    }
+
+    /// Returns the index of the task that staged the output. After a change of the task count, another task may repeat
+    /// the commit.
+    pub fn task_index(&self) -> usize {
+        self.task_index
+    }
+
+    /// Returns the checkpoint's number, which only grows within a lineage.
+    pub fn checkpoint(&self) -> u64 {
+        self.checkpoint
+    }
+}
 
 /// Rows of one input stream, in order.
 #[derive(Clone, Copy, Debug)]

@@ -11,9 +11,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Batching, Rejects, Rows, Sink, SinkError};
+use super::{Batching, Rejects, Rows, Sink, SinkCheckpoints, SinkError};
 use crate::api::reject::{Rejecter, row_json};
 use crate::api::{BoltContext, Boxed, HealthReporter, OnError, Result};
+use crate::checkpoint::LaneReport;
+use crate::checkpoint::format::Section;
 use crate::metrics::Counter;
 use crate::source::nanos;
 use crate::token::Notify;
@@ -34,6 +36,7 @@ pub(crate) type SinkFactory = Arc<dyn Fn() -> Box<dyn DynSink> + Send + Sync>;
 /// A dyn-compatible form of [`Sink`].
 pub(crate) trait DynSink: Send {
     fn batching(&self) -> Batching;
+    fn is_transactional(&self) -> bool;
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result;
     fn run(self: Box<Self>, driver: Driver) -> Boxed<'static, Result<(), Stopped>>;
 }
@@ -41,6 +44,10 @@ pub(crate) trait DynSink: Send {
 impl<S: Sink> DynSink for S {
     fn batching(&self) -> Batching {
         Sink::batching(self)
+    }
+
+    fn is_transactional(&self) -> bool {
+        Sink::is_transactional(self)
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -60,13 +67,20 @@ pub(crate) struct Chunk {
     pub bytes: usize,
 }
 
+/// An item in a writer's queue.
+pub(super) enum Message {
+    Rows(Chunk),
+    /// The barrier of this checkpoint.
+    Barrier(u64),
+}
+
 /// A row for the `rejected` stream.
 pub(crate) type Rejected = [Value; 3];
 
 /// A writer's results since the lane last took them.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The number of chunks committed.
+    /// The number of chunks committed or, by a transactional sink, written.
     pub chunks: usize,
     pub rejected: Vec<Rejected>,
     pub busy_ns: u64,
@@ -74,6 +88,8 @@ pub(crate) struct Progress {
     pub retrying: bool,
     /// Whether the writer has stopped after a fatal error.
     pub failed: bool,
+    /// Set when the writer has reached a barrier. It is empty unless the sink is transactional.
+    pub staged: Option<Section>,
 }
 
 /// The connection from a writer to its lane and its metrics.
@@ -85,6 +101,7 @@ pub(crate) struct Link {
     pub progress: Mutex<Progress>,
     /// Whether the lane has received the final watermark.
     pub input_ended: AtomicBool,
+    pub checkpoints: Option<SinkCheckpoints>,
 }
 
 impl Link {
@@ -97,15 +114,29 @@ impl Link {
         self.progress().failed = true;
         self.lane.notify();
     }
+
+    /// Reports a panic. Under checkpoints, a rollback replaces the sink, so the error is not fatal.
+    fn panicked(&self, cause: &str) {
+        match &self.checkpoints {
+            Some(SinkCheckpoints { participant, info, .. }) => participant.fail_task(&info.component, info.task, cause),
+            None => self.fail(Some(cause)),
+        }
+    }
 }
 
 /// The writer has stopped. The cause is `None` if it has been reported already.
 pub(crate) struct Stopped(Option<String>);
 
+impl Stopped {
+    pub(super) fn new(cause: String) -> Self {
+        Self(Some(cause))
+    }
+}
+
 /// A handle to a sink task. Dropping it cancels the sink's current call.
 pub(crate) struct Writer {
     /// The lane bounds this queue by the bytes that are not committed.
-    chunks: mpsc::UnboundedSender<Chunk>,
+    chunks: mpsc::UnboundedSender<Message>,
     /// The task, until it is started.
     task: Option<Boxed<'static, ()>>,
     link: Arc<Link>,
@@ -130,7 +161,7 @@ impl Writer {
             });
             match cancelled.run_until_cancelled(guarded).await {
                 Some(Ok(Err(Stopped(cause)))) => reports.fail(cause.as_deref()),
-                Some(Err(panic)) => reports.fail(Some(&format!("the sink {}", crate::panics::take(&*panic)))),
+                Some(Err(panic)) => reports.panicked(&format!("the sink {}", crate::panics::take(&*panic))),
                 Some(Ok(Ok(()))) | None => {}
             }
             // The receiver is gone if the lane did not wait.
@@ -160,7 +191,12 @@ impl Writer {
 
     /// Queues a chunk. After a fatal error it is never committed.
     pub fn send(&self, chunk: Chunk) {
-        let _ = self.chunks.send(chunk);
+        let _ = self.chunks.send(Message::Rows(chunk));
+    }
+
+    /// Queues a barrier. The writer answers it in [`Progress::staged`].
+    pub fn send_barrier(&self, checkpoint: u64) {
+        let _ = self.chunks.send(Message::Barrier(checkpoint));
     }
 
     /// Closes a sink whose rows are all committed, and waits for it.
@@ -181,7 +217,7 @@ impl Writer {
 }
 
 /// Repeats a call until it succeeds or fails fatally.
-macro_rules! retry {
+macro_rules! retry_call {
     ($driver:ident, $call:expr) => {
         loop {
             let result = $call.await;
@@ -191,26 +227,27 @@ macro_rules! retry {
         }
     };
 }
+pub(super) use retry_call;
 
 /// The writer's side of the queue.
 pub(crate) struct Driver {
-    queue: mpsc::UnboundedReceiver<Chunk>,
-    link: Arc<Link>,
+    pub(super) queue: mpsc::UnboundedReceiver<Message>,
+    pub(super) link: Arc<Link>,
     closing: CancellationToken,
-    /// A chunk that did not fit into the previous batch.
-    next: Option<Chunk>,
+    /// A message that did not fit into the previous batch.
+    next: Option<Message>,
     /// The number of times that the current call has failed.
     failures: u32,
 }
 
 /// The rows written since the last commit.
 #[derive(Default)]
-struct Open {
+pub(super) struct Open {
     chunks: usize,
-    rows: usize,
+    pub rows: usize,
     bytes: usize,
-    refused: usize,
-    rejected: Vec<Rejected>,
+    pub refused: usize,
+    pub rejected: Vec<Rejected>,
     waited: Duration,
 }
 
@@ -226,12 +263,37 @@ impl Driver {
             opened = self.open(&mut sink) => opened?,
             () = overdue => return Ok(()),
         }
+        let link = self.link.clone();
+        if let Some(checkpoints) = &link.checkpoints {
+            self.repeat_commits(&mut sink, checkpoints).await?;
+        }
+        let Some(checkpoints) = link.checkpoints.as_ref().filter(|_| Sink::is_transactional(&sink)) else {
+            self.write_batches(&mut sink).await?;
+            return self.close(&mut sink).await;
+        };
+        if self.run_transactions(&mut sink, checkpoints).await? {
+            self.close(&mut sink).await?;
+            checkpoints.participant.report(LaneReport::Closed(checkpoints.info.task));
+        }
+        Ok(())
+    }
+
+    /// Writes and commits batches until the queue closes.
+    async fn write_batches<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
         // The first rows are committed without waiting for more.
         let mut linger = Duration::ZERO;
-        while let Some(first) = self.receive().await {
-            self.write_batch(&mut sink, first, linger).await?;
-            linger = LINGER;
+        while let Some(message) = self.receive().await {
+            if let Message::Rows(first) = message {
+                self.write_batch(sink, first, std::mem::replace(&mut linger, LINGER)).await?;
+            } else {
+                self.link.progress().staged = Some(Section::default());
+                self.link.lane.notify();
+            }
         }
+        Ok(())
+    }
+
+    async fn close<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
         let mut must_finish = self.link.input_ended.load(Ordering::Acquire);
         loop {
             let result = if must_finish { sink.finish().await } else { sink.close().await };
@@ -244,13 +306,13 @@ impl Driver {
     }
 
     async fn open<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
-        retry!(self, sink.open());
+        retry_call!(self, sink.open());
         Ok(())
     }
 
-    async fn receive(&mut self) -> Option<Chunk> {
+    async fn receive(&mut self) -> Option<Message> {
         match self.next.take() {
-            Some(chunk) => Some(chunk),
+            Some(message) => Some(message),
             None => self.queue.recv().await,
         }
     }
@@ -260,11 +322,7 @@ impl Driver {
         let (limits, began) = (Sink::batching(sink), Instant::now());
         let (mut open, mut rejects, mut chunk) = (Open::default(), Rejects::default(), first);
         let schema = loop {
-            let Chunk { schema, values, rows, bytes } = chunk;
-            retry!(self, sink.write(Rows { schema: &schema, values: &values, len: rows }, cleared(&mut rejects)));
-            drop(values);
-            self.apply_rejects(&schema, &rejects, &mut open)?;
-            (open.chunks, open.rows, open.bytes) = (open.chunks + 1, open.rows + rows, open.bytes + bytes);
+            let schema = self.write(sink, chunk, &mut open).await?;
             let written = Instant::now();
             let time_left = limits.max_age.saturating_sub(written - began);
             if open.rows >= limits.max_rows || open.bytes >= limits.max_bytes || time_left.is_zero() {
@@ -275,25 +333,47 @@ impl Driver {
                 self.next = timeout(linger.min(time_left), self.queue.recv()).await.ok().flatten();
                 open.waited += written.elapsed();
             }
-            match self.next.take_if(|next| open.rows + next.rows <= limits.max_rows) {
-                Some(next) => chunk = next,
-                None => break schema,
+            let fits = |next: &mut Message| matches!(next, Message::Rows(it) if open.rows + it.rows <= limits.max_rows);
+            match self.next.take_if(fits) {
+                Some(Message::Rows(next)) => chunk = next,
+                _ => break schema,
             }
         };
-        let staged = retry!(self, sink.stage());
-        retry!(self, sink.commit(None, &staged, cleared(&mut rejects)));
+        let staged = retry_call!(self, sink.stage());
+        retry_call!(self, sink.commit(None, &staged, cleared(&mut rejects)));
         self.apply_rejects(&schema, &rejects, &mut open)?;
         self.link.written.add(open.rows.saturating_sub(open.refused) as u64);
-        let mut progress = self.link.progress();
-        progress.chunks += open.chunks;
-        progress.rejected.append(&mut open.rejected);
-        progress.busy_ns += nanos(began.elapsed().saturating_sub(open.waited));
-        drop(progress);
-        self.link.lane.notify();
+        let busy = began.elapsed().saturating_sub(open.waited);
+        self.publish(&mut open, busy);
         Ok(())
     }
 
-    fn apply_rejects(&self, schema: &Schema, rejects: &Rejects, open: &mut Open) -> Result<(), Stopped> {
+    /// Writes a chunk and adds it to `open`. Returns its schema.
+    pub(super) async fn write<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        chunk: Chunk,
+        open: &mut Open,
+    ) -> Result<Arc<Schema>, Stopped> {
+        let (Chunk { schema, values, rows, bytes }, mut rejects) = (chunk, Rejects::default());
+        retry_call!(self, sink.write(Rows { schema: &schema, values: &values, len: rows }, cleared(&mut rejects)));
+        drop(values);
+        self.apply_rejects(&schema, &rejects, open)?;
+        (open.chunks, open.rows, open.bytes) = (open.chunks + 1, open.rows + rows, open.bytes + bytes);
+        Ok(schema)
+    }
+
+    /// Hands the finished chunks and the rejected rows of `open` to the lane.
+    pub(super) fn publish(&self, open: &mut Open, busy: Duration) {
+        let mut progress = self.link.progress();
+        progress.chunks += std::mem::take(&mut open.chunks);
+        progress.rejected.append(&mut open.rejected);
+        progress.busy_ns += nanos(busy);
+        drop(progress);
+        self.link.lane.notify();
+    }
+
+    pub(super) fn apply_rejects(&self, schema: &Schema, rejects: &Rejects, open: &mut Open) -> Result<(), Stopped> {
         for (row, reason) in &rejects.0 {
             let position = schema.component().as_str();
             open.refused += 1;
@@ -310,7 +390,7 @@ impl Driver {
     }
 
     /// Reports the result of a call. Returns `None`, after a delay, if the call must be repeated.
-    async fn check<T>(&mut self, result: Result<T, SinkError>) -> Result<Option<T>, Stopped> {
+    pub(super) async fn check<T>(&mut self, result: Result<T, SinkError>) -> Result<Option<T>, Stopped> {
         match result {
             Ok(value) => {
                 if std::mem::take(&mut self.failures) > 0 {
@@ -332,7 +412,7 @@ impl Driver {
     }
 }
 
-fn cleared(rejects: &mut Rejects) -> &mut Rejects {
+pub(super) fn cleared(rejects: &mut Rejects) -> &mut Rejects {
     rejects.0.clear();
     rejects
 }

@@ -11,7 +11,7 @@ use squall_engine::plan::Place as LanePlace;
 use squall_engine::shuffle::Dealer;
 use squall_engine::state::StateStore;
 use squall_types::cluster::AssignmentVersion;
-use squall_types::topology::{Component, Config, Delivery, Execution, Grouping, Input, Kind};
+use squall_types::topology::{Component, Config, Execution, Grouping, Input, Kind};
 use squall_types::{Batch, ComponentId, Schema, TaskId};
 use tokio::sync::watch;
 
@@ -26,8 +26,8 @@ use crate::clock::Clock;
 use crate::control::Control;
 use crate::inbox::Inbox;
 use crate::lane::{
-    AsyncHead, BatchInput, BoltHead, Chain, Intake, Lane, Marks, Node, SinkHead, SinkParts, SpoutHead, TaskCell, Tick,
-    Transfer,
+    AsyncHead, BatchInput, BoltHead, Chain, Intake, Lane, LaneCheckpoints, Marks, Node, SinkHead, SinkParts, SpoutHead,
+    TaskCell, Tick, Transfer,
 };
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::{
@@ -139,16 +139,18 @@ impl Assembler {
         let prepared = starting.prepared.clone();
         let waiting = if lane.prepared == AssignmentVersion::ZERO { BTreeSet::new() } else { lane.tasks().collect() };
         let transfer = Transfer::new(lane.mailbox.clone(), waiting);
-        let control = self.control.clone();
+        let (control, checkpoints) = (self.control.clone(), self.checkpoints(lane));
         let (future, inbox): (LaneFuture, Arc<dyn AnyInbox>) = match (&lane.inlet, &self.program.codes[head].0) {
-            (Inlet::Acks(inbox), CodeKind::Spout(make)) => {
+            (Inlet::Acks(inbox), CodeKind::Spout(make, _)) => {
                 let cells = self.cells(lane, inbox, make.as_ref(), &entries[0].metrics, starting);
                 let head = SpoutHead::new(inbox.clone(), cells, &control);
-                (Box::pin(run(Lane::new(head, chain, control, ticks, transfer), prepared)), inbox.clone())
+                let lane = Lane::new(head, chain, control, ticks, transfer).with_checkpoints(checkpoints);
+                (Box::pin(run(lane, prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Bolt(_)) => {
                 let head = BoltHead(self.input(lane, inbox));
-                (Box::pin(run(Lane::new(head, chain, control, ticks, transfer), prepared)), inbox.clone())
+                let lane = Lane::new(head, chain, control, ticks, transfer).with_checkpoints(checkpoints);
+                (Box::pin(run(lane, prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Async(factory)) => {
                 let calls = match self.program.topology.component(head).execution {
@@ -158,17 +160,30 @@ impl Assembler {
                 let infos = lane.head().tasks.iter().map(|task| self.info(lane, head, *task)).collect();
                 let head =
                     AsyncHead::new(self.input(lane, inbox), infos, factory.clone(), entries[0].metrics.clone(), calls);
-                let lane = run(Lane::new(head, chain, control, ticks, transfer), prepared);
+                let lane =
+                    run(Lane::new(head, chain, control, ticks, transfer).with_checkpoints(checkpoints), prepared);
                 // All calls share the lane's tokio task, whose budget would let only 128 of them finish per turn.
                 (Box::pin(tokio::task::coop::unconstrained(lane)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Sink(factory)) => {
                 let head = SinkHead::new(self.input(lane, inbox), self.sink_parts(lane, factory));
-                (Box::pin(run(Lane::new(head, chain, control, ticks, transfer), prepared)), inbox.clone())
+                let lane = Lane::new(head, chain, control, ticks, transfer).with_checkpoints(checkpoints);
+                (Box::pin(run(lane, prepared)), inbox.clone())
             }
             _ => unreachable!("a lane's inbox is made by its component's kind"),
         };
         Ok((future, LaneEntry { lane: lane.clone(), inbox, nodes: entries }))
+    }
+
+    /// Registers a lane with the slot's participant, if the topology takes checkpoints.
+    fn checkpoints(&self, lane: &LocalLane) -> Option<LaneCheckpoints> {
+        let (participant, topology) = (self.control.participant.clone()?, self.program.topology.clone());
+        let head = (topology.component(lane.head().component).id.clone(), lane.head().tasks[0]);
+        let inbox = match &lane.inlet {
+            Inlet::Batches(inbox) => Some(inbox.clone()),
+            Inlet::Acks(_) => None,
+        };
+        Some(LaneCheckpoints { status: participant.add_lane(head, inbox, lane.mailbox.clone()), participant, topology })
     }
 
     fn sink_parts(&self, lane: &LocalLane, factory: &SinkFactory) -> SinkParts {
@@ -205,6 +220,7 @@ impl Assembler {
             keeps: topology.component(component).keeps.clone().into(),
             keying: Arc::new(topology.keying(component)),
             tracked: self.tracked(),
+            checkpoints: topology.topology().checkpoints.is_some(),
             fencing: self.control.fencing.since(lane.comes_by().get()),
         }
     }
@@ -242,7 +258,7 @@ impl Assembler {
     }
 
     fn tracked(&self) -> bool {
-        self.program.topology.topology().delivery == Delivery::AtLeastOnce
+        self.program.topology.topology().is_tracked()
     }
 
     fn outputs(

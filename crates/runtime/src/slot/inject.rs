@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use squall_engine::state::Timer;
 use squall_types::{OwnedTuple, Timestamp, Tuple};
 
 use super::program::{Code, CodeKind};
@@ -42,7 +43,7 @@ impl Code {
             CodeKind::Async(make) => Self(CodeKind::Async(Arc::new(move || {
                 Box::new(FaultyAsync { inner: make(), injector: injector.clone() })
             }))),
-            other @ (CodeKind::Spout(_) | CodeKind::Sink(_)) => Self(other),
+            other @ (CodeKind::Spout(..) | CodeKind::Sink(_)) => Self(other),
         }
     }
 }
@@ -89,6 +90,22 @@ impl Bolt for Faulty {
 
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
         self.inner.watermark(watermark, out)
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        self.inner.timer(timer, out)
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.inner.flush(out)
+    }
+
+    fn watermark_delay(&self) -> Duration {
+        self.inner.watermark_delay()
+    }
+
+    fn buffers_rows(&self) -> bool {
+        self.inner.buffers_rows()
     }
 
     fn cleanup(&mut self) {

@@ -155,6 +155,12 @@ impl Lanes {
         self.lanes.len()
     }
 
+    /// Counts the pairs of an input of `component` and a lane here that sends on it. Each sends one barrier.
+    pub fn sending_to(&self, topology: &Checked, component: usize) -> usize {
+        let sources = (0..topology.component(component).inputs.len()).map(|input| topology.source(component, input));
+        sources.map(|source| self.iter().filter(|lane| lane.node_of(source.component).is_some()).count()).sum()
+    }
+
     /// Where the ledgers of spouts here are.
     pub fn ledgers(&self) -> Vec<(Arc<Inbox<AckBatch>>, Vec<u16>)> {
         let ledger = |lane: &Arc<LocalLane>| match &lane.inlet {

@@ -29,6 +29,7 @@ pub(crate) use inject::advance;
 pub use inject::{Fault, Injector, Instead};
 pub use migration::upgrade::Misread;
 pub use options::Options;
+pub(crate) use peers::PEER_LOST;
 pub use peers::{Membership, Traffic};
 pub use program::{Code, GroupingFactory, Program};
 pub use start::StartError;
@@ -501,7 +502,11 @@ impl Slot {
     pub async fn drain(self, deadline: Duration) -> DeliveryStats {
         let began = Instant::now();
         self.pool.control.set_phase(Phase::Draining);
-        let finished = tokio::time::timeout(deadline, self.is_done_for_all()).await.is_ok();
+        let finished = match &self.pool.control.participant {
+            // The last checkpoint has already drained the topology.
+            Some(participant) => participant.progress().closed.is_some(),
+            None => tokio::time::timeout(deadline, self.is_done_for_all()).await.is_ok(),
+        };
         if let Some(peers) = &self.peers {
             peers.parted().await;
         }

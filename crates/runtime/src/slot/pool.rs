@@ -39,10 +39,12 @@ impl LanePool {
         routing: RoutingTable,
         health: Health,
     ) -> Result<Self, StartError> {
+        program.check_participant()?;
         crate::panics::install();
         let clock = options.epoch.map_or_else(Clock::system, Clock::starting_at);
         health.set_deadlines(Deadlines::of(&program.topology)?);
-        let control = Arc::new(Control::new(options.feedback_limit).with_health(health));
+        let control = Control::new(options.feedback_limit).with_health(health);
+        let control = Arc::new(control.with_participant(program.participant.clone()));
         let shared_routes = Arc::new(SharedRoutes::new(routing));
         let assembler = Assembler::new(program, options, clock, control.clone(), shared_routes.clone());
         let registry = Arc::new(assembler.registry());
@@ -96,5 +98,12 @@ impl LanePool {
     /// Waits for all to end, but no longer than this. Says whether they did.
     pub async fn end(&mut self, grace: Duration) -> bool {
         self.threads.end(grace).await
+    }
+}
+
+impl Drop for LanePool {
+    /// Stops the lanes of a slot whose start was cancelled.
+    fn drop(&mut self) {
+        self.stop();
     }
 }

@@ -57,6 +57,9 @@ impl StartError {
     /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         match self {
+            Self::Prepare { code: Some(code), .. } if (2900..3000).contains(&code.number()) => {
+                "see the page of this error code; no checkpoint was changed"
+            }
             Self::Prepare { .. } => "fix the reported error or the component's settings",
             Self::NoGrouping { .. } => "register the grouping with `custom` in the topology builder",
             Self::NoThread(_) => {
@@ -78,9 +81,13 @@ impl StartError {
     }
 }
 
-/// Prepares a lane, reports the result, and runs the lane if it is ready.
+/// Prepares and restores a lane, reports the result, and runs the lane if it is ready.
 pub async fn run<H: Head>(mut lane: Lane<H>, prepared: Prepared) {
     let result = lane.prepare().await.map_err(|(info, failure)| StartError::prepare(&info, &failure));
+    let result = match result {
+        Ok(()) => Box::pin(lane.restore()).await,
+        failed => failed,
+    };
     let ready = result.is_ok();
     // The receiver is gone if another lane has failed.
     let wanted = prepared.send(result).await.is_ok();

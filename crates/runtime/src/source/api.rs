@@ -61,6 +61,8 @@ pub trait Source: Send + 'static {
     }
 
     /// Called when all records before `upto` have been acked. It is called for every batch, so it must be cheap.
+    ///
+    /// With checkpoints, it is called once the checkpoint that holds `upto` is durable.
     fn commit(&mut self, split: SplitHandle, upto: &Self::Position) {
         let _ = (split, upto);
     }
@@ -231,6 +233,19 @@ impl<'a, P> SourceCollector<'a, P> {
     pub fn take_events(&mut self) -> Vec<(SplitHandle, SourceEvent<P>)> {
         (self.records, self.bytes) = (0, 0);
         self.reports.events.drain(..).collect()
+    }
+
+    /// Polls a wrapped source that has another position type, and returns its result and its reports. Its lag and
+    /// progress count as those of the calling source.
+    #[expect(clippy::type_complexity, reason = "the reports have the type that `take_events` returns")]
+    pub fn poll_wrapped<S: Source>(
+        &mut self,
+        source: &mut S,
+    ) -> (Result<Next>, Vec<(SplitHandle, SourceEvent<S::Position>)>) {
+        let mut reports = Reports { events: VecDeque::new(), gauges: std::mem::take(&mut self.reports.gauges) };
+        let next = source.poll(&mut SourceCollector::new(&mut reports, self.clock));
+        self.reports.gauges = reports.gauges;
+        (next, reports.events.into())
     }
 
     /// Returns the current time, which tests can simulate.

@@ -38,6 +38,23 @@ impl Cursor {
         self.batch.len() + self.gaps.len() - self.row - self.gap
     }
 
+    /// Returns the number of records that have been sorted or skipped.
+    pub fn consumed(&self) -> usize {
+        self.row + self.gap
+    }
+
+    /// Passes over at most `records` records, and returns their number.
+    pub fn skip(&mut self, records: u64) -> u64 {
+        let skipped = records.min(self.remaining() as u64);
+        for _ in 0..skipped {
+            match self.gaps.get(self.gap).filter(|gap| gap.row as usize == self.row) {
+                Some(gap) => (self.gap, self.rejected) = (self.gap + 1, self.rejected + usize::from(gap.rejected)),
+                None => self.row += 1,
+            }
+        }
+        skipped
+    }
+
     /// Returns a run without rows.
     pub fn empty_run(&self) -> Run {
         Run { stream: StreamHandle::DEFAULT, batch: self.batch.clone(), rows: 0..0 }

@@ -2,7 +2,8 @@
 //!
 //! A task takes batches from its source, sorts their records into the streams `default`, `late` and `rejected`, and
 //! emits the rows in runs that share one root. The rows stay in memory until they are acked. The position behind the
-//! acked prefix is committed to the source and saved in the slot's store.
+//! acked prefix is committed to the source and saved in the slot's store. Under checkpoints, barriers save the
+//! positions instead.
 
 mod api;
 mod batch;
@@ -10,6 +11,7 @@ mod event_time;
 mod intake;
 mod positions;
 mod rate;
+mod rewind;
 mod settings;
 mod shared;
 mod splits;
@@ -18,7 +20,7 @@ mod window;
 
 pub use api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
 pub use batch::{RecordBatch, RejectedRecord};
-pub use settings::{EventTime, SourceSettings};
+pub use settings::{EventTime, Rewind, SourceSettings};
 pub(crate) use shared::SourceRegistry;
 pub(crate) use spout::SourceSpout;
 

@@ -51,6 +51,20 @@ impl EventTime {
     }
 }
 
+/// The way in which a source returns to a saved position. It determines the source's guarantee under checkpoints.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Rewind {
+    /// The source reads the same records again from any saved position, so each counts exactly once.
+    #[default]
+    Replayable,
+    /// The server redelivers the records that [`commit`](super::Source::commit) has not acknowledged, so each counts at
+    /// least once.
+    Acked,
+    /// Records cannot be read again, so a rollback loses those since the last checkpoint.
+    Never,
+}
+
 /// The settings of a source that do not depend on its connector.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -71,11 +85,14 @@ pub struct SourceSettings {
     ///
     /// With `false`, only the failed row is emitted again. Each row is then tracked separately, which is slower.
     pub replay_in_order: bool,
+    /// The way in which the source returns to a checkpoint.
+    pub rewind: Rewind,
 }
 
 impl Default for SourceSettings {
     fn default() -> Self {
-        Self { event_time: None, rate: None, on_error: OnError::default(), replay: true, replay_in_order: true }
+        let (on_error, rewind) = Default::default();
+        Self { event_time: None, rate: None, on_error, replay: true, replay_in_order: true, rewind }
     }
 }
 
@@ -102,6 +119,12 @@ impl SourceSettings {
     #[must_use]
     pub fn replay(self, replay: bool) -> Self {
         Self { replay, ..self }
+    }
+
+    /// Sets the way in which the source returns to a checkpoint.
+    #[must_use]
+    pub fn rewind(self, rewind: Rewind) -> Self {
+        Self { rewind, ..self }
     }
 
     /// Sets whether a replay includes all rows after the failed one.

@@ -1,6 +1,6 @@
 //! Discovers the splits of one task, loads their positions and assigns them to the source.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::Deserialize;
@@ -42,7 +42,13 @@ pub(super) struct Splits {
     /// The IDs of the assigned splits, by handle.
     pub ids: Vec<String>,
     /// The acked progress of the assigned splits, by handle.
-    progress: Vec<Saved>,
+    pub progress: Vec<Saved>,
+    /// The number of records that were read before the restored checkpoint and have yet to be passed over, by handle.
+    pub skips: Vec<u64>,
+    /// The progress and skip count of the source's splits in the restored checkpoint.
+    pub restored: BTreeMap<String, (Saved, u64)>,
+    /// Whether checkpoints save the progress. The store's cell then only records where splits start.
+    has_checkpoints: bool,
     /// The IDs of all splits that this task has claimed. `None` before the first listing.
     known: Option<BTreeSet<String>>,
     loading: Option<Loading>,
@@ -62,6 +68,9 @@ impl Splits {
             health: context.health(),
             ids: Vec::new(),
             progress: Vec::new(),
+            skips: Vec::new(),
+            restored: BTreeMap::new(),
+            has_checkpoints: context.has_checkpoints(),
             known: None,
             loading: None,
             unassigned: VecDeque::new(),
@@ -91,7 +100,9 @@ impl Splits {
         if let Some(position) = position {
             saved.position = position;
         }
-        self.shared.positions.record(&self.ids[split], saved.clone());
+        if !self.has_checkpoints {
+            self.shared.positions.record(&self.ids[split], saved.clone());
+        }
     }
 
     /// Continues discovery. Calls `assigned` with the saved event time of each split that it assigns.
@@ -105,6 +116,7 @@ impl Splits {
             (self.unassigned, self.loading) = (loaded, None);
         }
         while let Some((id, saved)) = self.unassigned.front() {
+            let (saved, skip) = self.restored.get(id).map_or((saved, 0), |(saved, skip)| (saved, *skip));
             let from = S::Position::deserialize(&saved.position).map_err(|error| {
                 Stop::Fatal(format!(
                     "the saved position of {id:?} does not fit this source ({error}); rename the source to start over"
@@ -113,6 +125,7 @@ impl Splits {
             source.assign(SplitHandle(self.ids.len()), id, from).map_err(Stop::Retry)?;
             assigned(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros));
             self.progress.push(saved.clone());
+            self.skips.push(skip);
             self.ids.extend(self.unassigned.pop_front().map(|(id, _)| id));
         }
         let is_first = self.known.is_none();
@@ -143,11 +156,18 @@ impl Splits {
             }
         }
         self.shared.limiter().splits = counts;
-        if new.is_empty() && !must_save {
+        if new.iter().all(|id| self.restored.contains_key(id)) && !must_save {
+            self.unassigned.extend(new.into_iter().map(|id| (id.clone(), self.restored[&id].0.clone())));
+            if !self.unassigned.is_empty() {
+                self.waker.wake();
+            }
             return Ok(());
         }
-        let encode_split = |Split { id, ordinal, start, beginning }| {
-            Ok(Split { id, ordinal, start: encode(&start)?, beginning: beginning.as_ref().map(encode).transpose()? })
+        // A savepoint comes without the cell, but a split that it lacks was still added later.
+        let is_later = !self.restored.is_empty();
+        let encode_split = |Split { id, ordinal, start, beginning }: Split<P>| {
+            let start = encode(beginning.as_ref().filter(|_| is_later).unwrap_or(&start))?;
+            Ok(Split { id, ordinal, start, beginning: beginning.as_ref().map(encode).transpose()? })
         };
         let listed = splits.into_iter().map(encode_split).collect::<Result<Vec<_>, String>>().map_err(Stop::Fatal)?;
         let (positions, health, waker) = (self.shared.positions.clone(), self.health.clone(), self.waker.clone());

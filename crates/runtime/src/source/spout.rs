@@ -14,11 +14,13 @@ use super::api::{Reports, SourceEvent, SplitGauges};
 use super::event_time::{Status, Tracker};
 use super::intake::{Cursor, Intake, Times};
 use super::rate::Permit;
+use super::rewind::Barrier;
 use super::shared::Shared;
 use super::splits::{Splits, Stop, encode};
 use super::window::{Root, Window};
 use super::{Source, SourceCollector, SourceSettings, SplitHandle, nanos};
 use crate::api::{Boxed, Declarer, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
+use crate::checkpoint::Rewindable;
 use crate::clock::Clock;
 use crate::metrics::Gauge;
 
@@ -39,8 +41,8 @@ const REPORT_AFTER: u32 = 3;
 const RESTARTED: &str = "the source restarted with unacked rows, and reading them again could count rows twice";
 
 /// The end of a batch.
-struct BatchEnd<P> {
-    split: SplitHandle,
+pub(super) struct BatchEnd<P> {
+    pub split: SplitHandle,
     position: P,
     /// The split's highest event time.
     high: Timestamp,
@@ -127,24 +129,30 @@ impl<S: Source> Spout for SourceSpout<S> {
     fn times_out(&self) -> bool {
         self.settings.replay
     }
+
+    fn rewindable(&mut self) -> Option<&mut dyn Rewindable> {
+        self.task.as_mut().map(|task| task as &mut dyn Rewindable)
+    }
 }
 
 /// An open source.
-struct Task<S: Source> {
-    source: S,
+pub(super) struct Task<S: Source> {
+    pub source: S,
     shared: Arc<Shared>,
-    index: usize,
+    pub index: usize,
     clock: Clock,
-    waker: SpoutWaker,
-    settings: SourceSettings,
+    pub waker: SpoutWaker,
+    pub settings: SourceSettings,
     tracked: bool,
-    splits: Splits,
+    /// Set if the topology takes checkpoints.
+    pub barrier: Option<Barrier<S::Position>>,
+    pub splits: Splits,
     reports: Reports<S::Position>,
     /// The batch that is partly read.
-    current: Option<(Cursor, BatchEnd<S::Position>)>,
+    pub current: Option<(Cursor, BatchEnd<S::Position>)>,
     intake: Intake,
-    tracker: Tracker,
-    window: Window<BatchEnd<S::Position>>,
+    pub tracker: Tracker,
+    pub window: Window<BatchEnd<S::Position>>,
     unacked_bytes: usize,
     permit: Permit,
     /// Whether the source has answered a poll since the last update.
@@ -163,7 +171,7 @@ struct Task<S: Source> {
     waiting: bool,
     draining: bool,
     /// A fatal error has stopped the task from reading.
-    halted: bool,
+    pub halted: bool,
     closed: bool,
     source_health: HealthReporter,
     replay_health: HealthReporter,
@@ -196,6 +204,7 @@ impl<S: Source> Task<S> {
             waker: context.waker(),
             settings: settings.clone(),
             tracked: context.is_tracked(),
+            barrier: context.has_checkpoints().then(|| Barrier::new(context.tasks())),
             reports: Reports { events: VecDeque::new(), gauges: Vec::new() },
             current: None,
             intake,
@@ -249,20 +258,25 @@ impl<S: Source> Task<S> {
         self.current.is_some() || !self.reports.events.is_empty()
     }
 
+    /// Returns `true` if a fatal error or a barrier keeps the task from reading.
+    fn is_held(&self) -> bool {
+        self.halted || self.barrier.as_ref().is_some_and(|barrier| barrier.holding)
+    }
+
     fn may_poll(&self) -> bool {
         let has_memory =
             self.unacked_bytes < MIN_UNACKED_BYTES || self.shared.unacked_bytes.load(Relaxed) < MAX_UNACKED_BYTES;
-        has_memory && !self.draining && !self.halted && !self.has_input() && !self.window.has_unsent()
+        has_memory && !self.draining && !self.is_held() && !self.has_input() && !self.window.has_unsent()
     }
 
     /// Returns `true` if records that the source has handed over may be read. A draining task reads them all. If it has
     /// a rate limit, it only completes a batch that would otherwise be repeated in the next run.
     fn may_read(&self) -> bool {
         let limited = self.draining && self.settings.rate.is_some();
-        !self.halted && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
+        !self.is_held() && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
     }
 
-    fn is_finished(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         let all_read = self.splits.is_complete() && self.tracker.all_finished() && !self.has_input();
         all_read && !self.halted && self.window.is_empty()
     }
@@ -397,7 +411,8 @@ impl<S: Source> Task<S> {
                 self.halt(&format!("the source produced rows of {width} values, but it has {fields} fields"));
             }
             SourceEvent::Batch(position, batch) => {
-                let cursor = Cursor::new(batch);
+                let (mut cursor, skip) = (Cursor::new(batch), &mut self.splits.skips[split.0]);
+                *skip -= cursor.skip(*skip);
                 let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: cursor.bytes() + BATCH_OVERHEAD };
                 self.current = Some((cursor, end));
             }
@@ -477,7 +492,10 @@ impl<S: Source> Task<S> {
                 Ok(position) => self.splits.record(split.0, Some(position), high),
                 Err(cause) => self.halt(&cause),
             }
-            self.source.commit(split, &position);
+            match &mut self.barrier {
+                Some(barrier) => _ = barrier.unsaved.insert(split, position),
+                None => self.source.commit(split, &position),
+            }
         }
     }
 
@@ -517,7 +535,7 @@ impl<S: Source> Drop for Task<S> {
         self.shared.unacked_bytes.fetch_sub(self.unacked_bytes, Relaxed);
         self.shared.limiter().local_tasks.remove(&self.index);
         let would_repeat = !self.window.is_empty() || self.current.is_some();
-        if !self.closed && !self.settings.replay && would_repeat {
+        if !self.closed && !self.settings.replay && would_repeat && self.barrier.is_none() {
             self.shared.restarted_with_unacked_rows.store(true, Relaxed);
             self.halt(RESTARTED);
         }

@@ -1,0 +1,316 @@
+//! Runs the coordinator of a generation: performs the engine's decisions on the channels and the store.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::stream::FuturesUnordered;
+use squall_engine::checkpoint::{self as protocol, Action, Ended, Event};
+use squall_types::Timestamp;
+use squall_types::topology::{Checked, Checkpoints};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::format::{CheckpointId, Manifest, TaskEntry};
+use super::splits::Unassigned;
+use super::storage::{Claim, ClaimError, Storage};
+use super::{CheckpointError, CheckpointStats, Command, Report, retry};
+use crate::clock::Clock;
+use crate::source::nanos;
+use crate::store::StoreError;
+
+/// A checkpoint is late after this long, or after three intervals if that is longer.
+const LATE_AFTER: Duration = Duration::from_secs(10);
+/// The time that an ending generation spends on deleting old files.
+const LAST_DELETION: Duration = Duration::from_secs(2);
+
+impl From<ClaimError> for CheckpointError {
+    fn from(error: ClaimError) -> Self {
+        match error {
+            ClaimError::Superseded => Self::Superseded,
+            ClaimError::Store(error) => Self::Store(error),
+        }
+    }
+}
+
+/// Begins the next generation. Retries while the store is unavailable.
+///
+/// # Errors
+/// Fails if the current coordinator has a higher `token`, or the latest checkpoint is damaged or does not fit.
+pub async fn claim(storage: &Storage, topology: &Checked, token: u128) -> Result<Claim, CheckpointError> {
+    Ok(retry!(storage.claim(topology, token))?)
+}
+
+/// The checkpoint in progress.
+struct InProgress {
+    number: u64,
+    began: Instant,
+    /// The latest explanation from each participant that has not answered, and whether it is indirect.
+    causes: BTreeMap<usize, (bool, String)>,
+}
+
+#[derive(Default)]
+struct Shared {
+    status: Mutex<(CheckpointStats, Option<InProgress>)>,
+    late_after: Duration,
+    stop: AtomicBool,
+    request: AtomicBool,
+    changed: Notify,
+}
+
+/// Controls and observes a [`Coordinator`].
+#[derive(Clone)]
+pub struct CoordinatorHandle(Arc<Shared>);
+
+impl CoordinatorHandle {
+    /// Ends the generation with a last checkpoint, once all participants are ready. No window is closed.
+    pub fn stop(&self) {
+        self.0.stop.store(true, Ordering::Release);
+        self.0.changed.notify_one();
+    }
+
+    /// Begins the next checkpoint as soon as possible.
+    pub fn request(&self) {
+        self.0.request.store(true, Ordering::Release);
+        self.0.changed.notify_one();
+    }
+
+    /// Returns the current statistics.
+    pub fn stats(&self) -> CheckpointStats {
+        let (stats, in_progress) = &*self.status();
+        let late = in_progress.as_ref().filter(|it| it.began.elapsed() >= self.0.late_after).map(|late| {
+            let cause = late.causes.values().min_by_key(|(indirect, _)| *indirect);
+            let cause = cause.map_or("a slot or the store does not answer", |(_, cause)| cause);
+            format!("checkpoint {} is late: {cause}", late.number)
+        });
+        CheckpointStats { late, ..stats.clone() }
+    }
+
+    fn status(&self) -> MutexGuard<'_, (CheckpointStats, Option<InProgress>)> {
+        self.0.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records or withdraws the reason why a participant delays the checkpoint in progress.
+    fn explain(&self, participant: usize, cause: Option<(bool, String)>) {
+        let Some(in_progress) = &mut self.status().1 else { return };
+        in_progress.causes.remove(&participant);
+        in_progress.causes.extend(cause.map(|cause| (participant, cause)));
+    }
+}
+
+/// Takes the checkpoints of one generation.
+pub struct Coordinator {
+    claim: Claim,
+    topology: Checked,
+    topology_version: u64,
+    protocol: protocol::Coordinator,
+    commands: Vec<mpsc::Sender<Command>>,
+    reports: mpsc::Receiver<(usize, Report)>,
+    handle: CoordinatorHandle,
+    clock: Clock,
+    unassigned: Unassigned,
+    /// The saved tasks of the checkpoint in progress, whether all splits were assigned, and its start.
+    entries: Vec<TaskEntry>,
+    all_assigned: bool,
+    began_ns: u64,
+    /// At most one deletion of old files.
+    deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
+}
+
+impl Coordinator {
+    /// Creates the coordinator of a claimed generation. Each report comes with its participant's index in `commands`.
+    pub fn new(
+        claim: Claim,
+        topology: &Checked,
+        commands: Vec<mpsc::Sender<Command>>,
+        reports: mpsc::Receiver<(usize, Report)>,
+    ) -> Self {
+        let settings = topology.topology().checkpoints.as_ref();
+        let interval = settings.map_or(Checkpoints::DEFAULT_INTERVAL, |settings| settings.interval);
+        let (clock, latest) = (Clock::system(), claim.next_id().number - 1);
+        let mut stats = CheckpointStats { generation: claim.generation(), checkpoint: latest, ..Default::default() };
+        if let Some(restored) = claim.latest() {
+            let committed_ms = restored.taken_at_ms.saturating_add(restored.duration_ms);
+            let age = Duration::from_millis(millis(clock.now()).saturating_sub(committed_ms));
+            stats.committed_at = Instant::now().checked_sub(age);
+            (stats.bytes, stats.duration) = (restored.bytes, Duration::from_millis(restored.duration_ms));
+            stats.warning = claim.size_warning();
+        }
+        let late_after = LATE_AFTER.max(interval.saturating_mul(3));
+        Self {
+            protocol: protocol::Coordinator::new(commands.len(), latest, nanos(interval)),
+            unassigned: Unassigned::of(claim.restored().into_iter().flat_map(Manifest::tasks)),
+            handle: CoordinatorHandle(Arc::new(Shared {
+                status: Mutex::new((stats, None)),
+                late_after,
+                ..Shared::default()
+            })),
+            claim,
+            topology: topology.clone(),
+            topology_version: 0,
+            commands,
+            reports,
+            clock,
+            entries: Vec::new(),
+            all_assigned: true,
+            began_ns: 0,
+            deletion: FuturesUnordered::new(),
+        }
+    }
+
+    /// Sets the topology version that manifests record. It is 0 in a local run.
+    #[must_use]
+    pub fn topology_version(self, topology_version: u64) -> Self {
+        Self { topology_version, ..self }
+    }
+
+    /// Returns a handle to the coordinator.
+    pub fn handle(&self) -> CoordinatorHandle {
+        self.handle.clone()
+    }
+
+    /// Runs until the last checkpoint is committed by all sinks. The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// Fails if a participant fails or disconnects, a newer generation begins, or the store fails permanently. The
+    /// caller must then stop all slots before it begins another generation.
+    pub async fn run(mut self) -> Result<Ended, CheckpointError> {
+        loop {
+            if self.handle.0.stop.load(Ordering::Acquire) {
+                self.protocol.stop();
+            }
+            if self.handle.0.request.swap(false, Ordering::AcqRel) {
+                self.protocol.report(0, Event::Request);
+            }
+            if let Some(action) = self.protocol.poll(self.clock.now_ns()) {
+                if let Some(ended) = self.perform(action).await? {
+                    return Ok(ended);
+                }
+                continue;
+            }
+            let deadline = self.protocol.deadline_ns().map(|ns| sleep_until(self.clock.instant(ns)));
+            if deadline.is_some() {
+                self.handle.status().1 = None;
+            }
+            tokio::select! {
+                biased;
+                report = self.reports.recv() => {
+                    let (participant, report) = report.ok_or_else(disconnected)?;
+                    self.receive(participant, report)?;
+                }
+                () = self.handle.0.changed.notified() => {}
+                Some(deleted) = self.deletion.next() => log_deletion(deleted),
+                Some(()) = OptionFuture::from(deadline) => {}
+            }
+        }
+    }
+
+    fn receive(&mut self, participant: usize, report: Report) -> Result<(), CheckpointError> {
+        let event = match report {
+            Report::Failed { cause } => return Err(CheckpointError::Failed(cause)),
+            Report::Waiting { cause, indirect } => {
+                self.handle.explain(participant, Some((indirect, cause)));
+                return Ok(());
+            }
+            Report::Saved { checkpoint, entries, pause_ns, all_assigned } => {
+                if self.protocol.report(participant, Event::Saved { checkpoint, pause_ns }) {
+                    self.entries.extend(entries);
+                    self.all_assigned &= all_assigned;
+                    self.handle.explain(participant, None);
+                }
+                return Ok(());
+            }
+            Report::Ready => Event::Ready,
+            Report::Committed(checkpoint) => Event::Committed(checkpoint),
+            Report::Request => Event::Request,
+            Report::Finished => Event::Finished,
+            Report::Closed => Event::Closed,
+        };
+        if self.protocol.report(participant, event) && matches!(event, Event::Committed(_) | Event::Closed) {
+            self.handle.explain(participant, None);
+        }
+        Ok(())
+    }
+
+    /// Performs one step. Returns the reason if the generation has ended.
+    async fn perform(&mut self, action: Action) -> Result<Option<Ended>, CheckpointError> {
+        let command = match action {
+            Action::Start => Command::Start,
+            Action::Barrier { checkpoint, last } => {
+                (self.began_ns, self.all_assigned) = (self.clock.now_ns(), true);
+                let in_progress = InProgress { number: checkpoint, began: Instant::now(), causes: BTreeMap::new() };
+                self.handle.status().1 = Some(in_progress);
+                Command::Barrier { checkpoint, last }
+            }
+            Action::Publish(checkpoint) => return self.publish(checkpoint).await.map(|()| None),
+            Action::Commit(checkpoint) => Command::Commit(checkpoint),
+            Action::Close(ended) => Command::Close { finished: ended == Ended::Finished },
+            Action::End(ended) => {
+                retry!(self.claim.set_at_rest(true))?;
+                self.handle.status().1 = None;
+                timeout(LAST_DELETION, self.claim.delete_old_files()).await.into_iter().for_each(log_deletion);
+                return Ok(Some(ended));
+            }
+        };
+        for index in 0..self.commands.len() {
+            if self.commands[index].send(command).await.is_err() {
+                return Err(self.first_failure());
+            }
+        }
+        Ok(None)
+    }
+
+    /// Writes the manifest and swaps the head.
+    async fn publish(&mut self, number: u64) -> Result<(), CheckpointError> {
+        let mut entries = std::mem::take(&mut self.entries);
+        self.unassigned.carry_over(&mut entries, self.all_assigned);
+        let mut manifest = Manifest::new(CheckpointId { number, ..self.claim.next_id() }, &self.topology, entries);
+        manifest.topology_version = self.topology_version;
+        manifest.taken_at_ms = millis(self.clock.timestamp(self.began_ns));
+        manifest.duration_ms = (self.clock.now_ns() - self.began_ns) / 1_000_000;
+        let handle = self.handle.clone();
+        let explain =
+            |error: &ClaimError| handle.explain(usize::MAX, Some((false, format!("the store fails: {error}"))));
+        retry!(self.claim.commit(&manifest), explain)?;
+        handle.explain(usize::MAX, None);
+        let stats = &mut handle.status().0;
+        (stats.checkpoint, stats.completed, stats.bytes) = (number, stats.completed + 1, manifest.bytes());
+        (stats.committed_at, stats.warning) = (Some(Instant::now()), self.claim.size_warning());
+        stats.duration = Duration::from_nanos(self.clock.now_ns() - self.began_ns);
+        stats.pause = Duration::from_nanos(self.protocol.pause_ns());
+        tracing::debug!(checkpoint = number, bytes = stats.bytes, duration = ?stats.duration, pause = ?stats.pause, "committed a checkpoint");
+        self.protocol.published();
+        if self.deletion.is_empty() {
+            self.deletion.push(Box::pin(self.claim.delete_old_files()));
+        }
+        Ok(())
+    }
+
+    /// Returns the failure that a participant reported before it disconnected, if any.
+    fn first_failure(&mut self) -> CheckpointError {
+        while let Ok((_, report)) = self.reports.try_recv() {
+            if let Report::Failed { cause } = report {
+                return CheckpointError::Failed(cause);
+            }
+        }
+        disconnected()
+    }
+}
+
+fn disconnected() -> CheckpointError {
+    CheckpointError::Failed("the connection to a slot was lost".to_owned())
+}
+
+/// Logs a failed deletion. The next one deletes the same files.
+fn log_deletion(deleted: Result<(), StoreError>) {
+    if let Err(error) = deleted {
+        tracing::warn!(%error, "cannot delete old checkpoint files");
+    }
+}
+
+fn millis(at: Timestamp) -> u64 {
+    u64::try_from(at.millis()).unwrap_or(0)
+}

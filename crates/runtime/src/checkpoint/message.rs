@@ -1,0 +1,103 @@
+//! The messages between a coordinator and its participants. Only slots of the same program exchange them.
+
+use serde::{Deserialize, Serialize};
+
+use super::format::{CheckpointId, Lineage, Manifest, TaskEntry};
+use super::storage::Claim;
+
+/// Everything that a slot needs to take part in a generation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Generation {
+    /// The lineage of the generation's checkpoints.
+    pub lineage: Lineage,
+    /// The generation's number.
+    pub number: u64,
+    /// The checkpoint to restore. Without one, all state is empty.
+    pub manifest: Option<Manifest>,
+    /// Whether sinks must repeat the commits of the restored checkpoint.
+    pub repeats_commits: bool,
+}
+
+impl Generation {
+    /// Returns the generation that a claim has begun.
+    pub fn of(claim: &Claim) -> Self {
+        let (lineage, manifest) = (claim.lineage(), claim.restored().cloned());
+        let is_own = manifest.as_ref().is_some_and(|manifest| manifest.id.lineage == lineage);
+        Self { lineage, number: claim.generation(), manifest, repeats_commits: is_own && !claim.is_at_rest() }
+    }
+
+    /// Returns a generation that only tests whether a checkpoint can be restored. It must never be started.
+    pub fn trial(manifest: Option<Manifest>) -> Self {
+        Self { lineage: Lineage::new(0), number: 0, manifest, repeats_commits: false }
+    }
+
+    /// Returns the ID of one of this generation's checkpoints.
+    pub(crate) fn id(&self, checkpoint: u64) -> CheckpointId {
+        CheckpointId { lineage: self.lineage, generation: self.number, number: checkpoint }
+    }
+
+    /// Returns the restored entries of a component.
+    pub(crate) fn tasks_of(&self, component: &str) -> &[TaskEntry] {
+        self.manifest.as_ref().map_or(&[], |manifest| manifest.tasks_of(component))
+    }
+}
+
+/// A message from the coordinator to all participants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Start running. Every participant is ready.
+    Start,
+    /// Send a barrier from every source, and save every task.
+    Barrier {
+        /// The checkpoint's number.
+        checkpoint: u64,
+        /// Whether sources, ticks and timers stop before the barrier.
+        last: bool,
+    },
+    /// Let sinks and sources commit this checkpoint, which is now durable.
+    Commit(u64),
+    /// Close the transactional sinks. The last checkpoint is committed everywhere.
+    Close {
+        /// Whether the input has ended, as opposed to a stop.
+        finished: bool,
+    },
+}
+
+/// A message from a participant to the coordinator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Report {
+    /// The slot has restored its state and can reach all its receivers. The slot's owner sends this.
+    Ready,
+    /// The slot's part of a checkpoint is durable.
+    Saved {
+        /// The checkpoint's number.
+        checkpoint: u64,
+        /// One entry for each task.
+        entries: Vec<TaskEntry>,
+        /// The longest time for which a lane took no rows while it encoded state.
+        pause_ns: u64,
+        /// Whether every source task has been assigned all its listed splits.
+        all_assigned: bool,
+    },
+    /// The slot's sinks have committed this checkpoint.
+    Committed(u64),
+    /// The slot needs another checkpoint as soon as possible.
+    Request,
+    /// The slot's sources have reached the end of their input.
+    Finished,
+    /// The slot's transactional sinks are closed.
+    Closed,
+    /// The slot is slow to answer the latest command.
+    Waiting {
+        /// A description that names the task or the store.
+        cause: String,
+        /// Whether the named task is itself only waiting for another.
+        indirect: bool,
+    },
+    /// A row or a state change may be lost, so the generation must end.
+    Failed {
+        /// The first failure.
+        cause: String,
+    },
+}

@@ -1,0 +1,221 @@
+//! The checkpoint state that the lanes and sinks of one slot share.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use squall_types::{Batch, ComponentId, TaskId};
+use tokio::sync::{mpsc, watch};
+
+use super::format::{Part, TaskEntry};
+use super::{Command, Generation};
+use crate::inbox::Inbox;
+use crate::store::Store;
+use crate::token::Notify;
+
+/// The effect of the commands that a slot has received.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    /// Whether any command has arrived. Until then, lanes do nothing.
+    pub running: bool,
+    /// The latest barrier, or 0.
+    pub barrier: u64,
+    /// Whether that barrier is a last one.
+    pub last: bool,
+    /// The latest durable checkpoint of this generation, or 0.
+    pub committed: u64,
+    /// Set by [`Command::Close`], to whether the input has ended.
+    pub closed: Option<bool>,
+}
+
+/// A message from a lane or a sink to [`Participant::serve`].
+pub(crate) enum LaneReport {
+    /// A file of the current checkpoint.
+    Part(Part),
+    /// A lane has saved its tasks. It has sent all their parts.
+    Saved {
+        entries: Vec<TaskEntry>,
+        pause_ns: u64,
+        all_assigned: bool,
+    },
+    /// A transactional sink has committed the current checkpoint.
+    Committed(TaskId),
+    /// A transactional sink is closed.
+    Closed(TaskId),
+    /// A lane's sources have sent their final watermark.
+    Finished,
+    Request,
+    Failed,
+}
+
+/// A lane, as its participant sees it.
+pub(crate) struct LaneStatus {
+    /// The lane's first task.
+    pub head: (ComponentId, TaskId),
+    /// `None` for a source.
+    pub inbox: Option<Arc<Inbox<Batch>>>,
+    pub waker: Arc<dyn Notify>,
+    /// The latest checkpoint that the lane has saved.
+    pub saved: AtomicU64,
+    /// Whether the lane is waiting for a full receiver.
+    pub blocked: AtomicBool,
+    /// Whether the lane is working on a barrier.
+    pub saving: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct Members {
+    pub lanes: Vec<Arc<LaneStatus>>,
+    /// The tasks of transactional sinks.
+    pub sinks: Vec<(ComponentId, TaskId)>,
+    /// Taken by [`Participant::serve`].
+    pub reports: Option<mpsc::UnboundedReceiver<LaneReport>>,
+}
+
+struct Shared {
+    store: Arc<dyn Store>,
+    generation: Generation,
+    progress: watch::Sender<Progress>,
+    /// One checkpoint at a time bounds this channel.
+    reports: mpsc::UnboundedSender<LaneReport>,
+    failure: OnceLock<(Option<ComponentId>, String)>,
+    members: Mutex<Members>,
+}
+
+/// One slot's part in one generation. Attach it with [`Program::with_participant`](crate::Program::with_participant),
+/// start the slot, and poll [`serve`](Self::serve).
+#[derive(Clone)]
+pub struct Participant(Arc<Shared>);
+
+impl Participant {
+    /// Creates a participant that reads and writes its files in `store`.
+    pub fn new(store: Arc<dyn Store>, generation: Generation) -> Self {
+        let (reports, receiver) = mpsc::unbounded_channel();
+        let members = Mutex::new(Members { reports: Some(receiver), ..Members::default() });
+        let (progress, failure) = Default::default();
+        Self(Arc::new(Shared { store, generation, progress, reports, failure, members }))
+    }
+
+    /// Ends the generation because a row or a state change may be lost. The slot saves no further checkpoint.
+    pub fn fail(&self, cause: String) {
+        self.record_failure(None, cause);
+    }
+
+    /// Like [`fail`](Self::fail), for a failure of a task.
+    #[cold]
+    pub(crate) fn fail_task(&self, component: &ComponentId, task: TaskId, cause: &str) {
+        if !self.has_failed() {
+            let cause = cause[..cause.floor_char_boundary(1 << 10)].replace(char::is_control, " ");
+            self.record_failure(Some(component.clone()), format!("task {task} of {component} failed: {cause}"));
+        }
+    }
+
+    fn record_failure(&self, component: Option<ComponentId>, cause: String) {
+        if self.0.failure.set((component, cause)).is_ok() {
+            self.report(LaneReport::Failed);
+        }
+    }
+
+    /// Returns the first failure, and its component if a task caused it.
+    pub(crate) fn failure(&self) -> Option<&(Option<ComponentId>, String)> {
+        self.0.failure.get()
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure().is_some()
+    }
+
+    pub(crate) fn store(&self) -> &Arc<dyn Store> {
+        &self.0.store
+    }
+
+    pub(crate) fn generation(&self) -> &Generation {
+        &self.0.generation
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        *self.0.progress.borrow()
+    }
+
+    /// Waits until the received commands meet a condition.
+    pub(crate) async fn until(&self, condition: impl FnMut(&Progress) -> bool) {
+        // The wait cannot fail, because `self` owns the sender.
+        let _ = self.0.progress.subscribe().wait_for(condition).await;
+    }
+
+    /// Returns `true` if sources may emit rows.
+    pub(crate) fn lets_sources_run(&self) -> bool {
+        !self.progress().last && !self.has_failed()
+    }
+
+    /// Returns `true` if ticks and timers must wait, because their output would follow the last barrier. Once the
+    /// input has ended, no generation will process those rows again, so they may continue.
+    pub(crate) fn is_frozen(&self) -> bool {
+        let progress = self.progress();
+        progress.last && progress.closed != Some(true)
+    }
+
+    /// Sends a report. It is dropped if the generation has ended.
+    pub(crate) fn report(&self, report: LaneReport) {
+        let _ = self.0.reports.send(report);
+    }
+
+    pub(super) fn members(&self) -> MutexGuard<'_, Members> {
+        self.0.members.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a lane. Every checkpoint waits for it.
+    pub(crate) fn add_lane(
+        &self,
+        head: (ComponentId, TaskId),
+        inbox: Option<Arc<Inbox<Batch>>>,
+        waker: Arc<dyn Notify>,
+    ) -> Arc<LaneStatus> {
+        let (saved, blocked, saving) = Default::default();
+        let lane = Arc::new(LaneStatus { head, inbox, waker, saved, blocked, saving });
+        self.members().lanes.push(lane.clone());
+        lane
+    }
+
+    /// Registers a task of a transactional sink. Every commit waits for it.
+    pub(crate) fn add_sink(&self, component: ComponentId, task: TaskId) {
+        self.members().sinks.push((component, task));
+    }
+
+    /// Applies a command and wakes the lanes.
+    pub(super) fn apply(&self, command: Command) {
+        self.0.progress.send_modify(|progress| {
+            progress.running = true;
+            match command {
+                Command::Start => {}
+                Command::Barrier { checkpoint, last } => (progress.barrier, progress.last) = (checkpoint, last),
+                Command::Commit(checkpoint) => progress.committed = checkpoint,
+                Command::Close { finished } => progress.closed = Some(finished),
+            }
+        });
+        let lanes = self.members().lanes.clone();
+        lanes.iter().for_each(|lane| lane.waker.notify());
+    }
+
+    /// Describes the lane that most likely delays a checkpoint. The flag is `true` if it only waits for another lane.
+    pub(super) fn slowest_lane(&self, checkpoint: u64) -> Option<(String, bool)> {
+        let members = self.members();
+        let unsaved = members.lanes.iter().filter(|lane| lane.saved.load(Ordering::Acquire) < checkpoint);
+        let described = unsaved.map(|lane| {
+            let is_idle = lane.inbox.as_ref().is_some_and(|inbox| inbox.rest().idle);
+            let (state, indirect) = match (lane.blocked.load(Ordering::Relaxed), lane.saving.load(Ordering::Relaxed)) {
+                (true, _) => ("is blocked by a slow receiver", true),
+                (_, true) => ("is still saving its state, flushing its output or waiting for its tokens", false),
+                _ if is_idle => ("is waiting for the barrier", true),
+                _ => ("has not reached the barrier", false),
+            };
+            (format!("task {} of {} {state}", lane.head.1, lane.head.0), indirect)
+        });
+        described.min_by_key(|(_, indirect)| *indirect)
+    }
+}
+
+impl std::fmt::Debug for Participant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Participant(generation {})", self.0.generation.number)
+    }
+}

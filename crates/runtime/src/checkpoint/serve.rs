@@ -1,0 +1,164 @@
+//! Runs a participant: passes commands to the lanes, uploads their files and combines their reports.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use squall_types::TaskId;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+use super::format::{Part, TaskEntry};
+use super::{Command, LaneReport, Participant, Report, retry};
+use crate::store::{Store, StoreError};
+
+/// The number of files that a slot uploads at once.
+const UPLOADS: usize = 4;
+/// A slot that is slow to answer a command says why at this interval.
+const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
+
+/// The slot's part of the checkpoint in progress.
+#[derive(Default)]
+struct Saving {
+    lanes: usize,
+    entries: Vec<TaskEntry>,
+    pause_ns: u64,
+    unassigned: bool,
+}
+
+/// The state of [`Participant::serve`].
+#[derive(Default)]
+struct Server {
+    /// The command that has not been answered yet.
+    pending: Option<Command>,
+    /// A barrier from another slot can arrive before the command, so lanes may add to this at any time.
+    saving: Saving,
+    parts: VecDeque<Part>,
+    /// The sinks that have answered the pending command.
+    sinks: BTreeSet<TaskId>,
+    finished_lanes: usize,
+    reported_finished: bool,
+}
+
+impl Participant {
+    /// Executes the coordinator's commands, and sends it reports. Returns when either channel closes.
+    ///
+    /// The first command must not arrive before the slot has started. Only the first call has an effect.
+    pub async fn serve(&self, mut commands: mpsc::Receiver<Command>, reports: mpsc::Sender<Report>) {
+        let Some(mut lanes) = self.members().reports.take() else { return };
+        let store_error = Mutex::default();
+        let (mut server, mut uploads) = (Server::default(), FuturesUnordered::new());
+        let mut explain_at = Instant::now();
+        loop {
+            while uploads.len() < UPLOADS
+                && let Some(part) = server.parts.pop_front()
+            {
+                uploads.push(upload(part, self.store(), &store_error));
+            }
+            let report = match server.answer(self, uploads.is_empty()) {
+                Some(report) => Some(report),
+                None => tokio::select! {
+                    biased;
+                    command = commands.recv() => {
+                        let Some(command) = command else { return };
+                        server.pending = Some(command).filter(|command| *command != Command::Start);
+                        explain_at = Instant::now() + EXPLAIN_EVERY;
+                        self.apply(command);
+                        None
+                    }
+                    Some(report) = lanes.recv() => server.receive(self, report),
+                    Some(uploaded) = uploads.next() => {
+                        if let Err(error) = uploaded {
+                            self.fail(format!("{}: {error}", error.code()));
+                        }
+                        None
+                    }
+                    () = sleep_until(explain_at), if server.pending.is_some() => {
+                        explain_at = Instant::now() + EXPLAIN_EVERY;
+                        let error = store_error.lock().unwrap_or_else(PoisonError::into_inner).take();
+                        Some(server.explain(self, error))
+                    }
+                },
+            };
+            if let Some(report) = report
+                && reports.send(report).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}
+
+/// Uploads a file. The latest transient error is left in `last_error`.
+async fn upload(part: Part, store: &Arc<dyn Store>, last_error: &Mutex<Option<String>>) -> Result<(), StoreError> {
+    let record =
+        |error: &StoreError| *last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
+    retry!(part.upload(&**store), record)
+}
+
+impl Server {
+    /// Records a lane's report. Returns a report that must be passed on at once.
+    fn receive(&mut self, participant: &Participant, report: LaneReport) -> Option<Report> {
+        match report {
+            LaneReport::Part(part) => self.parts.push_back(part),
+            LaneReport::Saved { entries, pause_ns, all_assigned } => {
+                self.saving.lanes += 1;
+                self.saving.entries.extend(entries);
+                self.saving.pause_ns = self.saving.pause_ns.max(pause_ns);
+                self.saving.unassigned |= !all_assigned;
+            }
+            LaneReport::Committed(task) | LaneReport::Closed(task) => _ = self.sinks.insert(task),
+            LaneReport::Finished => self.finished_lanes += 1,
+            LaneReport::Request => return Some(Report::Request),
+            LaneReport::Failed => {
+                return participant.failure().map(|(_, cause)| Report::Failed { cause: cause.clone() });
+            }
+        }
+        None
+    }
+
+    /// Returns the next report that is complete. A slot that has failed completes nothing.
+    fn answer(&mut self, participant: &Participant, uploaded: bool) -> Option<Report> {
+        if participant.has_failed() || !participant.progress().running {
+            return None;
+        }
+        let members = participant.members();
+        let sources = members.lanes.iter().filter(|lane| lane.inbox.is_none()).count();
+        if self.finished_lanes == sources && !std::mem::replace(&mut self.reported_finished, true) {
+            return Some(Report::Finished);
+        }
+        let all_sinks = self.sinks.len() == members.sinks.len();
+        let report = match self.pending? {
+            Command::Barrier { checkpoint, .. } if uploaded && self.saving.lanes == members.lanes.len() => {
+                let Saving { entries, pause_ns, unassigned, .. } = std::mem::take(&mut self.saving);
+                Report::Saved { checkpoint, entries, pause_ns, all_assigned: !unassigned }
+            }
+            Command::Commit(checkpoint) if all_sinks => Report::Committed(checkpoint),
+            Command::Close { .. } if all_sinks => Report::Closed,
+            _ => return None,
+        };
+        self.pending = None;
+        self.sinks.clear();
+        Some(report)
+    }
+
+    /// Describes the reason why the pending command has no answer yet.
+    fn explain(&self, participant: &Participant, store_error: Option<String>) -> Report {
+        let (cause, indirect) = match (self.pending, store_error) {
+            (Some(Command::Barrier { .. }), Some(error)) => (format!("the store fails: {error}"), false),
+            (Some(Command::Barrier { checkpoint, .. }), None) => {
+                participant.slowest_lane(checkpoint).unwrap_or_else(|| ("the store is slow".to_owned(), false))
+            }
+            _ => {
+                let members = participant.members();
+                let sink = members.sinks.iter().find(|(_, task)| !self.sinks.contains(task));
+                let describe =
+                    |(component, task): &_| format!("task {task} of {component} has not committed its output");
+                (sink.map_or_else(|| "a task has failed".to_owned(), describe), false)
+            }
+        };
+        Report::Waiting { cause, indirect }
+    }
+}

@@ -1,0 +1,232 @@
+//! Checkpoints inside a lane: restoring its tasks, passing a barrier and saving their state.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use squall_engine::state::{StateError, StateStore, TimeDomain};
+use squall_types::topology::{Checked, Keying};
+use squall_types::{Code, Mark, TaskId, Timestamp};
+
+use super::driver::{Head, Lane};
+use crate::api::Failure;
+use crate::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry};
+use crate::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, retry};
+use crate::output::target::FlushPolicy;
+use crate::slot::StartError;
+use crate::source::nanos;
+
+/// A lane's connection to the checkpoints of its slot.
+#[derive(Clone)]
+pub struct LaneCheckpoints {
+    pub participant: Participant,
+    pub status: Arc<LaneStatus>,
+    pub topology: Arc<Checked>,
+}
+
+impl LaneCheckpoints {
+    /// Returns the index of a task's component, and the task's index within it.
+    fn locate(&self, task: TaskId) -> (usize, u16) {
+        let component = self.topology.component_of(task).expect("a lane runs tasks of its topology");
+        (component, self.topology.tasks_of(component).position(task).expect("the component has the task"))
+    }
+
+    /// Returns an entry that identifies a task and holds no data.
+    pub(super) fn entry(&self, task: TaskId) -> TaskEntry {
+        let (component, index) = self.locate(task);
+        TaskEntry { component: self.topology.component(component).id.to_string(), index, ..TaskEntry::default() }
+    }
+
+    /// Returns the error for a task that cannot be restored.
+    pub(super) fn restore_error(&self, task: TaskId, code: Code, cause: &dyn std::fmt::Display) -> StartError {
+        let component = self.topology.component(self.locate(task).0).id.clone();
+        StartError::Prepare {
+            component,
+            task,
+            what: format!("cannot restore the checkpoint: {cause}"),
+            code: Some(code),
+        }
+    }
+}
+
+/// The entries of a head whose tasks the chain does not run.
+pub struct HeadEntries {
+    pub entries: Vec<TaskEntry>,
+    /// Whether every source task has been assigned all its listed splits.
+    pub all_assigned: bool,
+}
+
+impl<H: Head> Lane<H> {
+    /// Makes the lane take part in checkpoints.
+    #[must_use]
+    pub fn with_checkpoints(mut self, checkpoints: Option<LaneCheckpoints>) -> Self {
+        if let Some(LaneCheckpoints { participant, .. }) = &checkpoints {
+            self.chain.run.open_tokens = Some(0);
+            self.chain.nodes.iter_mut().for_each(|node| node.participant = Some(participant.clone()));
+        }
+        Self { checkpoints, ..self }
+    }
+
+    /// Returns the effect of the coordinator's commands, or `None` without checkpoints.
+    #[inline]
+    pub(super) fn progress(&self) -> Option<Progress> {
+        self.checkpoints.as_ref().map(|checkpoints| checkpoints.participant.progress())
+    }
+
+    /// Restores the watermarks, state and positions of the prepared tasks. Returns early if the slot stops.
+    pub async fn restore(&mut self) -> Result<(), StartError> {
+        let Some(checkpoints) = self.checkpoints.clone() else { return Ok(()) };
+        let control = self.control.clone();
+        let restored = async {
+            for node in 0..self.chain.nodes.len() {
+                self.restore_node(&checkpoints, node).await?;
+            }
+            H::restore(self, &checkpoints)
+        };
+        tokio::select! {
+            biased;
+            () = control.stopping() => Err(StartError::LaneEnded),
+            restored = restored => restored,
+        }
+    }
+
+    async fn restore_node(&mut self, checkpoints: &LaneCheckpoints, node: usize) -> Result<(), StartError> {
+        let LaneCheckpoints { participant, topology, .. } = checkpoints;
+        let Some(manifest) = &participant.generation().manifest else { return Ok(()) };
+        let (component, _) = checkpoints.locate(self.chain.nodes[node].outputs.task_ids[0]);
+        if node > 0 || checkpoints.status.inbox.is_some() {
+            // Tasks may be grouped differently now. A key's windows must not reopen, so keyed tasks take the highest.
+            let saved = manifest.tasks_of(self.chain.nodes[node].component.as_str()).iter().map(|task| task.watermark);
+            let watermark = if matches!(topology.keying(component), Keying::No(_)) { saved.min() } else { saved.max() };
+            self.chain.run.watermarks[node] = watermark.flatten().map(Timestamp::from_micros);
+        }
+        for cell in &mut self.chain.nodes[node].tasks {
+            let task = cell.info.task;
+            let mut reader =
+                manifest.read_state(participant.store().clone(), topology, component, checkpoints.locate(task).1);
+            let unreadable = |error: crate::store::StoreError| checkpoints.restore_error(task, error.code(), &error);
+            while let Some((group, bytes)) = retry!(reader.next()).map_err(unreadable)? {
+                guarded(&mut cell.state, |state| state.restore(group, &bytes))
+                    .map_err(|error| checkpoints.restore_error(task, STATE_FAILED, &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the coordinator's first command, so that no tick, timer or sink runs before all slots are ready.
+    pub(super) async fn await_start(&mut self) {
+        while self.progress().is_some_and(|progress| !progress.running) && !self.is_stopping() {
+            self.transfer.mailbox.notified().await;
+        }
+    }
+
+    /// Finishes the work that precedes a barrier, forwards the barrier and saves all tasks. Takes no rows meanwhile.
+    ///
+    /// If the slot stops or a task fails first, the lane does not report, so the checkpoint never commits.
+    pub(super) async fn pass_barrier(&mut self, checkpoints: &LaneCheckpoints, number: u64) {
+        checkpoints.status.saving.store(true, Ordering::Relaxed);
+        self.chain.refresh_routes();
+        let Some(HeadEntries { mut entries, all_assigned }) = H::save(self, checkpoints, number).await else { return };
+        if !self.settle(checkpoints).await {
+            return;
+        }
+        for outputs in self.chain.nodes.iter().map(|node| &node.outputs) {
+            outputs.tap.iter().for_each(|tap| outputs.task_ids.iter().for_each(|task| tap.barrier(*task, number)));
+        }
+        // The receivers save their state while this lane saves its own.
+        self.forward_mark(Mark::Barrier(number)).await;
+        let began_ns = self.chain.wake();
+        for node in 0..self.chain.nodes.len() {
+            let watermark = self.chain.run.watermarks[node].map(Timestamp::micros);
+            if node == 0 && checkpoints.status.inbox.is_some() {
+                entries.iter_mut().for_each(|entry| entry.watermark = watermark);
+            }
+            for index in 0..self.chain.nodes[node].tasks.len() {
+                let Some(state) = self.save_state(checkpoints, number, (node, index)).await else { return };
+                let task = self.chain.nodes[node].tasks[index].info.task;
+                entries.push(TaskEntry { state, watermark, ..checkpoints.entry(task) });
+            }
+        }
+        let has_state = entries.iter().any(|entry| !entry.state.is_empty());
+        let pause_ns = if has_state { self.chain.wake() - began_ns } else { 0 };
+        if !self.is_stopping() {
+            checkpoints.status.saved.store(number, Ordering::Release);
+            checkpoints.status.saving.store(false, Ordering::Relaxed);
+            checkpoints.participant.report(LaneReport::Saved { entries, pause_ns, all_assigned });
+        }
+    }
+
+    /// Fires due event-time timers, flushes the bolts and waits for their tokens. Ticks and timers continue during the
+    /// wait, because bolts often ack there. Returns `false` if the slot stops or a task fails.
+    async fn settle(&mut self, checkpoints: &LaneCheckpoints) -> bool {
+        let timeout = checkpoints.topology.topology().message_timeout;
+        let until_ns = self.chain.wake().saturating_add(nanos(timeout));
+        loop {
+            while let Some(until) = self.chain.due_timers(TimeDomain::Event) {
+                if checkpoints.participant.has_failed() || !self.fire_timers(TimeDomain::Event, until).await {
+                    return false;
+                }
+            }
+            self.flush_bolts().await;
+            self.chain.take_returns();
+            if self.is_stopping() || checkpoints.participant.has_failed() {
+                return false;
+            }
+            if self.chain.run.open_tokens == Some(0) {
+                return true;
+            }
+            if self.chain.now_ns() >= until_ns {
+                let node = &self.chain.nodes[self.chain.run.keeping_node()];
+                let cause = format!("a token was not acked within {timeout:?} of a checkpoint barrier");
+                checkpoints.participant.fail_task(&node.component, node.outputs.task_ids[0], &cause);
+                return false;
+            }
+            self.send(FlushPolicy::All).await;
+            self.await_callbacks(until_ns).await;
+        }
+    }
+
+    /// Encodes a task's keyed state, one key group at a time. Returns `None` if the slot stops or the encoding fails.
+    async fn save_state(
+        &mut self,
+        checkpoints: &LaneCheckpoints,
+        number: u64,
+        (node, index): (usize, usize),
+    ) -> Option<Section> {
+        let participant = &checkpoints.participant;
+        let cell = &self.chain.nodes[node].tasks[index];
+        let (task, groups) = (cell.info.task, cell.state.held_groups());
+        let mut writer = SectionWriter::new(participant.generation().id(number), task, SectionKind::State);
+        for group in groups {
+            match guarded(&mut self.chain.nodes[node].tasks[index].state, |state| state.snapshot(group)) {
+                Ok(bytes) => writer.push(group, &bytes),
+                Err(error) => {
+                    let failure = Failure::from(format!("{STATE_FAILED}: cannot save its state: {error}"));
+                    self.chain.nodes[node].record_error(index, &failure, false);
+                    return None;
+                }
+            }
+            writer.take_parts().into_iter().for_each(|part| participant.report(LaneReport::Part(part)));
+            self.chain.wake();
+            self.yield_if_due().await;
+            if self.is_stopping() {
+                return None;
+            }
+        }
+        let (section, parts) = writer.finish();
+        parts.into_iter().for_each(|part| participant.report(LaneReport::Part(part)));
+        Some(section)
+    }
+}
+
+/// Runs `action` on a task's state. A panic in the user's serde code becomes an error.
+pub(super) fn guarded<T>(
+    state: &mut StateStore,
+    action: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
+) -> Result<T, String> {
+    match catch_unwind(AssertUnwindSafe(|| action(state))) {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(error)) => Err(format!("{}: {}", error.code(), Failure::from(error).chain())),
+        Err(panic) => Err(format!("the state type's serde code {}", crate::panics::take(&*panic))),
+    }
+}

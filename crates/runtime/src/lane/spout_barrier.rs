@@ -1,0 +1,73 @@
+//! Checkpoints in a source's lane, where barriers begin.
+
+use squall_types::Mark;
+
+use super::checkpoint::{HeadEntries, LaneCheckpoints};
+use super::driver::Lane;
+use super::spout::SpoutHead;
+use crate::checkpoint::{STATE_FAILED, SaveOutcome};
+use crate::output::target::FlushPolicy;
+use crate::slot::StartError;
+
+impl Lane<SpoutHead> {
+    /// Gives each task the restored entries of its component.
+    pub(super) fn restore_sources(&mut self, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
+        let tasks = checkpoints.participant.generation().tasks_of(self.chain.nodes[0].component.as_str());
+        self.head.cells.iter_mut().try_for_each(|cell| {
+            cell.restore(tasks).map_err(|cause| checkpoints.restore_error(cell.task(), STATE_FAILED, &cause))
+        })
+    }
+
+    /// Applies the coordinator's latest commands. Returns `true` if it sent a barrier.
+    pub(super) async fn follow_checkpoints(&mut self) -> bool {
+        let Some(progress) = self.progress() else { return false };
+        self.commit_sources();
+        let is_due = !self.has_failed() && progress.barrier > self.head.barrier;
+        if is_due {
+            self.head.barrier = progress.barrier;
+            self.pass_mark(Mark::Barrier(progress.barrier)).await;
+        }
+        is_due
+    }
+
+    /// Commits the saved positions if their checkpoint has become durable.
+    pub(super) fn commit_sources(&mut self) {
+        if let Some(progress) = self.progress().filter(|progress| progress.committed > self.head.committed) {
+            self.head.committed = progress.committed;
+            self.head.cells.iter_mut().for_each(|cell| cell.commit());
+        }
+    }
+
+    /// Ends the generation if a task has had an error. Returns `true` if the generation has failed.
+    fn has_failed(&self) -> bool {
+        let Some(participant) = &self.control.participant else { return false };
+        for cell in &self.head.cells {
+            cell.first_error()
+                .into_iter()
+                .for_each(|error| participant.fail_task(&cell.info().component, cell.task(), error));
+        }
+        participant.has_failed()
+    }
+
+    /// Emits the rows that the tasks have already read, and records their positions. Returns `None` if the slot stops
+    /// or a task fails.
+    pub(super) async fn save_sources(&mut self, checkpoints: &LaneCheckpoints) -> Option<HeadEntries> {
+        let mut saved = HeadEntries { entries: Vec::new(), all_assigned: true };
+        for index in 0..self.head.cells.len() {
+            while !self.has_failed() && !self.head.cells[index].hold() {
+                if !self.call_spout(index).await {
+                    return None;
+                }
+                self.send(FlushPolicy::All).await;
+            }
+            let mut entry = checkpoints.entry(self.head.cells[index].task());
+            match self.head.cells[index].save(&mut entry) {
+                SaveOutcome::Complete => {}
+                SaveOutcome::Partial => saved.all_assigned = false,
+                SaveOutcome::Halted => return None,
+            }
+            saved.entries.push(entry);
+        }
+        (!self.has_failed()).then_some(saved)
+    }
+}

@@ -1,0 +1,123 @@
+//! The part of a sink's writer that stages at barriers and commits after checkpoints.
+
+use std::sync::Arc;
+
+use squall_engine::state::{decode_value, encode_value};
+use squall_types::{KeyGroup, Schema};
+
+use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
+use super::{CommitId, Rejects, Sink};
+use crate::api::TaskInfo;
+use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
+use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
+
+/// A sink task's connection to the checkpoints of its slot.
+#[derive(Clone)]
+pub(crate) struct SinkCheckpoints {
+    pub participant: Participant,
+    pub info: TaskInfo,
+    /// The schema of the rows that a commit rejects.
+    pub schema: Arc<Schema>,
+}
+
+impl SinkCheckpoints {
+    fn commit_id(&self, task_index: usize, checkpoint: u64) -> CommitId {
+        let lineage = self.participant.generation().lineage.to_string();
+        CommitId::new(&lineage, self.info.component.as_str(), task_index, checkpoint)
+    }
+
+    /// Hands staged output to the uploader, and returns its place in the checkpoint.
+    fn save<S: Sink>(&self, checkpoint: u64, staged: &S::Staged) -> Result<Section, Stopped> {
+        let unwritable = |error| Stopped::new(format!("{STATE_FAILED}: cannot save the staged output: {error}"));
+        let id = self.participant.generation().id(checkpoint);
+        let mut writer = SectionWriter::new(id, self.info.task, SectionKind::Staged);
+        writer.push(KeyGroup::NONE, &encode_value(staged).map_err(unwritable)?);
+        let (section, parts) = writer.finish();
+        parts.into_iter().for_each(|part| self.participant.report(LaneReport::Part(part)));
+        Ok(section)
+    }
+}
+
+impl Driver {
+    /// Repeats the commits of the restored checkpoint. A task also takes over those of tasks that no longer exist.
+    pub(super) async fn repeat_commits<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+    ) -> Result<(), Stopped> {
+        let SinkCheckpoints { participant, info, .. } = checkpoints;
+        let generation = participant.generation();
+        let Some(manifest) = generation.manifest.as_ref().filter(|_| generation.repeats_commits) else { return Ok(()) };
+        let entries = manifest.tasks_of(info.component.as_str()).iter();
+        for entry in entries.filter(|entry| usize::from(entry.index) % info.tasks == info.index) {
+            let unreadable = |cause: String| Stopped::new(format!("cannot restore the staged output: {cause}"));
+            let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
+            let record = retry!(reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
+            let Some((_, bytes)) = record else { continue };
+            let staged = decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
+            let id = checkpoints.commit_id(entry.index.into(), manifest.id.number);
+            self.commit(sink, checkpoints, id, &staged, Open::default()).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes, stages and commits until the last checkpoint is committed. Returns `false` if the slot stops first.
+    pub(super) async fn run_transactions<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+    ) -> Result<bool, Stopped> {
+        let SinkCheckpoints { participant, info, .. } = checkpoints;
+        // The rows since the last barrier, and the output that waits for its checkpoint.
+        let (mut open, mut waiting) = (Open::default(), None::<(u64, S::Staged, Open)>);
+        loop {
+            let awaited = waiting.as_ref().map_or(u64::MAX, |(checkpoint, ..)| *checkpoint);
+            let message = tokio::select! {
+                biased;
+                () = participant.until(|progress| progress.committed >= awaited || progress.closed.is_some()) => None,
+                message = self.queue.recv() => Some(message),
+            };
+            match message {
+                Some(Some(Message::Rows(chunk))) => {
+                    let began = tokio::time::Instant::now();
+                    self.write(sink, chunk, &mut open).await?;
+                    self.publish(&mut open, began.elapsed());
+                }
+                Some(Some(Message::Barrier(checkpoint))) => {
+                    let staged = retry_call!(self, sink.stage());
+                    self.link.progress().staged = Some(checkpoints.save::<S>(checkpoint, &staged)?);
+                    self.link.lane.notify();
+                    waiting = Some((checkpoint, staged, std::mem::take(&mut open)));
+                }
+                Some(None) => return Ok(false),
+                None => {
+                    let Some((checkpoint, staged, rows)) = waiting.take() else { return Ok(true) };
+                    let id = checkpoints.commit_id(info.index, checkpoint);
+                    // Only a further checkpoint can commit the rejected rows, even if this one was the last.
+                    if self.commit(sink, checkpoints, id, &staged, rows).await? && participant.progress().last {
+                        participant.report(LaneReport::Request);
+                    }
+                    participant.report(LaneReport::Committed(info.task));
+                }
+            }
+        }
+    }
+
+    /// Commits staged output. Returns `true` if that produced rows for the `rejected` stream.
+    async fn commit<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+        id: CommitId,
+        staged: &S::Staged,
+        mut rows: Open,
+    ) -> Result<bool, Stopped> {
+        let (began, mut rejects) = (tokio::time::Instant::now(), Rejects::default());
+        retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
+        self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
+        self.link.written.add(rows.rows.saturating_sub(rows.refused) as u64);
+        let has_rejected = !rows.rejected.is_empty();
+        self.publish(&mut rows, began.elapsed());
+        Ok(has_rejected)
+    }
+}

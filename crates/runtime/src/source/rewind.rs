@@ -1,0 +1,110 @@
+//! Saves and restores the positions of a source task under checkpoints.
+
+use std::collections::BTreeMap;
+
+use squall_types::Timestamp;
+
+use super::positions::Saved;
+use super::spout::Task;
+use super::{Rewind, Source, SplitHandle};
+use crate::checkpoint::format::{SplitEntry, TaskEntry};
+use crate::checkpoint::{Rewindable, SaveOutcome};
+
+/// The checkpoint state of one task.
+pub(super) struct Barrier<P> {
+    /// Whether the task must read no further records, because a barrier is due.
+    pub holding: bool,
+    /// The newest position of each split since the last barrier, and those that the last barrier saved.
+    pub unsaved: BTreeMap<SplitHandle, P>,
+    uncommitted: BTreeMap<SplitHandle, P>,
+    tasks: usize,
+}
+
+impl<P> Barrier<P> {
+    /// Creates the state of one of `tasks` tasks.
+    pub fn new(tasks: usize) -> Self {
+        Self { holding: false, unsaved: BTreeMap::new(), uncommitted: BTreeMap::new(), tasks }
+    }
+}
+
+impl<S: Source> Rewindable for Task<S> {
+    fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String> {
+        for (id, SplitEntry { position, event_time, skip }) in tasks.iter().flat_map(|task| &task.splits) {
+            let position =
+                serde_json::from_str(position).map_err(|error| format!("the position of {id:?}: {error}"))?;
+            self.splits.restored.insert(id.clone(), (Saved { position, event_time: *event_time }, *skip));
+        }
+        let is_rescaled = self.barrier.as_ref().is_some_and(|barrier| barrier.tasks != tasks.len());
+        self.tracker.watermark = restored_watermark(tasks, Some(self.index).filter(|_| !is_rescaled));
+        Ok(())
+    }
+
+    fn hold(&mut self) -> bool {
+        self.barrier.iter_mut().for_each(|barrier| barrier.holding = true);
+        self.window.is_empty()
+    }
+
+    fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
+        let Some(barrier) = self.barrier.as_mut().filter(|_| !self.halted) else { return SaveOutcome::Halted };
+        barrier.holding = false;
+        barrier.uncommitted.append(&mut barrier.unsaved);
+        for (split, id) in self.splits.ids.iter().enumerate() {
+            let Saved { position, event_time } = &self.splits.progress[split];
+            let mut saved =
+                SplitEntry { position: position.to_string(), event_time: *event_time, skip: self.splits.skips[split] };
+            // A rate limit can spread a batch over many checkpoints, so the barrier does not wait for its end.
+            if let Some((cursor, _)) = self.current.as_ref().filter(|(_, end)| end.split.0 == split)
+                && self.settings.rewind == Rewind::Replayable
+            {
+                saved.skip += cursor.consumed() as u64;
+                saved.event_time = saved.event_time.max(micros(self.tracker.high(split)));
+            }
+            entry.splits.insert(id.clone(), saved);
+        }
+        entry.watermark = micros(if self.is_finished() { Timestamp::MAX } else { self.tracker.watermark });
+        // A call during the barrier may have asked to wait although there are records to read.
+        self.waker.wake();
+        if self.splits.is_settled() { SaveOutcome::Complete } else { SaveOutcome::Partial }
+    }
+
+    fn commit(&mut self) {
+        let Some(barrier) = &mut self.barrier else { return };
+        for (split, position) in std::mem::take(&mut barrier.uncommitted) {
+            self.source.commit(split, &position);
+        }
+    }
+}
+
+fn micros(at: Timestamp) -> Option<i64> {
+    (at > Timestamp::MIN).then(|| at.micros())
+}
+
+/// Returns the watermark with which a task resumes. `index` is `None` if the number of tasks has changed.
+///
+/// A task that had finished may get new splits, so it resumes with the source's lowest watermark. That is the final
+/// one only if the whole source had finished.
+fn restored_watermark(tasks: &[TaskEntry], index: Option<usize>) -> Timestamp {
+    let own = index.and_then(|index| tasks.get(index)).filter(|task| task.watermark != Some(Timestamp::MAX.micros()));
+    let saved = own.map_or_else(|| tasks.iter().map(|task| task.watermark).min().flatten(), |own| own.watermark);
+    saved.map_or(Timestamp::MIN, Timestamp::from_micros)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_resumes_with_its_own_watermark_or_else_with_the_lowest() {
+        let max = Timestamp::MAX.micros();
+        let resumed = |saved: &[Option<i64>], index| {
+            let tasks: Vec<_> = saved.iter().map(|at| TaskEntry { watermark: *at, ..TaskEntry::default() }).collect();
+            micros(restored_watermark(&tasks, index))
+        };
+        assert_eq!(resumed(&[Some(5), Some(9)], Some(1)), Some(9));
+        assert_eq!(resumed(&[Some(5), Some(9)], None), Some(5));
+        assert_eq!(resumed(&[Some(5), None], None), None);
+        assert_eq!(resumed(&[Some(5), Some(max)], Some(1)), Some(5));
+        assert_eq!(resumed(&[Some(max), Some(max)], None), Some(max));
+        assert_eq!(resumed(&[], Some(0)), None);
+    }
+}
