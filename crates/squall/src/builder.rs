@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_runtime::checkpoint::storage::Setup;
 #[cfg(unix)]
 use squall_runtime::host::Misfit;
 use squall_runtime::{AsyncBolt, Bolt, Code, CustomGrouping, Declarer, GroupingFactory, Program, Spout};
 use squall_runtime::{OnError, Sink, Source, SourceSettings, declare_source};
+use squall_types::cluster::checkpoint_files::SAVEPOINT_ATTACHMENT as SAVEPOINT;
 use squall_types::topology::{
-    Checked, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent, Topology,
+    Checked, Checkpoints, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent,
+    Topology,
 };
 use squall_types::{ComponentId, StreamId};
 
@@ -53,6 +56,17 @@ impl TopologyBuilder {
     /// Sets the delivery guarantee for spout tuples.
     pub fn delivery(&mut self, delivery: Delivery) -> &mut Self {
         self.topology.delivery = delivery;
+        self
+    }
+
+    /// Turns on checkpoints. Keyed state, timers and source positions then survive any crash, and
+    /// [transactional](Sink::is_transactional) sinks write each result exactly once. The [`delivery`](Self::delivery)
+    /// setting has no effect.
+    ///
+    /// A panic, an error or a failed tuple rolls the whole topology back to the last checkpoint. Bolts are created
+    /// anew, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
+    pub fn checkpoints(&mut self, checkpoints: Checkpoints) -> &mut Self {
+        self.topology.checkpoints = Some(checkpoints);
         self
     }
 
@@ -235,6 +249,11 @@ impl TopologyBuilder {
             let (own, other) = (own.len(), topology.components.len());
             return Err(Misfit(format!("the program has {own} components, but the topology has {other}")));
         }
+        if self.topology.checkpoints.is_some() && topology.checkpoints.is_none() {
+            let cause =
+                "the program takes checkpoints, but the topology has none; upgrade the masters and submit again";
+            return Err(Misfit(cause.to_owned()));
+        }
         // Masters of older releases do not forward state table declarations.
         for (own, other) in self.topology.components.iter_mut().zip(&mut topology.components) {
             other.keeps = std::mem::take(&mut own.keeps);
@@ -248,7 +267,10 @@ impl TopologyBuilder {
     /// # Errors
     /// Returns every validation problem found.
     pub fn build(self) -> Result<Program, Invalid> {
-        Ok(Program::new(self.topology.validate()?, self.codes, self.groupings))
+        let setup = Setup { external: crate::s3::external(&self.topology), savepoint: crate::attachment(SAVEPOINT) };
+        let mut program = Program::new(self.topology.validate()?, self.codes, self.groupings);
+        *program.checkpoint_setup() = setup;
+        Ok(program)
     }
 }
 

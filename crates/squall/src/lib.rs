@@ -20,6 +20,7 @@ mod builder;
 mod command;
 mod feeder;
 mod run;
+mod s3;
 mod secret;
 pub mod testing;
 
@@ -30,6 +31,7 @@ pub use command::slot_main;
 pub use command::{describe, main};
 pub use feeder::{FeedError, Feeder, FeederSpout, TryFeedError, feeder};
 pub use run::{Cause, Outcome, Progress, RunError, Runner, Stopper};
+pub use s3::S3Store;
 pub use secret::{Secret, SecretError};
 pub use squall_derive::Tuple;
 pub use squall_engine::ledger::FailureKind;
@@ -43,10 +45,11 @@ pub use squall_runtime::{
     Undelivered, metrics,
 };
 pub use squall_runtime::{
-    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rows, Sink, SinkError,
-    Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
+    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
+    SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
 };
 pub use squall_runtime::{HealthReporter, OnError, REJECTED, rejected_columns};
+pub use squall_types::topology::Checkpoints;
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,

@@ -69,6 +69,7 @@ pub(crate) fn slot_folder() -> Option<PathBuf> {
 fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandError> {
     settings::apply(args, &mut topology)?;
     let program = topology.build()?;
+    program.check_checkpoints().map_err(crate::RunError::Start)?;
     let mut options = Options::default();
     if let Some(cores) = args.cores {
         options.cores = cores.get();
@@ -81,6 +82,9 @@ fn act(mut topology: TopologyBuilder, args: &Args) -> Result<ExitCode, CommandEr
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
     if let Some(path) = &args.state {
         runner = runner.state_dir(path);
+    }
+    if let Some(path) = &args.from {
+        runner = runner.savepoint(path);
     }
     if let Some(time) = args.run_for {
         runner = runner.run_for(time);

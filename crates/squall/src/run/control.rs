@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_runtime::metrics::Snapshot;
 use squall_runtime::store::DirectoryStore;
 use squall_runtime::{DeliveryStats, Monitor, Program, Slot, StartError};
 use squall_types::TaskId;
@@ -21,12 +22,15 @@ const FATAL_DRAIN: Duration = Duration::from_secs(1);
 
 impl Runner<'_> {
     pub(super) async fn control(mut self) -> Result<Outcome, RunError> {
-        if let Some(path) = self.state_dir {
+        if let Some(path) = self.state_dir.take() {
             self.program = with_state_dir(self.program, path)?;
         }
-        let mut stops = Stops::listen(self.signals, self.stopper).map_err(RunError::NoSignals)?;
+        let mut stops = Stops::listen(self.signals, self.stopper.clone()).map_err(RunError::NoSignals)?;
         let topology = self.program.topology().topology();
         tracing::info!(topology = %topology.name, cores = self.options.cores, "running; press Ctrl-C to drain");
+        if topology.checkpoints.is_some() {
+            return Box::pin(self.run_generations(stops)).await;
+        }
         let slot = tokio::select! {
             biased;
             started = Slot::start(&self.program, &self.options) => started?,
@@ -72,7 +76,7 @@ async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause
 }
 
 /// Drains the slot. Returns `None` if a stop request interrupts the drain.
-async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<DeliveryStats> {
+pub(super) async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<DeliveryStats> {
     tokio::select! {
         biased;
         books = slot.drain(timeout) => Some(books),
@@ -81,16 +85,18 @@ async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<Deliv
 }
 
 /// Reports progress periodically while awaiting another future.
-struct Watch<'a> {
-    monitor: Monitor,
+pub(super) struct Watch<'a> {
+    pub monitor: Monitor,
+    /// The metrics of the generations that were rolled back.
+    pub earlier: Option<Snapshot>,
     delivery: Delivery,
     display: Option<(Interval, Show<'a>)>,
     began: Instant,
-    draining: Option<Instant>,
+    pub draining: Option<Instant>,
 }
 
 impl<'a> Watch<'a> {
-    fn new(monitor: Monitor, delivery: Delivery, display: Option<(Duration, Show<'a>)>) -> Self {
+    pub fn new(monitor: Monitor, delivery: Delivery, display: Option<(Duration, Show<'a>)>) -> Self {
         let began = Instant::now();
         let display = display.map(|(every, show)| {
             let every = every.max(Duration::from_millis(1));
@@ -98,10 +104,10 @@ impl<'a> Watch<'a> {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             (ticks, show)
         });
-        Self { monitor, delivery, display, began, draining: None }
+        Self { monitor, earlier: None, delivery, display, began, draining: None }
     }
 
-    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+    pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             tokio::select! {
@@ -119,16 +125,24 @@ impl<'a> Watch<'a> {
         }
     }
 
+    /// Returns the metrics of the whole run.
+    pub fn snapshot(&self) -> Snapshot {
+        let mut snapshot = self.monitor.snapshot();
+        self.earlier.iter().for_each(|earlier| super::generations::add_earlier(&mut snapshot, earlier));
+        snapshot
+    }
+
     fn show(&mut self) {
+        let snapshot = &self.snapshot();
         if let Some((_, show)) = &mut self.display {
-            let snapshot = &self.monitor.snapshot();
             show(&Progress { snapshot, running_for: self.began.elapsed(), draining: self.draining.is_some() });
         }
     }
 
-    fn outcome(self, cause: Cause, drained: Option<DeliveryStats>) -> Outcome {
-        let last = self.monitor.snapshot();
-        let books = drained.unwrap_or_else(|| DeliveryStats { cut_short: true, ..DeliveryStats::of(&last) });
+    pub fn outcome(self, cause: Cause, drained: Option<DeliveryStats>) -> Outcome {
+        let last = self.snapshot();
+        let (cut_short, hung) = drained.map_or((true, Vec::new()), |books| (books.cut_short, books.hung));
+        let books = DeliveryStats { cut_short, hung, ..DeliveryStats::of(&last) };
         let ran_for = self.began.elapsed();
         let drained_in = self.draining.map_or(Duration::ZERO, |from| from.elapsed());
         Outcome { books, last, cause, ran_for, drained_in, delivery: self.delivery }

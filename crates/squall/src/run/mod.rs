@@ -2,6 +2,7 @@
 
 mod control;
 mod error;
+mod generations;
 mod outcome;
 mod stops;
 
@@ -9,9 +10,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use squall_runtime::metrics::Snapshot;
-use squall_runtime::{Options, Program};
+use squall_runtime::{Options, Program, StartError};
+use squall_types::{TaskId, codes};
 
 pub use error::RunError;
+pub(crate) use generations::{Rollbacks, record_fatal};
 pub(crate) use outcome::Grouped;
 pub use outcome::{Cause, Outcome};
 pub use stops::Stopper;
@@ -33,6 +36,9 @@ type Show<'a> = Box<dyn FnMut(&Progress<'_>) + Send + 'a>;
 ///
 /// The runner then drains the topology: spouts stop, and in-flight tuples have until the drain timeout to finish. A
 /// second stop request ends the run immediately.
+///
+/// With [checkpoints](crate::TopologyBuilder::checkpoints), the drain is a last checkpoint, which closes no windows. A
+/// failure rolls the topology back. The run fails if three rollbacks in a row lead to no new checkpoint.
 ///
 /// The thread that calls [`run`](Self::run) only supervises, so a hung component cannot block signals, deadlines or
 /// progress reports.
@@ -84,10 +90,19 @@ impl<'a> Runner<'a> {
         self
     }
 
-    /// Saves the positions of sources in this directory, and resumes from those of earlier runs. The directory is
-    /// created if needed and locked during the run. Keyed state is not saved.
+    /// Saves checkpoints in this directory, and resumes from those of earlier runs. The directory is created if needed
+    /// and locked during the run. A topology without checkpoints saves only the positions of its sources.
     pub fn state_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.state_dir = Some(path.into());
+        self
+    }
+
+    /// Starts from a file that `squall savepoint` wrote. The topology must use checkpoints.
+    ///
+    /// If the store already has checkpoints that began with this savepoint, the run resumes from them. Any other
+    /// checkpoints there are an error.
+    pub fn savepoint(mut self, path: impl Into<PathBuf>) -> Self {
+        self.program.checkpoint_setup().savepoint = Some(path.into());
         self
     }
 
@@ -114,7 +129,15 @@ impl<'a> Runner<'a> {
     ///
     /// # Errors
     /// Fails if the topology cannot start or is stopped during startup. Later failures are reported in the [`Outcome`].
-    pub fn run(self) -> Result<Outcome, RunError> {
+    pub fn run(mut self) -> Result<Outcome, RunError> {
+        if self.program.checkpoint_setup().savepoint.is_some()
+            && self.program.topology().topology().checkpoints.is_none()
+        {
+            let component = self.program.topology().component(0).id.clone();
+            let what = "cannot start from a savepoint, because the topology does not use checkpoints".to_owned();
+            let code = Some(codes::CHECKPOINT_INCOMPATIBLE);
+            return Err(StartError::Prepare { component, task: TaskId::new(1), what, code }.into());
+        }
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(RunError::NoRuntime)?;
         runtime.block_on(self.control())

@@ -203,6 +203,7 @@ impl BoltHarness {
             streams: streams.into(),
             keeps: keeps.into(),
             tracked: true,
+            checkpoints: false,
             fencing: Fencing::default(),
         }
     }

@@ -7,25 +7,26 @@ use std::time::Duration;
 
 use squall_engine::ledger::{FailureKind, Outcome};
 use squall_runtime::metrics::Snapshot;
-use squall_runtime::{Code, DeliveryStats, Options, Program, Slot};
-use squall_types::topology::{Component, Delivery, Kind};
-use squall_types::{ComponentId, FromTuple, StreamId, Timestamp};
+use squall_runtime::{Code, DeliveryStats, Options, Program, Slot, StartError};
+use squall_types::topology::{Component, Kind};
+use squall_types::{ComponentId, FromTuple, StreamId, TaskId, Timestamp};
 
 use super::error::CompleteError;
 use super::mock::{Mock, MockRow, Shared};
 use super::rows::{Capture, Rows};
-use super::{EPOCH, Faults, simulate};
+use super::{EPOCH, Faults, crashes, simulate};
 use crate::TopologyBuilder;
 
 /// Options for [`complete_topology`].
 #[derive(Clone, Debug)]
 pub struct CompleteOptions {
     mocks: Vec<(ComponentId, Mock)>,
-    faults: Faults,
+    pub(super) faults: Faults,
+    pub(super) crashes: Vec<Duration>,
     seed: u64,
-    epoch: Timestamp,
-    linger: Duration,
-    limit: Duration,
+    pub(super) epoch: Timestamp,
+    pub(super) linger: Duration,
+    pub(super) limit: Duration,
 }
 
 impl Default for CompleteOptions {
@@ -33,6 +34,7 @@ impl Default for CompleteOptions {
         Self {
             mocks: Vec::new(),
             faults: Faults::default(),
+            crashes: Vec::new(),
             seed: 0,
             epoch: EPOCH,
             linger: Duration::ZERO,
@@ -58,6 +60,14 @@ impl CompleteOptions {
     #[must_use]
     pub fn faults(mut self, faults: Faults) -> Self {
         self.faults = faults;
+        self
+    }
+
+    /// Crashes the whole topology at this simulated time after the start, and restores it from its last checkpoint.
+    /// Call it repeatedly for several crashes. The topology must take [checkpoints](TopologyBuilder::checkpoints).
+    #[must_use]
+    pub fn crash_at(mut self, at: Duration) -> Self {
+        self.crashes.push(at);
         self
     }
 
@@ -108,7 +118,7 @@ pub struct Root {
     pub row: Option<usize>,
     /// The final outcome.
     pub fate: RootOutcome,
-    /// The number of times the row was emitted. Exceeds 1 only with [`Mock::replay`].
+    /// The number of times the row was emitted. Exceeds 1 only with [`Mock::replay`] or after a rollback.
     pub attempts: u32,
 }
 
@@ -120,6 +130,15 @@ pub struct Completed {
     metrics: Snapshot,
     books: DeliveryStats,
     elapsed: Duration,
+    rollbacks: u32,
+}
+
+/// The result of the simulation.
+pub(super) struct Ran {
+    pub metrics: Snapshot,
+    pub books: DeliveryStats,
+    pub elapsed: Duration,
+    pub rollbacks: u32,
 }
 
 impl Completed {
@@ -184,6 +203,11 @@ impl Completed {
         self.elapsed
     }
 
+    /// Returns the number of times that a crash or a failure restored a checkpoint. Each restarts the metrics.
+    pub fn rollbacks(&self) -> u32 {
+        self.rollbacks
+    }
+
     /// Returns the [fatal error](crate::HealthReporter::fatal) that ended the run early, with the component's name.
     pub fn fatal(&self) -> Option<String> {
         crate::command::fatal(&self.metrics)
@@ -225,7 +249,19 @@ pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions)
         tap: Some(capture.clone()),
         ..Options::default()
     };
-    let (metrics, books, elapsed) = simulate(|| run(&program, &slot_options, &options))?;
+    let has_checkpoints = program.topology().topology().checkpoints.is_some();
+    let Ran { metrics, books, elapsed, rollbacks } = if has_checkpoints {
+        simulate(|| crashes::run(&program, &slot_options, &options, &capture))?
+    } else if options.crashes.is_empty() {
+        simulate(|| run(&program, &slot_options, &options))?
+    } else {
+        let (component, task) = (program.topology().component(0).id.clone(), TaskId::new(1));
+        let what = "crash_at needs a topology with checkpoints; call `checkpoints` on its builder".to_owned();
+        return Err(StartError::Prepare { component, task, what, code: Some(squall_types::Code::new(2901)) }.into());
+    };
+    if has_checkpoints && !books.cut_short {
+        mocks.values().for_each(Shared::commit_all);
+    }
     let seen = capture.take();
     let mut rows = Capture::by_stream(seen.rows);
     let mut roots = BTreeMap::new();
@@ -244,7 +280,7 @@ pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions)
             roots.insert(component.id.clone(), of_spout);
         }
     }
-    Ok(Completed { rows, roots, metrics, books, elapsed })
+    Ok(Completed { rows, roots, metrics, books, elapsed, rollbacks })
 }
 
 /// Returns a task's roots in emission order, breaking ties by completion order.
@@ -262,7 +298,7 @@ fn put_mocks(
     builder: &mut TopologyBuilder,
     options: &CompleteOptions,
 ) -> Result<BTreeMap<ComponentId, Shared>, CompleteError> {
-    let tracked = builder.topology().delivery == Delivery::AtLeastOnce;
+    let tracked = builder.topology().is_tracked();
     let mut mocks = BTreeMap::new();
     for (spout, mock) in &options.mocks {
         let (component, code) = builder.code_mut(spout)?;
@@ -272,7 +308,7 @@ fn put_mocks(
         check(component, mock)?;
         let shared = Shared::new(mock.clone(), tracked);
         mocks.insert(spout.clone(), shared.clone());
-        *code = Code::spout(move || shared.spout());
+        *code = Code::spout(move || shared.spout()).rewindable();
     }
     Ok(mocks)
 }
@@ -299,11 +335,7 @@ fn check(spout: &Component, mock: &Mock) -> Result<(), CompleteError> {
     Ok(())
 }
 
-async fn run(
-    program: &Program,
-    slot_options: &Options,
-    options: &CompleteOptions,
-) -> Result<(Snapshot, DeliveryStats, Duration), CompleteError> {
+async fn run(program: &Program, slot_options: &Options, options: &CompleteOptions) -> Result<Ran, CompleteError> {
     let slot = Slot::start(program, slot_options).await?;
     let killing = async {
         options.faults.kill_tasks(&slot).await;
@@ -332,5 +364,5 @@ async fn run(
         return Err(CompleteError::Unfinished { limit: options.limit, pending: books.left });
     }
     let books = slot.drain(Duration::from_secs(1)).await;
-    Ok((monitor.snapshot(), books, elapsed))
+    Ok(Ran { metrics: monitor.snapshot(), books, elapsed, rollbacks: 0 })
 }

@@ -57,6 +57,7 @@ impl Faults {
     }
 
     /// Kills one of a component's tasks, chosen by the seed, at time `at` after the start. See [`Slot::kill_task`].
+    /// With checkpoints, this rolls the whole topology back.
     #[must_use]
     pub fn kill_task(mut self, component: &str, at: Duration) -> Self {
         self.kills.push((component.into(), at));
@@ -88,6 +89,11 @@ impl Faults {
             *code = code.clone().with_faults(injector(rules.clone(), Draws::new(self.seed, bolt)), simulated);
         }
         Ok(())
+    }
+
+    /// Returns the times of the kills.
+    pub(super) fn kill_times(&self) -> impl Iterator<Item = Duration> {
+        self.kills.iter().map(|(_, at)| *at)
     }
 
     /// Kills tasks of a running slot at their scheduled times. Returns after the last kill.

@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use squall_engine::ledger::FailureKind;
+use squall_runtime::checkpoint::format::{SplitEntry, TaskEntry};
+use squall_runtime::checkpoint::{Rewindable, SaveOutcome};
 use squall_runtime::{Declarer, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker, StreamHandle};
 use squall_types::{IntoRow, StreamId, TaskId, Timestamp, Value};
 
@@ -30,7 +32,7 @@ pub(super) struct MockRow {
 /// A script that replaces a spout: a sequence of rows, pauses and watermarks.
 ///
 /// Rows are tracked if the topology uses at-least-once delivery. They are distributed round-robin across the spout's
-/// tasks. Pauses and watermarks apply to every task.
+/// tasks. Pauses and watermarks apply to every task. With checkpoints, the script resumes from the restored one.
 ///
 /// ```
 /// use std::time::Duration;
@@ -155,19 +157,16 @@ struct State {
 }
 
 impl State {
-    fn deal(&mut self, tasks: usize) {
-        self.tasks.resize_with(tasks, TaskSteps::default);
-        for step in &self.mock.steps {
-            if let Step::Row(row) = step {
-                let steps = &mut self.tasks[row % tasks].steps;
-                steps.push_back(step.clone());
-                if !self.mock.every.is_zero() {
-                    steps.push_back(Step::Wait(self.mock.every));
-                }
-            } else {
-                self.tasks.iter_mut().for_each(|task| task.steps.push_back(step.clone()));
+    /// Returns the whole script of one of `tasks` tasks.
+    fn steps_of(&self, task: usize, tasks: usize) -> TaskSteps {
+        let mut steps = VecDeque::new();
+        for step in self.mock.steps.iter().filter(|step| !matches!(step, Step::Row(row) if row % tasks != task)) {
+            steps.push_back(step.clone());
+            if matches!(step, Step::Row(_)) && !self.mock.every.is_zero() {
+                steps.push_back(Step::Wait(self.mock.every));
             }
         }
+        TaskSteps { steps, ..TaskSteps::default() }
     }
 
     fn failed(&mut self, task: usize, row: usize, kind: FailureKind) {
@@ -201,6 +200,11 @@ impl Shared {
         MockSpout { shared: self.clone(), task: 0, streams: BTreeMap::new(), waker: None }
     }
 
+    /// Records that a last checkpoint has committed all emitted rows.
+    pub(super) fn commit_all(&self) {
+        self.lock().rows.iter_mut().for_each(|row| row.fate = row.fate.map(|_| RootOutcome::Acked));
+    }
+
     /// Returns the outcome of every emitted row, in row order.
     pub(super) fn roots(&self) -> Vec<Root> {
         let state = self.lock();
@@ -231,7 +235,7 @@ impl Spout for MockSpout {
             self.streams.insert(stream.clone(), context.stream(stream.as_str())?);
         }
         if state.tasks.is_empty() {
-            state.deal(context.tasks());
+            state.tasks = (0..context.tasks()).map(|task| state.steps_of(task, context.tasks())).collect();
         }
         // The previous instance's in-flight rows are lost.
         for row in std::mem::take(&mut state.tasks[self.task].in_flight) {
@@ -293,6 +297,38 @@ impl Spout for MockSpout {
         self.shared.lock().failed(self.task, row, kind);
         self.wake();
     }
+
+    fn rewindable(&mut self) -> Option<&mut dyn Rewindable> {
+        Some(self)
+    }
+}
+
+/// Each task has one split. Its position is the number of steps left, and its event time the end of the current pause.
+impl Rewindable for MockSpout {
+    fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String> {
+        let mut state = self.shared.lock();
+        let mut task = state.steps_of(self.task, state.tasks.len());
+        if let Some(split) = tasks.get(self.task).and_then(|entry| entry.splits.get(&self.task.to_string())) {
+            let left = split.position.parse().map_err(|_| "the mock's position is not a number")?;
+            task.steps.drain(..task.steps.len().saturating_sub(left));
+            task.resume_at = split.event_time.map(Timestamp::from_micros);
+        }
+        state.tasks[self.task] = task;
+        Ok(())
+    }
+
+    fn hold(&mut self) -> bool {
+        true
+    }
+
+    fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
+        let task = &self.shared.lock().tasks[self.task];
+        let (position, event_time) = (task.steps.len().to_string(), task.resume_at.map(Timestamp::micros));
+        entry.splits.insert(self.task.to_string(), SplitEntry { position, event_time, skip: 0 });
+        SaveOutcome::Complete
+    }
+
+    fn commit(&mut self) {}
 }
 
 impl MockSpout {

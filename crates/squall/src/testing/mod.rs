@@ -219,9 +219,59 @@
 //! ```
 //!
 //! The same faults can be [injected](Faults::inject_into) into a topology that runs in real time.
+//!
+//! # Testing recovery
+//!
+//! If the topology takes [checkpoints](crate::TopologyBuilder::checkpoints), [`CompleteOptions::crash_at`] discards all
+//! tasks and restores them from the last checkpoint. Rows that were rolled back are left out of the result, so it
+//! equals that of a run without crashes unless a bolt keeps state outside its keyed state.
+//!
+//! ```
+//! use std::time::Duration;
+//! use squall::testing::{CompleteOptions, Mock, assert_same_rows, complete_topology};
+//! use squall::{Checkpoints, TopologyBuilder};
+//! # use squall::{Bolt, BoltContext, Collector, Declarer, Next, Result, Spout, SpoutCollector, StateHandle, Tuple};
+//! # struct Words;
+//! # impl Spout for Words {
+//! #     type Id = ();
+//! #     fn declare(&self, streams: &mut Declarer) { streams.stream("default", ["word"]); }
+//! #     fn next(&mut self, _: &mut SpoutCollector<'_, ()>) -> Result<Next> { Ok(Next::Wait) }
+//! # }
+//! # #[derive(Default)]
+//! # struct Count(Option<StateHandle<String, i64>>);
+//! # impl Bolt for Count {
+//! #     fn declare(&self, streams: &mut Declarer) {
+//! #         streams.stream("default", ["count"]).keyed_state::<String, i64>("counts");
+//! #     }
+//! #     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+//! #         self.0 = Some(context.keyed_state("counts")?);
+//! #         Ok(())
+//! #     }
+//! #     fn execute(&mut self, _: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+//! #         let counts = out.state(&self.0.ok_or("not prepared")?);
+//! #         let count = counts.get("cow").map_or(1, |count| count + 1);
+//! #         counts.insert("cow".to_owned(), count);
+//! #         out.emit((count,));
+//! #         Ok(())
+//! #     }
+//! # }
+//!
+//! let mut topology = TopologyBuilder::new("words");
+//! topology.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+//! topology.spout("words", || Words);
+//! topology.bolt("count", Count::default).fields("words", ["word"]);
+//!
+//! let words = Mock::rows([("cow",); 4]).every(Duration::from_millis(700));
+//! let options = CompleteOptions::new().mock("words", words).crash_at(Duration::from_millis(1_500));
+//! let done = complete_topology(topology, options)?;
+//! assert_eq!(done.rollbacks(), 1);
+//! assert_same_rows(done.rows("count", "default"), [(1,), (2,), (3,), (4,)]);
+//! # Ok::<(), squall::testing::CompleteError>(())
+//! ```
 
 mod bolt_harness;
 mod complete;
+mod crashes;
 mod error;
 mod faults;
 mod mock;

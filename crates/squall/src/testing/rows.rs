@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use squall_engine::ledger::Outcome;
 use squall_runtime::Tap;
@@ -136,6 +137,10 @@ pub(super) struct Seen {
     pub rows: Rows,
     /// The emission time and outcome of each root, by spout task, in completion order.
     pub settled: BTreeMap<TaskId, Vec<(u64, Outcome)>>,
+    /// The number of rows that had been captured when a task reached the barrier of a checkpoint.
+    barriers: BTreeMap<(u64, TaskId), usize>,
+    /// The number of rows from earlier generations, and the start of the current one.
+    earlier: (usize, Duration),
 }
 
 impl Capture {
@@ -151,6 +156,16 @@ impl Capture {
         std::mem::take(&mut self.lock())
     }
 
+    /// Removes the rows that follow the barrier of `checkpoint`, for a generation that starts from it at `started`.
+    pub(super) fn roll_back(&self, checkpoint: u64, started: Duration) {
+        let Seen { rows, barriers, earlier, .. } = &mut *self.lock();
+        let before = |row: &CapturedRow| barriers.get(&(checkpoint, row.task)).copied().unwrap_or(earlier.0);
+        let numbered = std::mem::take(&mut rows.0).into_iter().enumerate();
+        rows.0 = numbered.filter(|(index, row)| *index < before(row)).map(|(_, row)| row).collect();
+        barriers.clear();
+        *earlier = (rows.len(), started);
+    }
+
     /// Groups rows by stream, preserving their order.
     pub(super) fn by_stream(rows: Rows) -> BTreeMap<(ComponentId, StreamId), Rows> {
         let mut streams = BTreeMap::<_, Rows>::new();
@@ -163,8 +178,14 @@ impl Capture {
 
 impl Tap for Capture {
     fn emitted(&self, task: TaskId, schema: &Arc<Schema>, values: &[Value], at_ns: u64) {
-        let at = self.epoch + std::time::Duration::from_nanos(at_ns);
-        self.lock().rows.0.push(CapturedRow { schema: schema.clone(), task, values: values.to_vec(), at });
+        let mut seen = self.lock();
+        let at = self.epoch + (seen.earlier.1 + Duration::from_nanos(at_ns));
+        seen.rows.0.push(CapturedRow { schema: schema.clone(), task, values: values.to_vec(), at });
+    }
+
+    fn barrier(&self, task: TaskId, checkpoint: u64) {
+        let Seen { rows, barriers, .. } = &mut *self.lock();
+        barriers.insert((checkpoint, task), rows.len());
     }
 
     fn settled(&self, task: TaskId, outcome: Outcome, emitted_ns: u64) {

@@ -105,6 +105,7 @@ impl<S: Spout> SpoutHarness<S> {
             streams: streams.into_parts().0.into(),
             keeps: Arc::default(),
             tracked: true,
+            checkpoints: false,
             fencing: Fencing::default(),
         };
         let (capture, time) = (Arc::new(Capture::new(EPOCH)), StoppedTime::new(EPOCH));

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod backtraces;
+mod checkpoints;
 mod common;
 mod connectors;
 mod guides;

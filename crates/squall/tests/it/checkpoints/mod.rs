@@ -1,0 +1,6 @@
+//! Checkpoints inside one process.
+
+mod crashes;
+mod kit;
+mod parts;
+mod runs;
