@@ -112,6 +112,7 @@ fn hello() -> Result<Hello, Error> {
         from,
         incarnation: SlotIncarnation::new(1),
         to,
+        generation: 0,
     })
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::OptionFuture;
 use squall_proto::internal::from_slot::Kind as Up;
 use squall_proto::internal::to_slot::Kind as Down;
 use squall_proto::{internal, slot};
-use squall_types::cluster::Attachments;
+use squall_types::cluster::{Attachments, TopologyVersion};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
@@ -21,7 +21,7 @@ use super::port::Port;
 use super::service::Attached;
 use super::stats;
 use super::store::{Call, Relay};
-use super::{Build, Ended, HostError};
+use super::{Build, Ended, HostError, Setup};
 use crate::clock::Clock;
 use crate::transport::grpc::{Credential, Known, Security, fingerprint};
 use crate::{Membership, Monitor, Options, Slot, Traffic};
@@ -255,7 +255,9 @@ impl<'a> Control<'a> {
         let orders = Orders::try_from(orders).map_err(HostError::Misfit)?;
         (self.logs.bytes, self.logs.files) = (orders.log_bytes, orders.log_files);
         self.known.are(orders.certificates.clone());
-        if self.controller.want(orders.wanted.clone()) {
+        // A process with checkpoints has no state of its own to lose, so an upgrade does not hold it back.
+        let restores = orders.topology.checkpoints.is_some() && self.controller.waits();
+        if self.controller.want(orders.wanted.clone()) || restores {
             self.begin(&orders).await?;
         }
         self.orders = Some(orders);
@@ -265,6 +267,9 @@ impl<'a> Control<'a> {
     async fn begin(&mut self, orders: &Orders) -> Result<(), HostError> {
         if let Some((name, _)) = orders.attachments.iter().find(|(name, _)| !self.attachments.join(name).is_file()) {
             return Err(HostError::NoAttachment(name.to_owned()));
+        }
+        if orders.topology.checkpoints.is_some() && self.daemon_level < slot::FILES_LEVEL {
+            return Err(HostError::NoCheckpoints);
         }
         let program = (self.build)(orders.topology.clone()).map_err(HostError::Misfit)?;
         let program = program.with_store(self.relay.store());
@@ -288,9 +293,17 @@ impl<'a> Control<'a> {
             placement: orders.wanted.placement.clone(),
             transport: Arc::new(port.transport()),
         };
-        self.port = Some(port);
+        let port = self.port.insert(port);
         // Whether it is to be active is known from the latest orders once it runs: spouts of one that isn't are never asked.
         let options = Options { active: false, ..Options::default() };
+        if orders.topology.checkpoints.is_some() {
+            let internal::SlotIdentity { topology_version, package, shape, .. } = &orders.identity;
+            let (address, version) = (self.address.clone(), TopologyVersion::new(*topology_version));
+            let fingerprint = format!("{version}:{package}:{shape:x}");
+            let setup = Setup { program, options, membership, address, version, fingerprint };
+            port.set_acceptor(self.controller.begin_generations(setup, orders.wanted.clone()));
+            return Ok(());
+        }
         let health = self.controller.health.clone();
         let work = async move { Slot::join_with_health(&program, &options, membership, health).await };
         self.controller.begin(orders.wanted.placement.clone(), work);
@@ -324,7 +337,9 @@ impl<'a> Control<'a> {
     }
 
     fn tell_stats(&mut self) {
-        if let Some(monitor) = self.monitor.as_ref().filter(|_| self.greeted) {
+        if let Some(stats) = self.controller.generation_stats() {
+            self.say(Up::Stats(stats));
+        } else if let Some(monitor) = self.monitor.as_ref().filter(|_| self.greeted) {
             let traffic = self.controller.slot().map_or_else(Traffic::default, Slot::traffic);
             let stats = stats::of(&monitor.totals(), &monitor.statuses(), traffic);
             self.say(Up::Stats(stats));

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use squall_proto::internal;
+use squall_proto::{internal, v1};
 use squall_types::cluster::{AssignmentVersion, Placement, Revision, SlotId};
 
 use super::Ended;
+use super::generations::{self, Generations, Setup};
 use crate::health::{Health, Issue, Stage};
 use crate::transport::Acceptor;
 use crate::{Applied, DeliveryStats, Misread, Monitor, Slot, StartError};
@@ -65,6 +66,8 @@ enum State {
     Running { slot: Box<Slot>, spouts: Spouts, placement: Placement, done: AssignmentVersion },
     /// What is in flight finishes.
     Stopping(Work<DeliveryStats>),
+    /// The topology has checkpoints. The process stays in this state until it ends.
+    Generations(Box<Generations>),
 }
 
 /// What is known of the spouts in this slot.
@@ -158,6 +161,7 @@ enum Event {
     Stepped,
     Upgraded(Result<(), Misread>),
     Stopped(DeliveryStats),
+    Generations(generations::Event),
 }
 
 /// What it has come to.
@@ -204,18 +208,22 @@ impl SlotController {
 
     /// Whether the topology runs, and nobody has asked for its end.
     pub const fn runs(&self) -> bool {
-        matches!(self.state, State::Running { .. } | State::Applying { .. }) && self.stop.is_none()
+        matches!(self.state, State::Running { .. } | State::Applying { .. } | State::Generations(_)) && !self.ends()
     }
 
     /// Whether it ends, or is to.
     pub const fn ends(&self) -> bool {
-        matches!(self.state, State::Stopping(_)) || self.stop.is_some()
+        match &self.state {
+            State::Generations(generations) => generations.is_stopping(),
+            state => matches!(state, State::Stopping(_)) || self.stop.is_some(),
+        }
     }
 
     /// The slot, while it runs and takes no other placement.
     pub const fn slot(&self) -> Option<&Slot> {
         match &self.state {
             State::Running { slot, .. } => Some(slot),
+            State::Generations(generations) => generations.slot(),
             _ => None,
         }
     }
@@ -243,6 +251,22 @@ impl SlotController {
     /// The topology begins, by this placement, once its components are prepared.
     pub fn begin(&mut self, placement: Placement, work: impl Future<Output = Result<Slot, StartError>> + 'static) {
         self.state = State::Starting { work: Box::pin(work), placement };
+    }
+
+    /// Starts a topology with checkpoints, instead of [`begin`](Self::begin). Returns the process's only acceptor.
+    pub fn begin_generations(&mut self, setup: Setup, wanted: Wanted) -> Arc<dyn Acceptor> {
+        let generations = Generations::new(setup, wanted, self.health.clone());
+        let acceptor = generations.acceptor();
+        self.state = State::Generations(Box::new(generations));
+        acceptor
+    }
+
+    /// Returns the metrics of all generations, if the topology has checkpoints.
+    pub fn generation_stats(&self) -> Option<v1::SlotStats> {
+        match &self.state {
+            State::Generations(generations) => Some(generations.stats()),
+            _ => None,
+        }
     }
 
     /// Returns when something has happened that is to be [taken](Self::take). May be dropped, and called again.
@@ -274,6 +298,11 @@ impl SlotController {
                     (*done, self.done) = (slot.done(), slot.done());
                 }
             }
+            Event::Generations(event) => {
+                if let State::Generations(generations) = &mut self.state {
+                    return Ok(generations.take(event));
+                }
+            }
             Event::Upgraded(result) => self.upgrade.done(result),
             Event::Stopped(books) => {
                 return Ok(Some(Turn::Ended(if books.hung.is_empty() { Ended::Whole } else { Ended::Hung })));
@@ -285,6 +314,9 @@ impl SlotController {
     /// Brings a running topology to what is wanted.
     fn follow(&mut self) {
         let Some(wanted) = &self.wanted else { return };
+        if let State::Generations(generations) = &mut self.state {
+            return generations.want(wanted.clone());
+        }
         match std::mem::replace(&mut self.state, State::Waiting) {
             State::Running { slot, placement, .. } if placement != wanted.placement => {
                 set_active(&slot, wanted.active);
@@ -343,6 +375,11 @@ impl SlotController {
                 self.stop = Some(drain);
             }
             stopping @ State::Stopping(_) => self.state = stopping,
+            State::Generations(mut generations) => {
+                let ended = generations.stop(drain);
+                self.state = State::Generations(generations);
+                return ended;
+            }
         }
         None
     }
@@ -355,6 +392,7 @@ impl SlotController {
             State::Running { spouts: Spouts::Done, .. } => internal::Phase::Finished,
             State::Running { .. } | State::Applying { .. } => internal::Phase::Running,
             State::Stopping(_) => internal::Phase::Stopping,
+            State::Generations(generations) => generations.phase(),
         };
         let text = match (&self.state, phase) {
             (State::Held, _) => "paused during an upgrade; starts if the upgrade is rolled back",
@@ -371,7 +409,7 @@ impl SlotController {
             self.handed = slot.handed();
             unreached = slot.unreached();
         }
-        internal::Beat {
+        let mut beat = internal::Beat {
             phase: phase.into(),
             address: String::new(),
             assignment_version: self.wanted.as_ref().map_or(0, |wanted| wanted.placement.version.get()),
@@ -390,7 +428,13 @@ impl SlotController {
             },
             issues: self.health.issues().into_iter().map(issue).collect(),
             unreached,
+            failed_generations: 0,
+        };
+        if let State::Generations(generations) = &self.state {
+            let warning = generations.report(&mut beat);
+            beat.issues.extend(warning.map(issue));
         }
+        beat
     }
 }
 
@@ -411,6 +455,7 @@ async fn at_work(state: &mut State) -> Event {
             Event::Stepped
         }
         State::Stopping(work) => Event::Stopped(work.await),
+        State::Generations(generations) => Event::Generations(generations.next().await),
         State::Waiting | State::Held => std::future::pending().await,
     }
 }

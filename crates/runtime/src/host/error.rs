@@ -52,6 +52,9 @@ pub enum HostError {
     /// The topology uses the store, which the worker does not support.
     #[error("the worker is too old to store source positions; upgrade the worker")]
     NoStore,
+    /// The topology has checkpoints, which the worker does not support.
+    #[error("the worker is too old to run a topology with checkpoints; upgrade the worker")]
+    NoCheckpoints,
     /// The topology isn't this program's.
     #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
@@ -72,7 +75,7 @@ impl HostError {
             Self::Stuck { .. } => codes::SLOT_STUCK,
             Self::Certificate(_) => codes::SLOT_CERTIFICATE,
             Self::NoAttachment(_) => codes::PACKAGE_NOT_HAD,
-            Self::NoStore => codes::LEVEL_OUT_OF_REACH,
+            Self::NoStore | Self::NoCheckpoints => codes::LEVEL_OUT_OF_REACH,
             Self::Misfit(_) => codes::SLOT_MISFIT,
             Self::Start(error) => error.code(),
         }
@@ -92,7 +95,9 @@ impl HostError {
             Self::Certificate(_) => {
                 "remove the slot's file under keys in the worker's data directory, and kill the slot"
             }
-            Self::NoAttachment(_) | Self::NoStore => "run the same release on the workers as on the masters",
+            Self::NoAttachment(_) | Self::NoStore | Self::NoCheckpoints => {
+                "run the same release on the workers as on the masters"
+            }
             Self::Misfit(_) => "submit the topology again, with the program that it is to run",
             Self::Start(error) => error.next_step(),
         }

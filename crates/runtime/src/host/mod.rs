@@ -7,6 +7,7 @@
 mod control;
 mod controller;
 mod error;
+mod generations;
 mod logs;
 mod orders;
 mod port;
@@ -25,6 +26,7 @@ use squall_types::topology::Topology;
 
 pub use controller::{Happened, Part, SlotController, Turn, Wanted};
 pub use error::HostError;
+pub use generations::Setup;
 
 use crate::Program;
 use control::Control;

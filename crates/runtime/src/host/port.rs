@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 
 use crate::transport::grpc::{self, GrpcTransport, Security, Settings};
-use crate::transport::{Acceptor, Ask, Channel, Giving, Hello, Inbound, Welcome};
+use crate::transport::{Acceptor, Ask, Channel, Giving, Hello, Inbound, Session, Welcome};
 
 /// Where a slot meets others. What is under way on it ends with it.
 pub(super) struct Port {
@@ -100,6 +100,10 @@ impl Acceptor for LateAcceptor {
 
     fn give(&self, ask: &Ask) -> Result<Giving, Refusal> {
         self.acceptor()?.give(ask)
+    }
+
+    fn coordinate(&self, hello: &Hello, invitation: &[u8], session: Session) -> Result<(), Refusal> {
+        self.acceptor()?.coordinate(hello, invitation, session)
     }
 }
 

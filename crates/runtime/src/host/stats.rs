@@ -19,7 +19,7 @@ pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Tra
 const LARGEST: usize = 1 << 20;
 
 /// As much of it as fits into a message: without the user's own if it must be, and at the worst nothing but the time.
-fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
+pub(super) fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
     if stats.encoded_len() > LARGEST {
         for component in &mut stats.components {
             (component.counters, component.gauges) = Default::default();

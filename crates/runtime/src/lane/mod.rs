@@ -40,4 +40,4 @@ pub(crate) use spout::{SpoutHead, TREES};
 pub(crate) use spout_cell::{Due, SpoutCell};
 pub(crate) use spout_task::{MakeSpout, SpoutParts, SpoutTask};
 pub(crate) use threaded_spout::{Owner, ThreadedSpout};
-pub(crate) use transfer::{STATE_NOT_MOVABLE, Transfer};
+pub(crate) use transfer::{FAILED_SNAPSHOT, STATE_NOT_MOVABLE, Transfer};

@@ -29,7 +29,7 @@ const TOKENS_NS: u64 = 1_000_000_000;
 /// Verification alternates with rows in slices of this length.
 const SLICE_NS: u64 = 5_000_000;
 /// Prefixes the error message that is sent in place of a snapshot.
-const FAILED_SNAPSHOT: &[u8] = b"SQER";
+pub const FAILED_SNAPSHOT: &[u8] = b"SQER";
 /// Prefixes a fatal error that is sent like a key group, for the destination to report.
 const FAILED_RELEASE: &[u8] = b"SQFR";
 

@@ -7,15 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures_util::FutureExt;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt as _};
 use squall_types::cluster::Refusal;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::{
     Acceptor, Ask, Channel, ConnectError, Connection, Dialled, Giving, Handed, Hello, Inbound, Incoming, Lost,
-    Outbound, Outgoing, Sent, Taking, Transport, Welcome,
+    Outbound, Outgoing, Sent, Session, Taking, Transport, Welcome,
 };
 
 /// Parcels under way on a channel, at the most.
@@ -118,13 +119,18 @@ impl Here {
         }
     }
 
-    fn dial(&self, address: &str, hello: &Hello) -> Result<Dialled, ConnectError> {
-        let acceptor = self.acceptor(address)?;
+    /// Registers a connection, so that faults can cut it.
+    fn line(&self, address: &str) -> Arc<Whole> {
         let mut state = self.network.lock();
         let whole = Arc::new(watch::channel(true).0);
         state.lines.retain(|(_, _, whole)| Arc::strong_count(whole) > 1);
         state.lines.push((self.address.clone(), address.to_owned(), whole.clone()));
-        drop(state);
+        whole
+    }
+
+    fn dial(&self, address: &str, hello: &Hello) -> Result<Dialled, ConnectError> {
+        let acceptor = self.acceptor(address)?;
+        let whole = self.line(address);
         let welcome = acceptor.greet(hello).map_err(ConnectError::Refused)?;
         let line = Line { network: self.network.clone(), acceptor, hello: hello.clone(), whole };
         Ok((Arc::new(line), welcome))
@@ -146,6 +152,25 @@ impl Transport for Here {
             let acceptor = self.acceptor(address)?;
             let giving = acceptor.give(ask).map_err(ConnectError::Refused)?;
             Ok(Box::new(Given(giving)) as Box<dyn Taking>)
+        }
+        .boxed()
+    }
+
+    fn coordinate<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+        invitation: Bytes,
+    ) -> BoxFuture<'a, Result<Session, ConnectError>> {
+        async move {
+            let (acceptor, whole) = (self.acceptor(address)?, self.line(address));
+            let [here, there] = <[Session; 2]>::from(Session::pair()).map(|Session { sender, receiver }| {
+                let whole = whole.clone();
+                let cut = async move { lost(whole.subscribe()).await };
+                Session { sender, receiver: receiver.take_until(cut).boxed() }
+            });
+            acceptor.coordinate(hello, &invitation, there).map_err(ConnectError::Refused)?;
+            Ok(here)
         }
         .boxed()
     }

@@ -7,6 +7,7 @@
 
 pub mod grpc;
 pub mod memory;
+mod session;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use squall_types::{Batch, ComponentId, KeyGroup, TaskId};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use crate::AckBatch;
+pub use session::Session;
 
+use crate::AckBatch;
 use crate::wire::Unsendable;
 
 /// A lane of a slot, as others name it: unique as long as the slot's process lives.
@@ -83,6 +85,8 @@ pub struct Hello {
     pub incarnation: SlotIncarnation,
     /// Who is dialled. Whoever else answers at that address refuses.
     pub to: SlotId,
+    /// The generation that the caller runs, or 0 without checkpoints.
+    pub generation: u64,
 }
 
 /// The answer to a [`Hello`].
@@ -340,6 +344,17 @@ pub trait Transport: Send + Sync + 'static {
     /// The slot doesn't answer, or refuses.
     fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>>;
 
+    /// Opens a control session with a slot, which receives `invitation` with it.
+    ///
+    /// # Errors
+    /// Fails if the slot is unreachable or refuses.
+    fn coordinate<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+        invitation: Bytes,
+    ) -> BoxFuture<'a, Result<Session, ConnectError>>;
+
     /// Where its connections live, if that isn't where it is called: what is sent is best made there, or each batch would wake one thread more.
     fn runtime(&self) -> Option<&Handle> {
         None
@@ -397,6 +412,15 @@ pub trait Acceptor: Send + Sync + 'static {
     /// It isn't the time for it, or not who may ask.
     fn give(&self, ask: &Ask) -> Result<Giving, Refusal> {
         let _ = ask;
+        Err(Refusal::NoSuchLane)
+    }
+
+    /// Takes a control session that a coordinator has opened. Slots without checkpoints refuse it.
+    ///
+    /// # Errors
+    /// Fails if the slot cannot take part in the caller's generation.
+    fn coordinate(&self, hello: &Hello, invitation: &[u8], session: Session) -> Result<(), Refusal> {
+        let _ = (hello, invitation, session);
         Err(Refusal::NoSuchLane)
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::lane::{LaneCommand, Mailbox};
 use crate::slot::peers::Membership;
 use crate::slot::peers::common::Common;
-use crate::transport::{Ask, ConnectError, Hello, Lost, Part};
+use crate::transport::{Ask, ConnectError, Lost, Part};
 
 /// How long after a slot of the old version didn't answer it is asked again.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -88,16 +88,8 @@ fn ask(common: &Common, membership: &Membership, recipient: &Recipient, (step, s
     let count = u16::try_from(tasks.len()).expect("tasks are numbered by u16");
     let place = tasks.iter().position(|task| *task == recipient.task).unwrap_or_default();
     let place = u16::try_from(place).expect("it is less than their number");
-    let hello = Hello {
-        cluster: membership.cluster,
-        topology: membership.topology.clone(),
-        version: common.ask(|fence| fence.placement().version),
-        from: membership.own.clone(),
-        incarnation: membership.incarnation,
-        to: slot.clone(),
-    };
     Ask {
-        hello,
+        hello: membership.hello(common.ask(|fence| fence.placement().version), slot),
         step,
         component: topology.component(recipient.component).id.clone(),
         place: (place, count),

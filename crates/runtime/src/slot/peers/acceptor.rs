@@ -27,6 +27,7 @@ impl PeerAcceptor {
 
     fn let_in(&self, hello: &Hello) -> Result<Welcome, Refusal> {
         self.open()?;
+        self.0.check_generation(hello)?;
         self.0.comes(&hello.from);
         let from = Identity {
             cluster: hello.cluster,
@@ -64,6 +65,7 @@ impl PeerAcceptor {
 
     fn channel(&self, from: &Hello, channel: Channel) -> Result<Box<dyn Inbound>, Refusal> {
         self.open()?;
+        self.0.check_generation(from)?;
         self.0.ask(|fence| fence.admit(&from.from, from.incarnation, from.version, []))?;
         match channel {
             Channel::Lane(number) => {

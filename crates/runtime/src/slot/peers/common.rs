@@ -10,7 +10,7 @@ use squall_engine::fencing::{Fence, Identity};
 use squall_engine::losses::Word;
 use squall_engine::reach::Reach;
 use squall_types::cluster::{AssignmentVersion, Placement, Refusal, Revision, SlotId, SlotIncarnation, Step};
-use squall_types::topology::{Checked, Delivery};
+use squall_types::topology::Checked;
 use squall_types::{Batch, KeyGroup, TaskId};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -269,6 +269,7 @@ impl Common {
         self.counts.rows_lost(rows.len());
         let mut acks = AckOut::new(self.shared_routes.now().acks.clone());
         for (row, why) in rows {
+            self.fail_generation(|| format!("a row could not be sent to another slot: {why}"));
             let more = batch.more_anchors.iter().filter(|(of, _)| *of as usize == row).map(|(_, anchor)| anchor.root);
             let roots = more.chain([batch.anchor(row).root]);
             roots.for_each(|root| acks.fail(root, Some(why.clone())));
@@ -288,7 +289,7 @@ impl Common {
 
     /// Whether roots are tracked.
     pub fn tracked(&self) -> bool {
-        self.topology.topology().delivery == Delivery::AtLeastOnce
+        self.topology.topology().is_tracked()
     }
 
     /// Asks the fence.

@@ -203,6 +203,9 @@ impl PeerManager {
         let here = self.common.components_of(&own.slot);
         for (slot, remote) in &mut self.peers {
             let Some(peer) = placement.slots.get(slot) else { continue };
+            if remote.lost && self.common.generation() != 0 {
+                remote.retry_at = None;
+            }
             if remote.dial.is_some() || remote.retry_at.is_none_or(|at| at > now) {
                 continue;
             }
@@ -230,6 +233,7 @@ impl PeerManager {
                 from: own.slot.clone(),
                 incarnation: own.incarnation,
                 to: slot.clone(),
+                generation: self.common.generation(),
             };
             let dial = Dial {
                 slot: slot.clone(),
@@ -331,7 +335,8 @@ impl PeerManager {
             }));
         }
         for (lane, outbound) in reached.lanes {
-            let inbox = Arc::new(Inbox::new(self.common.bound));
+            let senders = self.common.lanes().sending_to(&self.common.topology, lane.component.into());
+            let inbox = Arc::new(Inbox::aligned(self.common.bound, senders));
             let channel = Channelled::new(outbound, self.common.clone(), reached.version);
             let carrying = link::carry_rows(channel, lane.clone(), inbox.clone());
             let (slot, epoch) = (slot.clone(), link.epoch);
@@ -362,6 +367,7 @@ impl PeerManager {
     fn leave(&mut self, slot: &SlotId) {
         let Some(remote) = self.peers.get_mut(slot) else { return };
         let Some(link) = remote.link.take() else { return };
+        self.common.lose_peer(slot);
         remote.lost = true;
         // What was said of acks may not have come, and is said again on the next line.
         remote.ended = false;

@@ -3,6 +3,7 @@
 mod acceptor;
 mod acks_in;
 pub(super) mod common;
+mod generation;
 pub(super) mod link;
 mod manager;
 pub(super) mod reached;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 
 pub(super) use common::Common;
 pub use common::Traffic;
+pub(crate) use generation::PEER_LOST;
 
 use super::Applied;
 use super::incarnation::IdSpace;
@@ -34,7 +36,7 @@ use super::lanes::{Lanes, LocalLane, Making};
 use super::migration::upgrade::{self, Misread};
 use super::options::Options;
 use crate::lane::LaneEvent;
-use crate::transport::{Acceptor, Transport};
+use crate::transport::{Acceptor, Hello, Transport};
 
 /// A slot's place among the others of its topology.
 #[derive(Clone)]
@@ -77,13 +79,19 @@ impl Membership {
 
     /// What the slot knows of others at first.
     pub(super) fn fence(&self) -> Fence {
-        let own = Identity {
-            cluster: self.cluster,
-            topology: self.topology.clone(),
-            slot: self.own.clone(),
-            incarnation: self.incarnation,
-        };
-        Fence::new(own, self.placement.clone())
+        Fence::new(self.identity(), self.placement.clone())
+    }
+
+    /// Returns the identity of the slot's process.
+    pub(crate) fn identity(&self) -> Identity {
+        let Self { cluster, incarnation, .. } = *self;
+        Identity { cluster, topology: self.topology.clone(), slot: self.own.clone(), incarnation }
+    }
+
+    /// Returns the hello for a call that is not part of a generation's data flow.
+    pub(crate) fn hello(&self, version: AssignmentVersion, to: &SlotId) -> Hello {
+        let Identity { cluster, topology, slot: from, incarnation } = self.identity();
+        Hello { cluster, topology, version, from, incarnation, to: to.clone(), generation: 0 }
     }
 }
 

@@ -242,6 +242,7 @@ impl RowsIn {
 
 impl Drop for RowsIn {
     fn drop(&mut self) {
+        self.common.lose_peer(&self.from.from);
         self.inbox.wake_receiver();
         // What was sent before it was lost has come, or is its sender's to give up.
         if self.common.shuts(self.channel) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::client::conn::http2;
@@ -16,7 +17,7 @@ use super::dial::dial;
 use super::security::Security;
 use super::serve::Tracked;
 use super::settings::Settings;
-use crate::transport::{Ask, ConnectError, Connection as _, Dialled, Hello, Taking, Transport};
+use crate::transport::{Ask, ConnectError, Connection as _, Dialled, Hello, Session, Taking, Transport};
 
 /// Reaches other slots over gRPC.
 ///
@@ -63,6 +64,15 @@ impl Transport for GrpcTransport {
 
     fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>> {
         async move { self.connection(address, &ask.hello, false).await?.take(ask).await }.boxed()
+    }
+
+    fn coordinate<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+        invitation: Bytes,
+    ) -> BoxFuture<'a, Result<Session, ConnectError>> {
+        async move { self.connection(address, hello, false).await?.coordinate(hello, invitation).await }.boxed()
     }
 
     fn runtime(&self) -> Option<&Handle> {

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
-use futures_util::FutureExt as _;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, TE};
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use squall_proto::internal::generations_client::GenerationsClient;
 use squall_proto::internal::peers_client::PeersClient;
-use squall_proto::internal::{Frame, LaneNotice};
+use squall_proto::internal::{ControlMessage, Frame, LaneNotice};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -25,8 +27,10 @@ use super::client::{Calls, unreachable};
 use super::outbound::GrpcOutbound;
 use super::queue::queue;
 use super::settings::Settings;
-use super::{CHANNEL, SEND, convert};
-use crate::transport::{Ask, Channel, ConnectError, Connection, Handed, Hello, Lost, Outbound, Taking, Welcome};
+use super::{CHANNEL, SEND, control, convert};
+use crate::transport::{
+    Ask, Channel, ConnectError, Connection, Handed, Hello, Lost, Outbound, Session, Taking, Welcome,
+};
 use crate::wire;
 
 /// HTTP asks for a host; who is at the other end is known by the hello.
@@ -73,6 +77,19 @@ impl GrpcConnection {
         let asking = async { peers.take(convert::ask(ask)).await.map_err(refused) };
         let frames = self.answer(asking).await?.into_inner();
         Ok(Box::new(Taken { frames, _connection: self }))
+    }
+
+    /// Opens a control session, which is the only use of this connection.
+    pub(super) async fn coordinate(self, hello: &Hello, invitation: Bytes) -> Result<Session, ConnectError> {
+        let client = GenerationsClient::with_origin(Caller(self.send.clone()), Uri::from_static(ORIGIN));
+        let mut client = client.max_decoding_message_size(control::MAX_MESSAGE_BYTES);
+        let first = ControlMessage { hello: Some(convert::hello(hello, false)), data: invitation };
+        let (sender, outgoing) = control::outgoing();
+        let messages = stream::iter([first]).chain(outgoing).boxed();
+        let call = client.coordinate(messages).boxed();
+        let call = async { call.await.map_err(refused) };
+        let messages = self.answer(call).await?.into_inner();
+        Ok(Session { sender, receiver: control::incoming(messages, self) })
     }
 
     async fn open_channel(&self, channel: Channel) -> Result<Box<dyn Outbound>, ConnectError> {

@@ -38,6 +38,7 @@ pub(super) fn hello(hello: &Hello, pack: bool) -> wire::PeerHello {
         incarnation: hello.incarnation.get(),
         to: Some(name(&hello.to)),
         pack,
+        generation: hello.generation,
     }
 }
 
@@ -49,6 +50,7 @@ pub(super) fn read_hello(hello: wire::PeerHello) -> Result<Hello, Nonsense> {
         from: slot(hello.from)?,
         incarnation: SlotIncarnation::new(hello.incarnation),
         to: slot(hello.to)?,
+        generation: hello.generation,
     })
 }
 
@@ -194,6 +196,7 @@ mod tests {
             from: some_slot(1),
             incarnation: SlotIncarnation::new(4),
             to: some_slot(2),
+            generation: 5,
         }
     }
 

@@ -12,6 +12,7 @@
 
 mod client;
 mod connection;
+mod control;
 mod convert;
 mod dial;
 mod messages;

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::BytesMut;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use rustls::pki_types::CertificateDer;
+use squall_proto::internal::generations_server::{Generations, GenerationsServer};
 use squall_proto::internal::peers_server::{Peers, PeersServer};
 use squall_proto::internal::tuples_server::{Tuples, TuplesServer};
-use squall_proto::internal::{Frame, LaneNotice, PeerAsk, PeerHello, PeerWelcome};
+use squall_proto::internal::{ControlMessage, Frame, LaneNotice, PeerAsk, PeerHello, PeerWelcome};
 use squall_types::cluster::Refusal;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
@@ -16,8 +17,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::messages::{Messages, Past};
 use super::receive::{Receiver, Told, receive};
 use super::security::Security;
-use super::{CHANNEL, convert};
-use crate::transport::{Acceptor, Channel, Hello};
+use super::{CHANNEL, control, convert};
+use crate::transport::{Acceptor, Channel, Hello, Session};
 use crate::wire::{self, limits};
 
 /// A hello is a few names.
@@ -36,7 +37,7 @@ pub(super) struct Caller {
 struct State {
     /// What it said last, once it was let in, and whether it may compress.
     hello: Option<(Hello, bool)>,
-    /// It was given what it asked for, as a slot of another version.
+    /// A state request or a control session was accepted.
     asked: bool,
     open: BTreeSet<Channel>,
 }
@@ -74,7 +75,9 @@ impl Drop for Open {
 pub fn services(acceptor: Arc<dyn Acceptor>, security: Security) -> Routes {
     let service = Service { acceptor, security };
     let peers = PeersServer::new(service.clone()).max_decoding_message_size(HELLO);
-    Routes::new(peers).add_service(TuplesServer::new(service).max_decoding_message_size(MESSAGE))
+    let generations = GenerationsServer::new(service.clone()).max_decoding_message_size(control::MAX_MESSAGE_BYTES);
+    let tuples = TuplesServer::new(service).max_decoding_message_size(MESSAGE);
+    Routes::new(peers).add_service(generations).add_service(tuples)
 }
 
 #[derive(Clone)]
@@ -139,6 +142,30 @@ impl Peers for Service {
             }
         });
         Ok(Response::new(frames.boxed()))
+    }
+}
+
+#[tonic::async_trait]
+impl Generations for Service {
+    type CoordinateStream = BoxStream<'static, Result<ControlMessage, Status>>;
+
+    async fn coordinate(
+        &self,
+        request: Request<Streaming<ControlMessage>>,
+    ) -> Result<Response<Self::CoordinateStream>, Status> {
+        let caller = caller(&request)?;
+        let mut messages = request.into_inner();
+        let first = messages.message().await?.unwrap_or_default();
+        let hello = first.hello.ok_or_else(|| malformed("the first control message has no hello"))?;
+        let hello = convert::read_hello(hello).map_err(|error| malformed(&error.to_string()))?;
+        if !self.security.is(caller.certificate.as_ref(), &hello.from) {
+            return Err(Status::permission_denied("the certificate is not that slot's"));
+        }
+        let (sender, outgoing) = control::outgoing();
+        let session = Session { sender, receiver: control::incoming(messages, ()) };
+        self.acceptor.coordinate(&hello, &first.data, session).map_err(|refusal| refused(&refusal))?;
+        caller.state().asked = true;
+        Ok(Response::new(outgoing.map(Ok).boxed()))
     }
 }
 

@@ -5,8 +5,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use squall::{Program, Slot, TopologyBuilder};
+use squall_runtime::store::Bytes;
 use squall_runtime::transport::memory::Network;
-use squall_runtime::transport::{Ask, ConnectError, Dialled, Hello, Taking, Transport};
+use squall_runtime::transport::{Ask, ConnectError, Dialled, Hello, Session, Taking, Transport};
 use squall_runtime::{Applied, Membership};
 use squall_types::cluster::{ClusterId, Placement, SlotId, SlotIncarnation, TopologyName};
 
@@ -39,6 +40,10 @@ impl Transport for Compressed {
     }
 
     fn take<'a>(&'a self, _: &'a str, _: &'a Ask) -> Reaching<'a, Box<dyn Taking>> {
+        Box::pin(std::future::ready(Err(ConnectError::Unreachable("nobody".into()))))
+    }
+
+    fn coordinate<'a>(&'a self, _: &'a str, _: &'a Hello, _: Bytes) -> Reaching<'a, Session> {
         Box::pin(std::future::ready(Err(ConnectError::Unreachable("nobody".into()))))
     }
 }
@@ -81,6 +86,10 @@ impl Transport for Silent {
 
     fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> Reaching<'a, Box<dyn Taking>> {
         self.others.take(address, ask)
+    }
+
+    fn coordinate<'a>(&'a self, address: &'a str, hello: &'a Hello, invitation: Bytes) -> Reaching<'a, Session> {
+        self.others.coordinate(address, hello, invitation)
     }
 }
 

@@ -227,7 +227,7 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
     let mut cost = RowCost::default();
     while !inbox.is_left() {
         inbox.wait(None, true).await;
-        while let Some(batch) = inbox.take() {
+        while let Some(mut batch) = inbox.take() {
             let (rows, bytes) = (batch.rows(), batch.bytes());
             if let Some(Mark::Ended(which)) = batch.mark {
                 let ended = ended(&common, which);
@@ -253,10 +253,22 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
                     return;
                 }
             }
+            // A barrier is sent separately, once it is certain that no row before it was left out.
+            let barrier = batch.mark.take_if(|mark| rows > 0 && matches!(mark, Mark::Barrier(_)));
             let Ok(sent) = channel.send(Outgoing::Rows(&batch)).await else { return };
             in_hand.have_left(rows - sent.left_out.len());
             if !sent.left_out.is_empty() {
                 common.lose(&batch, sent.left_out.iter().map(|(row, why)| (*row, why.to_string().into())));
+                if common.generation() != 0 {
+                    return;
+                }
+            }
+            if barrier.is_some() {
+                let Batch { input, sender, width, .. } = batch;
+                let barrier = Batch { mark: barrier, input, sender, width, ..Batch::default() };
+                if channel.send(Outgoing::Rows(&barrier)).await.is_err() {
+                    return;
+                }
             }
             if common.topology.closes_cycle(component, usize::from(batch.input)) {
                 common.control.add_feedback(-i64::try_from(rows).unwrap_or(i64::MAX));

@@ -12,14 +12,17 @@ use squall_types::{Anchor, StreamId, Value};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::checkpoint::{Generation, Participant};
 use crate::clock::Clock;
 use crate::control::Control;
 use crate::inbox::{Bound, WakeReceiver};
 use crate::output::SharedRoutes;
 use crate::slot::lanes::{Lanes, Making};
+use crate::store::MemoryStore;
+use crate::wire::Unsendable;
 
 /// Spout `s`, whose lane is here, and bolt `b`, whose isn't.
-fn common() -> Arc<Common> {
+fn common(participant: Option<Participant>) -> Arc<Common> {
     let mut topology = Topology::new("t");
     for (id, kind) in [("s", Kind::Spout), ("b", Kind::Bolt)] {
         let mut component = Component::new(id.into(), kind);
@@ -46,7 +49,7 @@ fn common() -> Arc<Common> {
     };
     let fence = Fence::new(own, Placement::new(AssignmentVersion::new(1), BTreeMap::new()));
     let routing = lanes.routing(&topology, [false; 2].into(), Vec::new(), None, |_| true);
-    let shared = (Arc::new(Control::new(0)), Arc::new(SharedRoutes::new(routing)));
+    let shared = (Arc::new(Control::new(0).with_participant(participant)), Arc::new(SharedRoutes::new(routing)));
     Arc::new(Common::new(topology, Bound::DEFAULT, Clock::system(), shared, lanes, fence, events))
 }
 
@@ -72,7 +75,7 @@ impl Outbound for Takes {
 /// Five rows wait for a lane elsewhere: two, and three behind them. What is counted as sent, and as lost, once the link is left when flow
 /// control has taken so many parcels.
 fn left_after(parcels: u32) -> (u64, u64) {
-    let common = common();
+    let common = common(None);
     let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
     for rows in [2, 3] {
         let (values, anchors) = (vec![Value::Int(0); rows], vec![Anchor::NONE; rows]);
@@ -98,4 +101,43 @@ fn left_after(parcels: u32) -> (u64, u64) {
 fn rows_that_flow_control_has_not_taken_when_a_link_is_left_are_lost_and_counted() {
     // The lane that sends is introduced first.
     assert_eq!([0, 1, 2, 3].map(left_after), [(0, 5), (0, 5), (2, 3), (5, 0)]);
+}
+
+/// Records the row count and mark of each batch, and leaves out a row of each if `Some`.
+struct Records(mpsc::UnboundedSender<(u32, Option<Mark>)>, Option<Unsendable>);
+
+impl Outbound for Records {
+    fn send<'a>(&'a mut self, parcel: Outgoing<'a>) -> BoxFuture<'a, Result<Sent, Lost>> {
+        let mut sent = Sent::WHOLE;
+        if let Outgoing::Rows(batch) = parcel {
+            self.0.send((batch.rows, batch.mark)).unwrap();
+            sent.left_out.extend(self.1.map(|why| (0, why)));
+        }
+        std::future::ready(Ok(sent)).boxed()
+    }
+
+    fn row_cost_ns(&self) -> u32 {
+        0
+    }
+}
+
+#[test]
+fn a_barrier_never_follows_a_row_that_was_left_out() {
+    let barrier = Some(Mark::Barrier(7));
+    let send = |left_out| {
+        let generation = Generation { number: 1, ..Generation::trial(None) };
+        let participant = Participant::new(Arc::new(MemoryStore::default()), generation);
+        let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
+        let batch = Batch { rows: 1, width: 1, values: vec![Value::Int(0)], mark: barrier, ..Batch::default() };
+        assert!(inbox.try_send(batch, WakeReceiver::Now).is_ok());
+        let (tasks, prepared) = (vec![TaskId::new(2)], AssignmentVersion::ZERO);
+        let lane = RemoteLane { number: LaneNumber(0), component: 1, tasks, prepared };
+        let (record, mut sent) = mpsc::unbounded_channel();
+        let outbound = Box::new(Records(record, left_out));
+        let channel = Channelled::new(outbound, common(Some(participant.clone())), AssignmentVersion::new(1));
+        carry_rows(channel, lane, inbox).now_or_never();
+        (std::iter::from_fn(|| sent.try_recv().ok()).collect::<Vec<_>>(), participant.has_failed())
+    };
+    assert_eq!(send(None), (vec![(1, None), (0, barrier)], false));
+    assert_eq!(send(Some(Unsendable::Deep)), (vec![(1, None)], true));
 }

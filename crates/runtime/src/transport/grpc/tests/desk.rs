@@ -61,6 +61,7 @@ pub fn hello() -> Hello {
         from: slot(0),
         incarnation: SlotIncarnation::new(1),
         to: slot(1),
+        generation: 0,
     }
 }
 

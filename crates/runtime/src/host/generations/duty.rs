@@ -1,0 +1,172 @@
+//! Decides what a slot must do as coordinator, given its orders. These functions are pure.
+
+use std::time::Duration;
+
+use squall_types::TaskId;
+use squall_types::cluster::{Peer, Placement, Revision, SlotId, Step};
+
+use crate::host::{Part, Wanted};
+
+/// Returns the coordinator of a placement: the slot that runs task 1.
+pub(super) fn coordinator(placement: &Placement) -> Option<&SlotId> {
+    placement.slot_of(TaskId::new(1))
+}
+
+/// Returns the part of a placement that a generation runs on: the slots that have executors, and no migration.
+pub(super) fn layout(placement: &Placement) -> Placement {
+    let slots = placement.slots.iter().filter(|(_, peer)| !peer.executors.is_empty());
+    // Generations fence peers, so incarnations are left out. The leader's may be ahead of a healthy process.
+    let slots = slots.map(|(slot, peer)| (slot.clone(), Peer { incarnation: None, ..peer.clone() }));
+    Placement { parallelism: placement.parallelism.clone(), ..Placement::new(placement.version, slots.collect()) }
+}
+
+/// Returns `true` if both placements run the same executors in the same slots.
+fn same_layout(one: &Placement, other: &Placement) -> bool {
+    let executors = |placement: &Placement| {
+        layout(placement).slots.into_iter().map(|(slot, peer)| (slot, peer.executors)).collect::<Vec<_>>()
+    };
+    executors(one) == executors(other)
+}
+
+/// Returns the upgrade step or kill that asks for a last checkpoint, if there is one.
+pub(super) fn closing(wanted: &Wanted) -> Option<Revision> {
+    match wanted.part {
+        Some(Part::Close(step) | Part::Rest(step)) => Some(step),
+        Some(Part::Keep(_) | Part::Take(..)) | None => None,
+    }
+}
+
+/// The work of a slot that is not coordinating a generation yet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Duty<'a> {
+    /// Another slot coordinates, or this version is not to run.
+    Idle,
+    /// Start a generation.
+    Run,
+    /// Test that this new version can restore the state, which is in these slots if the old version has no checkpoints.
+    Trial(Revision, &'a [(SlotId, String)]),
+}
+
+impl<'a> Duty<'a> {
+    /// Returns the duty of slot `own`, which has completed the upgrade steps up to `upgraded`.
+    pub(super) fn of(wanted: &'a Wanted, own: &SlotId, upgraded: Revision) -> Self {
+        match &wanted.part {
+            Some(Part::Keep(_)) => Self::Idle,
+            Some(part) if part.step() <= upgraded => Self::Idle,
+            Some(Part::Take(step, givers)) if coordinator(&wanted.placement.other_side()) == Some(own) => {
+                Self::Trial(*step, givers)
+            }
+            Some(Part::Close(_) | Part::Rest(_)) | None if coordinator(&wanted.placement) == Some(own) => Self::Run,
+            Some(_) | None => Self::Idle,
+        }
+    }
+}
+
+/// The effect of new orders on a running generation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Continue,
+    /// Take a last checkpoint, because the topology is being upgraded or killed.
+    Close,
+    /// Take a last checkpoint, because executors migrate.
+    Move,
+    /// Stop at once. The next generation repeats the work since the latest checkpoint.
+    Abandon,
+}
+
+impl Verdict {
+    pub(super) fn of(wanted: &Wanted, running: &Placement) -> Self {
+        let is_same = same_layout(&wanted.placement, running);
+        match &wanted.part {
+            Some(Part::Keep(_) | Part::Take(..)) => Self::Abandon,
+            Some(Part::Close(_) | Part::Rest(_)) if is_same => Self::Close,
+            None if is_same => Self::Continue,
+            _ if wanted.placement.step() == Some(Step::Switch) => Self::Move,
+            _ => Self::Abandon,
+        }
+    }
+}
+
+/// Returns the pause after this many failures without a commit.
+///
+/// The pause stays short after lost slots, because their replacements already take time to start.
+pub(super) fn backoff(failures: u32, slot_was_lost: bool) -> Duration {
+    let Some(repeats) = failures.checked_sub(2) else { return Duration::ZERO };
+    let longest = Duration::from_millis(if slot_was_lost { 400 } else { 10_000 });
+    Duration::from_millis(100).saturating_mul(4_u32.saturating_pow(repeats)).min(longest)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use squall_types::cluster::{AssignmentVersion, Change, ExecutorId, SlotIncarnation};
+
+    use super::*;
+
+    pub fn slot(number: u16) -> SlotId {
+        SlotId { worker: "w".parse().unwrap(), number }
+    }
+
+    /// Places task 1 in the first slot, task 2 in the second, and so on.
+    pub fn placement(version: u64, slots: &[u16]) -> Placement {
+        let mut placement = Placement::new(AssignmentVersion::new(version), [].into());
+        for (task, number) in (1..).map(TaskId::new).zip(slots) {
+            let peer = placement.slots.entry(slot(*number)).or_default();
+            peer.executors.insert(ExecutorId { first: task, last: task });
+            peer.incarnation = Some(SlotIncarnation::new(version));
+        }
+        placement
+    }
+
+    fn moving(step: Step, now: &[u16], other: &[u16]) -> Placement {
+        let mut placement = placement(2, now);
+        let others = self::placement(2, other).slots.into_iter().map(|(slot, peer)| (slot, peer.executors));
+        let change = Change { step, others: others.collect(), parallelism: Vec::new() };
+        change.others.keys().for_each(|slot| _ = placement.slots.entry(slot.clone()).or_default());
+        Placement { change: Some(change), ..placement }
+    }
+
+    fn wanted(placement: Placement, part: Option<Part>) -> Wanted {
+        Wanted { placement, active: true, part }
+    }
+
+    const STEP: Revision = Revision::new(7);
+
+    #[test]
+    fn only_the_slot_with_task_one_coordinates_until_its_version_has_closed() {
+        let runs = |part, own, upgraded| {
+            Duty::of(&wanted(placement(1, &[0, 1]), part), &slot(own), Revision::new(upgraded)) == Duty::Run
+        };
+        assert!(runs(None, 0, 9) && !runs(None, 1, 0));
+        assert!(runs(Some(Part::Close(STEP)), 0, 6) && !runs(Some(Part::Close(STEP)), 0, 7));
+        assert!(runs(Some(Part::Rest(STEP)), 0, 0) && !runs(Some(Part::Keep(STEP)), 0, 0));
+    }
+
+    #[test]
+    fn a_new_version_only_tests_its_restore_before_the_switch() {
+        let waiting = wanted(moving(Step::Prepare, &[], &[2, 3]), None);
+        assert_eq!(Duty::of(&waiting, &slot(2), Revision::ZERO), Duty::Idle);
+        let taking = Wanted { part: Some(Part::Take(STEP, Vec::new())), ..waiting };
+        assert_eq!(Duty::of(&taking, &slot(2), Revision::ZERO), Duty::Trial(STEP, &[]));
+        assert_eq!(Duty::of(&taking, &slot(3), Revision::ZERO), Duty::Idle);
+        assert_eq!(Duty::of(&taking, &slot(2), STEP), Duty::Idle);
+    }
+
+    #[test]
+    fn planned_changes_take_a_last_checkpoint_and_failover_does_not() {
+        let verdict = |next, part| Verdict::of(&wanted(next, part), &layout(&placement(1, &[0, 1])));
+        assert_eq!(verdict(placement(5, &[0, 1]), None), Verdict::Continue);
+        assert_eq!(verdict(moving(Step::Prepare, &[0, 1], &[0, 2]), None), Verdict::Continue);
+        assert_eq!(verdict(moving(Step::Switch, &[0, 2], &[0, 1]), None), Verdict::Move);
+        assert_eq!(verdict(placement(2, &[0, 2]), None), Verdict::Abandon);
+        assert_eq!(verdict(placement(1, &[0, 1]), Some(Part::Close(STEP))), Verdict::Close);
+        assert_eq!(verdict(placement(2, &[0, 2]), Some(Part::Rest(STEP))), Verdict::Abandon);
+        assert_eq!(verdict(placement(1, &[0, 1]), Some(Part::Keep(STEP))), Verdict::Abandon);
+    }
+
+    #[test]
+    fn the_first_failure_is_retried_at_once_and_later_ones_back_off() {
+        let millis = |lost| [1, 2, 3, 4, 6, 99].map(|failures| backoff(failures, lost).as_millis());
+        assert_eq!(millis(false), [0, 100, 400, 1_600, 10_000, 10_000]);
+        assert_eq!(millis(true), [0, 100, 400, 400, 400, 400]);
+    }
+}

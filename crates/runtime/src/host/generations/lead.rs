@@ -1,0 +1,312 @@
+//! Starts, supervises and ends generations while this slot is the topology's coordinator.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use squall_types::cluster::{Peer, Placement, Revision, SlotId, Step};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::crew::{Receivers, Senders, gather};
+use super::duty::{self, Duty, Verdict};
+use super::gate::Gate;
+use super::messages::{Down, Start, Up};
+use super::status::{Failure, Origin, Status};
+use super::{Context, takeover};
+use crate::checkpoint::storage::Claim;
+use crate::checkpoint::{self, Coordinator, Ended, Generation, Report};
+use crate::host::{Part, Wanted};
+use crate::transport::Session;
+
+/// The longest that a migration or an upgrade waits for the last checkpoint. Masters undo an upgrade after 20 s.
+const HANDOVER: Duration = Duration::from_secs(15);
+/// The longest wait for slots to close their components after the last checkpoint.
+const CLOSING: Duration = Duration::from_secs(4);
+/// After this many failures without a commit, an upgrade or a kill goes ahead without a last checkpoint.
+const FAILING: u32 = 3;
+
+/// The slot's latest orders, or `None` once its process is stopping.
+type Orders = watch::Receiver<Option<Wanted>>;
+
+/// The end of a generation that did not fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    /// The last checkpoint is committed, and no row was processed after it.
+    AtRest,
+    /// The last checkpoint took too long.
+    TimedOut,
+    /// New orders made the generation pointless.
+    Abandoned,
+}
+
+/// The coordinator. It is idle in all slots but one.
+pub(super) struct Lead {
+    pub context: Rc<Context>,
+    pub gate: Arc<Gate>,
+    pub status: watch::Sender<Status>,
+}
+
+impl Lead {
+    /// Follows the slot's orders.
+    pub(super) async fn run(self, mut orders: Orders) -> Infallible {
+        let (mut closing_since, mut taken_over) = (None, Revision::ZERO);
+        loop {
+            let current = orders.borrow_and_update().clone();
+            let Some(wanted) = current else { return pending().await };
+            let duty = Duty::of(&wanted, &self.context.setup.membership.own, self.status.borrow().upgraded);
+            self.status.send_modify(|status| {
+                (status.done, status.leads) = (wanted.placement.version, duty == Duty::Run);
+                status.misread.clear();
+            });
+            let is_closing = matches!(wanted.part, Some(Part::Close(_)));
+            closing_since = is_closing.then(|| closing_since.unwrap_or_else(Instant::now));
+            let give_up_at = closing_since.map(|since| since + HANDOVER);
+            let gives_up = give_up_at.is_some_and(|at| at <= Instant::now())
+                || wanted.part.is_some() && self.status.borrow().failures().count >= FAILING;
+            let pause = match duty {
+                Duty::Run if !gives_up => self.run_generation(&wanted, &mut orders, give_up_at).await,
+                Duty::Run | Duty::Idle => {
+                    self.complete(wanted.part.as_ref().map(Part::step));
+                    None
+                }
+                Duty::Trial(step, givers) => tokio::select! {
+                    biased;
+                    () = changed(&mut orders, None) => Some(Duration::ZERO),
+                    tried = self.trial(&wanted.placement, (step, givers), &mut taken_over) => self.judge(step, tried),
+                },
+            };
+            let until = pause.map(|pause| Instant::now() + pause);
+            if pause != Some(Duration::ZERO) {
+                changed(&mut orders, until.map(|until| give_up_at.map_or(until, |at| at.min(until)))).await;
+            }
+        }
+    }
+
+    /// Records that this slot has no more work in an upgrade step.
+    fn complete(&self, step: Option<Revision>) {
+        self.status.send_modify(|status| {
+            status.upgraded = step.unwrap_or(status.upgraded);
+            status.step_down();
+        });
+    }
+
+    fn wait_for(&self, reason: String) {
+        self.status.send_if_modified(|status| {
+            status.wait_for(reason);
+            // Only metrics show it, so no heartbeat is due.
+            false
+        });
+    }
+
+    /// Runs one generation to its end. Returns the pause before the next.
+    async fn run_generation(
+        &self,
+        wanted: &Wanted,
+        orders: &mut Orders,
+        give_up_at: Option<Instant>,
+    ) -> Option<Duration> {
+        let layout = self.layout(&wanted.placement);
+        let started = tokio::select! {
+            biased;
+            () = changed(orders, give_up_at) => return Some(Duration::ZERO),
+            started = self.start(&layout, wanted.placement.step() == Some(Step::Switch)) => started,
+        };
+        let outcome = match started {
+            Ok((claim, sessions)) => self.supervise(claim, sessions, &layout, orders).await,
+            Err(failure) => Err(failure),
+        };
+        self.status.send_modify(|status| status.end(outcome.as_ref().err().cloned()));
+        match outcome {
+            Ok(outcome) => {
+                let closing = orders.borrow().as_ref().and_then(duty::closing);
+                if closing.is_some() && outcome != Outcome::Abandoned {
+                    self.complete(closing);
+                }
+                Some(Duration::ZERO)
+            }
+            Err(failure) => {
+                tracing::warn!("rolling back to the latest checkpoint: {}", failure.cause);
+                Some(duty::backoff(self.status.borrow().failures().count, failure.origin == Origin::Peer))
+            }
+        }
+    }
+
+    /// Returns the layout of a placement, with this slot's own address, which the orders may not have yet.
+    fn layout(&self, placement: &Placement) -> Placement {
+        let (setup, mut layout) = (&self.context.setup, duty::layout(placement));
+        if let Some(own) = layout.slots.get_mut(&setup.membership.own) {
+            own.address = Some(setup.address.clone());
+        }
+        layout
+    }
+
+    /// Opens a session with every slot, and then claims the next generation.
+    async fn start(&self, layout: &Placement, is_moving: bool) -> Result<(Claim, (Senders, Receivers)), Failure> {
+        let Context { setup, storage, .. } = &*self.context;
+        let topology = setup.program.topology();
+        if layout.slots.values().flat_map(Peer::tasks).count() < usize::from(topology.task_count()) {
+            self.wait_for("executors that have no slot".to_owned());
+            return pending().await;
+        }
+        let since = self.status.borrow().waiting.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        let patient_until = is_moving.then(|| since + HANDOVER);
+        let sessions = gather((&self.context, &self.gate), layout, patient_until, |slot| self.wait_for(slot)).await;
+        self.wait_for("the checkpoint store".to_owned());
+        let token = u128::from(layout.version.get()) << 64 | u128::from(setup.membership.incarnation.get());
+        Ok((checkpoint::claim(storage, topology, token).await?, sessions))
+    }
+
+    /// Runs a claimed generation until it fails, or the orders end it.
+    async fn supervise(
+        &self,
+        claim: Claim,
+        (senders, mut receivers): (Senders, Receivers),
+        layout: &Placement,
+        orders: &mut Orders,
+    ) -> Result<Outcome, Failure> {
+        let setup = &self.context.setup;
+        let start = Start { generation: Generation::of(&claim), placement: layout.clone(), trial: false };
+        senders.broadcast(&Down::Start(Box::new(start))).await;
+        let (reporter, reports) = mpsc::channel(Session::CAPACITY);
+        let (commanders, commands) = layout.slots.iter().map(|_| mpsc::channel(Session::CAPACITY)).unzip();
+        let coordinator = Coordinator::new(claim, setup.program.topology(), commanders, reports);
+        let coordinator = coordinator.topology_version(setup.version.get());
+        let (handle, stopped) = (coordinator.handle(), CancellationToken::new());
+        self.status.send_modify(|status| status.running = Some(handle.clone()));
+        let stop = || {
+            handle.stop();
+            stopped.cancel();
+        };
+        let work = async {
+            if matches!(coordinator.run().await?, Ended::Finished) {
+                // The slots stay up for their metrics, and a lost one is restored like any other.
+                senders.broadcast(&Down::Finished).await;
+                stopped.cancelled().await;
+            }
+            Ok::<_, Failure>(())
+        };
+        tokio::select! {
+            biased;
+            outcome = self.follow(orders, layout, &stop) => return Ok(outcome),
+            failure = self.relay(&mut receivers, layout, reporter, &stop) => return Err(failure),
+            ended = work => ended?,
+            () = senders.forward(commands) => {}
+        }
+        senders.broadcast(&Down::End).await;
+        // A slot that takes longer delays only its own part in the next generation.
+        let _ = timeout(CLOSING, receivers.closed()).await;
+        Ok(Outcome::AtRest)
+    }
+
+    /// Applies new orders to a running generation. Returns if the generation is to be abandoned.
+    async fn follow(&self, orders: &mut Orders, layout: &Placement, stop: &impl Fn()) -> Outcome {
+        let mut deadline = None;
+        while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            let current = orders.borrow_and_update().clone();
+            // A stopping process sends `Leaving`, like any other slot.
+            if let Some(wanted) = current {
+                let verdict = Verdict::of(&wanted, layout);
+                if matches!(verdict, Verdict::Continue | Verdict::Close) {
+                    self.status.send_modify(|status| status.done = wanted.placement.version);
+                }
+                match verdict {
+                    Verdict::Abandon => return Outcome::Abandoned,
+                    Verdict::Continue => {}
+                    // The masters enforce the wait of a kill.
+                    Verdict::Close if matches!(wanted.part, Some(Part::Rest(_))) => stop(),
+                    Verdict::Close | Verdict::Move => {
+                        deadline.get_or_insert_with(|| Instant::now() + HANDOVER);
+                        stop();
+                    }
+                }
+            }
+            changed(orders, deadline).await;
+        }
+        tracing::warn!("the last checkpoint took more than {HANDOVER:?}; continuing from the one before");
+        Outcome::TimedOut
+    }
+
+    /// Passes the slots' reports to the coordinator, until one of them fails.
+    async fn relay(
+        &self,
+        receivers: &mut Receivers,
+        layout: &Placement,
+        reporter: mpsc::Sender<(usize, Report)>,
+        stop: &impl Fn(),
+    ) -> Failure {
+        let mut starting: BTreeMap<usize, &SlotId> = layout.slots.keys().enumerate().collect();
+        let show = |starting: &BTreeMap<usize, &SlotId>| match starting.values().next() {
+            Some(slot) => self.wait_for(format!("slot {slot} to restore its state and connect")),
+            None => self.status.send_modify(|status| status.waiting = None),
+        };
+        show(&starting);
+        loop {
+            match receivers.next().await {
+                Ok((index, Up::Report(report))) => {
+                    if matches!(report, Report::Ready) {
+                        starting.remove(&index);
+                        show(&starting);
+                    }
+                    // The coordinator has returned if the sources have finished.
+                    let _ = reporter.send((index, report)).await;
+                }
+                Ok((_, Up::Leaving)) => stop(),
+                Err(failure) => return failure,
+            }
+        }
+    }
+
+    /// Has every slot of this new version restore its state, without starting it or claiming a generation.
+    async fn trial(
+        &self,
+        placement: &Placement,
+        (step, givers): (Revision, &[(SlotId, String)]),
+        taken_over: &mut Revision,
+    ) -> Result<(), Failure> {
+        let Context { setup, storage, .. } = &*self.context;
+        let mut layout = duty::layout(&placement.other_side());
+        if !givers.is_empty() && *taken_over != step {
+            takeover::run(&self.context, layout.version, step, givers).await?;
+            *taken_over = step;
+        }
+        let (senders, mut receivers) = gather((&self.context, &self.gate), &layout, None, drop).await;
+        let manifest = takeover::retry(async || Ok(storage.latest(setup.program.topology()).await?)).await?;
+        layout.slots.values_mut().for_each(|peer| peer.address = None);
+        let mut starting = layout.slots.len();
+        let start = Start { generation: Generation::trial(manifest), placement: layout, trial: true };
+        senders.broadcast(&Down::Start(Box::new(start))).await;
+        while starting > 0 {
+            starting -= usize::from(matches!(receivers.next().await?, (_, Up::Report(Report::Ready))));
+        }
+        Ok(())
+    }
+
+    /// Reports the result of a trial. Returns the pause before the next, or `None` to wait for new orders.
+    fn judge(&self, step: Revision, tried: Result<(), Failure>) -> Option<Duration> {
+        match tried {
+            Ok(()) => self.complete(Some(step)),
+            Err(failure) if failure.origin == Origin::Peer => return Some(duty::backoff(2, true)),
+            Err(failure) => {
+                tracing::error!("cannot restore the previous version's state: {}", failure.cause);
+                self.status.send_modify(|status| status.misread = failure.brief());
+            }
+        }
+        None
+    }
+}
+
+/// Waits for new orders, or until the deadline.
+async fn changed(orders: &mut Orders, deadline: Option<Instant>) {
+    tokio::select! {
+        biased;
+        Ok(()) = orders.changed() => {}
+        Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
+        else => pending().await,
+    }
+}

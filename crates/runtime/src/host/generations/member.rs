@@ -1,0 +1,261 @@
+//! A slot's side of a control session: runs one [`Slot`] for each session, and stops it when the session ends.
+
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, OptionFuture};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::Context;
+use super::gate::{Admitted, Gate};
+use super::messages::{Down, Start, Up, encode, receive};
+use super::totals::Totals;
+use crate::checkpoint::{Participant, Report};
+use crate::health::Stage;
+use crate::host::{Ended, HostError, Turn};
+use crate::transport::Session;
+use crate::{Membership, Slot};
+
+/// The time that lanes have to stop in a rollback. After that the process exits, and its worker starts another.
+const ROLLBACK_GRACE: Duration = Duration::from_secs(3);
+/// The longest that a stopping process waits for a last checkpoint.
+const LAST_CHECKPOINT: Duration = Duration::from_secs(3);
+
+/// The progress of the current session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Progress {
+    #[default]
+    Starting,
+    /// All slots are ready, and the coordinator has sent a command.
+    Running,
+    Finished,
+}
+
+pub(super) enum Event {
+    Admitted(Admitted),
+    Joined(Box<Slot>),
+    Progressed,
+    /// The session has ended. It is still open if the coordinator waits for a clean shutdown.
+    SessionEnded(Option<Session>),
+    /// The slot has stopped, or (`false`) one of its threads hangs.
+    Stopped(bool),
+}
+
+/// Takes part in one generation after another.
+pub(super) struct Member {
+    context: Rc<Context>,
+    gate: Arc<Gate>,
+    sessions: mpsc::Receiver<Admitted>,
+    /// The session that begins once the previous slot has stopped.
+    next: Option<Admitted>,
+    session: Option<LocalBoxFuture<'static, Option<Session>>>,
+    joined: mpsc::Receiver<Box<Slot>>,
+    progress: watch::Receiver<Progress>,
+    slot: Option<Box<Slot>>,
+    stopping: Option<LocalBoxFuture<'static, bool>>,
+    active: bool,
+    /// Cancelled when the process is asked to stop.
+    leaving: CancellationToken,
+    leave_by: Option<Instant>,
+    pub totals: Totals,
+}
+
+impl Member {
+    pub(super) fn new(context: Rc<Context>, gate: Arc<Gate>, sessions: mpsc::Receiver<Admitted>) -> Self {
+        Self {
+            context,
+            gate,
+            sessions,
+            next: None,
+            session: None,
+            joined: mpsc::channel(1).1,
+            progress: watch::channel(Progress::Starting).1,
+            slot: None,
+            stopping: None,
+            active: false,
+            leaving: CancellationToken::new(),
+            leave_by: None,
+            totals: Totals::new(),
+        }
+    }
+
+    pub(super) const fn slot(&self) -> Option<&Slot> {
+        match &self.slot {
+            Some(slot) => Some(slot),
+            None => None,
+        }
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        if self.session.is_some() { *self.progress.borrow() } else { Progress::Starting }
+    }
+
+    pub(super) fn set_active(&mut self, active: bool) {
+        self.active = active;
+        match self.slot() {
+            Some(slot) if active => slot.activate(),
+            Some(slot) => slot.deactivate(),
+            None => {}
+        }
+    }
+
+    /// Waits for the next event. Cancel safe.
+    pub(super) async fn next(&mut self) -> Event {
+        let deadline = self.leave_by.filter(|_| self.session.is_some());
+        tokio::select! {
+            biased;
+            Some(stopped) = OptionFuture::from(self.stopping.as_mut()) => Event::Stopped(stopped),
+            Some(slot) = self.joined.recv() => Event::Joined(slot),
+            Some(open) = OptionFuture::from(self.session.as_mut()) => Event::SessionEnded(open),
+            Ok(()) = self.progress.changed() => Event::Progressed,
+            Some(()) = OptionFuture::from(deadline.map(sleep_until)) => Event::SessionEnded(None),
+            Some(admitted) = self.sessions.recv() => Event::Admitted(admitted),
+        }
+    }
+
+    pub(super) fn take(&mut self, event: Event) -> Option<Turn> {
+        match event {
+            Event::Joined(slot) => {
+                let monitor = slot.monitor();
+                self.gate.set_generation(slot.acceptor());
+                self.totals.begin(monitor.clone());
+                self.slot = Some(slot);
+                self.set_active(self.active);
+                return Some(Turn::Runs { acceptor: None, monitor });
+            }
+            Event::Admitted(_) if self.leaving.is_cancelled() => {}
+            Event::Admitted(admitted) => {
+                self.end_session(None);
+                self.next = Some(admitted);
+            }
+            Event::Progressed => {}
+            Event::SessionEnded(open) => self.end_session(open),
+            Event::Stopped(stopped) => {
+                self.stopping = None;
+                self.totals.end();
+                if !stopped {
+                    tracing::error!("a component did not stop in time, so the process exits and is started again");
+                    return Some(Turn::Ended(Ended::Hung));
+                }
+            }
+        }
+        self.advance().map(Turn::Ended)
+    }
+
+    /// Stops the process, after a last checkpoint if `drain` allows one. Returns `None` if that takes time.
+    pub(super) fn stop(&mut self, drain: Duration) -> Option<Ended> {
+        self.gate.close();
+        self.leaving.cancel();
+        self.leave_by.get_or_insert(Instant::now() + drain.min(LAST_CHECKPOINT));
+        if drain.is_zero() || self.progress() == Progress::Starting {
+            self.end_session(None);
+        }
+        self.advance()
+    }
+
+    /// Begins the next session or ends the process, once the previous slot is gone.
+    fn advance(&mut self) -> Option<Ended> {
+        if self.session.is_some() || self.stopping.is_some() {
+            return None;
+        }
+        if self.leaving.is_cancelled() {
+            return Some(Ended::Whole);
+        }
+        let admitted = self.next.take()?;
+        let ((joined, slots), (progress, watched)) = (mpsc::channel(1), watch::channel(Progress::Starting));
+        let run = Run { context: self.context.clone(), joined, progress, leaving: self.leaving.clone() };
+        self.session = Some(Box::pin(run.serve(admitted)));
+        (self.joined, self.progress) = (slots, watched);
+        None
+    }
+
+    /// Stops the slot. `open` is closed afterwards, which tells the coordinator that the shutdown is complete.
+    fn end_session(&mut self, open: Option<Session>) {
+        self.session = None;
+        self.gate.set_generation(None);
+        let Some(slot) = self.slot.take().or_else(|| self.joined.try_recv().ok()) else { return };
+        self.totals.count(slot.traffic());
+        let grace = if open.is_some() { self.context.health.deadline(Stage::Cleanup) } else { ROLLBACK_GRACE };
+        self.stopping = Some(Box::pin(async move {
+            let stopped = slot.end_generation(grace).await;
+            drop(open);
+            stopped
+        }));
+    }
+}
+
+/// The work of one session.
+struct Run {
+    context: Rc<Context>,
+    joined: mpsc::Sender<Box<Slot>>,
+    progress: watch::Sender<Progress>,
+    leaving: CancellationToken,
+}
+
+impl Run {
+    /// Relays between the session and the slot. Returns the session if the coordinator asked for a clean shutdown.
+    async fn serve(self, admitted: Admitted) -> Option<Session> {
+        let Admitted { session: Session { sender, mut receiver }, coordinator: _live } = admitted;
+        let Down::Start(start) = receive(&mut receiver).await? else { return None };
+        let participant = Participant::new(self.context.storage.store().clone(), start.generation.clone());
+        let (commands, received) = mpsc::channel(Session::CAPACITY);
+        let (reporter, mut reports) = mpsc::channel(Session::CAPACITY);
+        let work = async {
+            let join = async { reporter.send(self.join(*start, participant.clone()).await).await };
+            let report = async {
+                while let Some(report) = reports.recv().await {
+                    // A session that fails also ends `obey`.
+                    let _ = sender.send(encode(&Up::Report(report))).await;
+                }
+            };
+            let leave = async {
+                self.leaving.cancelled().await;
+                sender.send(encode(&Up::Leaving)).await
+            };
+            let _ = tokio::join!(join, participant.serve(received, reporter.clone()), report, leave);
+            pending().await
+        };
+        let obey = async {
+            loop {
+                match receive(&mut receiver).await? {
+                    Down::Command(command) => {
+                        self.progress.send_if_modified(|it| std::mem::replace(it, Progress::Running) != *it);
+                        commands.send(command).await.ok()?;
+                    }
+                    Down::Finished => _ = self.progress.send_replace(Progress::Finished),
+                    Down::End => return Some(()),
+                    Down::Start(_) => return None,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = obey => ended?,
+            () = work => {}
+        }
+        Some(Session { sender, receiver })
+    }
+
+    /// Restores the slot's tasks and connects it. Returns the report for the coordinator.
+    async fn join(&self, start: Start, participant: Participant) -> Report {
+        let Context { setup, health, .. } = &*self.context;
+        let program = setup.program.clone().with_participant(participant);
+        let membership = Membership { placement: start.placement, ..setup.membership.clone() };
+        let slot = match Slot::join_with_health(&program, &setup.options, membership, health.clone()).await {
+            Ok(slot) => slot,
+            Err(error) => return Report::Failed { cause: HostError::from(error).line() },
+        };
+        let linked = slot.linked();
+        // The receiver lives longer than this future, and the channel is empty.
+        let _ = self.joined.try_send(Box::new(slot));
+        if !start.trial {
+            linked.await;
+            tracing::info!(generation = start.generation.number, "running");
+        }
+        Report::Ready
+    }
+}

@@ -1,0 +1,58 @@
+//! The messages of a control session. Both ends run the same program, so they need no version.
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use squall_types::cluster::Placement;
+
+use crate::checkpoint::{Command, Generation, Report};
+
+/// Opens a session.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Invitation {
+    /// The coordinator's [`Setup::fingerprint`](super::Setup::fingerprint).
+    pub fingerprint: String,
+    /// Asks the slot to refuse while another coordinator is still taking its last checkpoint.
+    pub patient: bool,
+}
+
+/// A message from the coordinator.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Down {
+    /// The first message: restore this generation's state and connect to the other slots.
+    Start(Box<Start>),
+    Command(Command),
+    /// All sources have finished, and their output is committed.
+    Finished,
+    /// The last checkpoint is committed. Close the components, then the session.
+    End,
+}
+
+/// The definition of a generation.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Start {
+    pub generation: Generation,
+    pub placement: Placement,
+    /// Only tests the restore. The slot connects to no peer and is never started.
+    pub trial: bool,
+}
+
+/// A message to the coordinator.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Up {
+    Report(Report),
+    /// The slot's process is stopping and asks for a last checkpoint.
+    Leaving,
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Bytes {
+    postcard::to_allocvec(message).expect("control messages are plain data").into()
+}
+
+/// Returns the next message, or `None` if the session has ended or the message is invalid. Cancel safe.
+pub(super) async fn receive<T: DeserializeOwned>(receiver: &mut BoxStream<'static, Bytes>) -> Option<T> {
+    let decoded = postcard::from_bytes(&receiver.next().await?);
+    decoded.inspect_err(|error| tracing::error!("ending a control session after an invalid message: {error}")).ok()
+}

@@ -1,0 +1,151 @@
+//! The state of the coordinator that heartbeats and metrics report.
+
+use std::time::Duration;
+
+use squall_proto::v1;
+use squall_types::cluster::{AssignmentVersion, Revision, SlotId};
+use tokio::time::Instant;
+
+use crate::checkpoint::{CheckpointError, CheckpointStats, CoordinatorHandle};
+use crate::health::Issue;
+use crate::slot::PEER_LOST;
+
+/// The longest cause that is reported. The slot's log has the rest.
+const MAX_CAUSE_BYTES: usize = 1 << 10;
+
+/// The origin of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A slot or a connection was lost.
+    Peer,
+    /// A component failed, or could not restore its state.
+    Component,
+    /// The store failed. Retrying does not help if it is `permanent`.
+    Store { permanent: bool },
+}
+
+/// The reason why a generation ended.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub origin: Origin,
+    pub cause: String,
+    next_step: &'static str,
+}
+
+impl Failure {
+    pub(super) fn slot_lost(slot: &SlotId) -> Self {
+        Self { origin: Origin::Peer, cause: format!("{PEER_LOST} to slot {slot}"), next_step: "" }
+    }
+
+    pub(super) fn in_slot(slot: &SlotId, cause: &str) -> Self {
+        let origin = if cause.starts_with(PEER_LOST) { Origin::Peer } else { Origin::Component };
+        Self { origin, cause: format!("slot {slot}: {cause}"), next_step: "" }
+    }
+
+    pub(super) fn brief(&self) -> String {
+        self.cause[..self.cause.floor_char_boundary(MAX_CAUSE_BYTES)].to_owned()
+    }
+}
+
+impl From<CheckpointError> for Failure {
+    fn from(error: CheckpointError) -> Self {
+        let origin = Origin::Store { permanent: error.is_permanent() };
+        Self { origin, cause: format!("{}: {error}", error.code()), next_step: error.next_step() }
+    }
+}
+
+/// The failures since the last commit.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Failures {
+    pub count: u32,
+    /// The failures that another version of the program might not have.
+    pub by_components: u32,
+    pub last: Option<Failure>,
+}
+
+/// The coordinator's progress.
+#[derive(Default)]
+pub(super) struct Status {
+    /// The newest assignment for which no generation of an earlier layout is coordinated here.
+    pub done: AssignmentVersion,
+    /// The newest upgrade step that is complete here.
+    pub upgraded: Revision,
+    /// The reason why this new version cannot restore the state. Empty if there is none.
+    pub misread: String,
+    /// True if this slot coordinates the topology.
+    pub leads: bool,
+    /// The time since which the next generation waits, and its reason.
+    pub waiting: Option<(Instant, String)>,
+    pub running: Option<CoordinatorHandle>,
+    /// The statistics of the last generation that ended.
+    earlier: Option<CheckpointStats>,
+    failures: Failures,
+    rollbacks: u64,
+}
+
+impl Status {
+    /// Returns the failures since the last commit.
+    pub(super) fn failures(&self) -> Failures {
+        let has_committed = self.running.as_ref().is_some_and(|handle| handle.stats().completed > 0);
+        if has_committed || !self.leads { Failures::default() } else { self.failures.clone() }
+    }
+
+    /// Records the end of a generation, or of the attempt to start one.
+    pub(super) fn end(&mut self, failure: Option<Failure>) {
+        self.failures = self.failures();
+        if let Some(handle) = self.running.take() {
+            self.earlier = Some(CheckpointStats { late: None, ..handle.stats() });
+            self.rollbacks += u64::from(failure.is_some());
+        }
+        if let Some(failure) = failure {
+            self.failures.count = self.failures.count.saturating_add(1);
+            let by_component =
+                u32::from(matches!(failure.origin, Origin::Component | Origin::Store { permanent: true }));
+            self.failures.by_components = self.failures.by_components.saturating_add(by_component);
+            (self.failures.last, self.waiting) = (Some(failure), None);
+        }
+    }
+
+    /// Records that this slot does not coordinate, or no longer does.
+    pub(super) fn step_down(&mut self) {
+        (self.leads, self.waiting, self.earlier, self.failures) = Default::default();
+    }
+
+    /// Records the reason why the next generation has not started yet.
+    pub(super) fn wait_for(&mut self, reason: String) {
+        let since = self.waiting.take().map_or_else(Instant::now, |(since, _)| since);
+        self.waiting = Some((since, reason));
+    }
+
+    fn checkpoints(&self) -> Option<CheckpointStats> {
+        self.running.as_ref().map(CoordinatorHandle::stats).or_else(|| self.earlier.clone()).filter(|_| self.leads)
+    }
+
+    /// Returns the warning that checkpoints are about to outgrow their store.
+    pub(super) fn warning(&self) -> Option<Issue> {
+        self.checkpoints()?.warning
+    }
+
+    /// Returns the statistics, if this slot is the coordinator.
+    pub(super) fn stats(&self) -> Option<v1::CheckpointStats> {
+        let mut stats = self.leads.then(|| v1::CheckpointStats { rollbacks: self.rollbacks, ..Default::default() })?;
+        if let Some(latest) = self.checkpoints() {
+            (stats.number, stats.generation, stats.bytes) = (latest.checkpoint, latest.generation, latest.bytes);
+            (stats.duration_ms, stats.pause_ms) = (millis(latest.duration), millis(latest.pause));
+            stats.age_ms = latest.committed_at.map_or(0, |at| millis(at.elapsed()));
+            stats.late = latest.late.unwrap_or_default();
+        }
+        if let Failures { count, last: Some(last), .. } = self.failures() {
+            (stats.failures, stats.last_error, stats.next_step) = (count, last.brief(), last.next_step.to_owned());
+            stats.permanent = last.origin == Origin::Store { permanent: true };
+        }
+        if let Some((since, reason)) = &self.waiting {
+            (stats.waiting_for, stats.waiting_ms) = (reason.clone(), millis(since.elapsed()));
+        }
+        Some(stats)
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,64 @@
+//! The rules for peers under checkpoints: only slots of one generation connect, and no channel is ever reopened.
+//!
+//! A reopened channel could carry a barrier behind lost rows, so every loss ends the generation.
+
+use std::time::Duration;
+
+use squall_types::cluster::{AssignmentVersion, Refusal, SlotId};
+
+use super::Common;
+use crate::Slot;
+use crate::control::Phase;
+use crate::transport::Hello;
+
+/// Begins the cause of a failure that is due to another slot or the network.
+pub(crate) const PEER_LOST: &str = "lost the connection";
+
+impl Common {
+    /// Returns the slot's generation, or 0 without checkpoints.
+    pub fn generation(&self) -> u64 {
+        self.control.participant.as_ref().map_or(0, |participant| participant.generation().number)
+    }
+
+    /// Refuses a peer of another generation. It may retry, because either slot may be about to catch up.
+    pub fn check_generation(&self, hello: &Hello) -> Result<(), Refusal> {
+        let is_other_placement = || hello.version != self.ask(|fence| fence.placement().version);
+        if hello.generation != self.generation() || hello.generation != 0 && is_other_placement() {
+            return Err(Refusal::NoSuchLane);
+        }
+        Ok(())
+    }
+
+    /// Ends the generation, if there is one.
+    pub fn fail_generation(&self, cause: impl FnOnce() -> String) {
+        if let Some(participant) = self.control.participant.as_ref().filter(|_| self.control.phase() != Phase::Stopping)
+        {
+            participant.fail(cause());
+        }
+    }
+
+    /// Ends the generation, if there is one, because a channel to or from a peer has ended.
+    pub fn lose_peer(&self, peer: &SlotId) {
+        self.fail_generation(|| format!("{PEER_LOST} to slot {peer}"));
+    }
+}
+
+impl Slot {
+    /// Waits until this slot can send to all its receivers. The future does not borrow the slot.
+    pub(crate) fn linked(&self) -> impl Future<Output = ()> + use<> {
+        let common = self.peers.as_ref().map(|peers| peers.common.clone());
+        async move {
+            if let Some(common) = common {
+                // The wait cannot fail, because `common` owns the sender.
+                let _ = common.done.subscribe().wait_for(|done| *done != AssignmentVersion::ZERO).await;
+            }
+        }
+    }
+
+    /// Stops the slot without draining it. Returns `false` if a thread is still running after `grace`.
+    pub(crate) async fn end_generation(mut self, grace: Duration) -> bool {
+        self.pool.stop();
+        self.peers.iter_mut().for_each(super::Peers::end);
+        self.pool.end(grace).await
+    }
+}
