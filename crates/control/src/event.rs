@@ -432,7 +432,8 @@ fn upgrading(
                 Some(ran) => write!(
                     f,
                     "version {from} resumes from its keyed state at the switch: the state changes that version \
-                     {version} made in {:.1} s are discarded, but its writes to external systems remain",
+                     {version} made in {:.1} s are discarded, but its writes to external systems remain (if both \
+                     versions have checkpoints, it continues from the newest one and nothing is discarded)",
                     std::time::Duration::from_millis(ran).as_secs_f64()
                 ),
             }

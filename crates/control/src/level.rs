@@ -12,7 +12,10 @@ impl Supported {
     /// The first level there was.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// This build's own level.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(6);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(7);
+
+    /// The first level at which masters understand topologies with checkpoints.
+    pub const CHECKPOINTS: FeatureLevel = FeatureLevel::new(7);
 
     /// The first level at which masters store cells.
     pub const CELLS: FeatureLevel = FeatureLevel::new(6);

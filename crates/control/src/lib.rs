@@ -41,6 +41,6 @@ pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
     Admin, Blob, Cell, CellScope, Change, Counts, Deployed, Member, NewEpoch, Outcome, Quarantine, RaftMember, Reply,
-    Seed, Stage, StandbyVersion, State, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker,
+    Seed, Stage, StandbyVersion, State, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker, takes_over,
 };
 pub use token::{InvalidTokenId, Token, TokenId};

@@ -188,6 +188,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         done_version: report.done.get(),
         handed: report.handed,
         lifecycle_busy: report.lifecycle_busy,
+        failed_generations: report.failed_generations,
         certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
         upgraded: report.upgraded.get(),
         misread: report.misread.clone(),
@@ -322,6 +323,7 @@ pub fn beat(beat: internal::Beat) -> Beat {
         text: beat.text,
         unreached: beat.unreached,
         lifecycle_busy: beat.lifecycle_busy,
+        failed_generations: beat.failed_generations,
         issues: beat.issues.into_iter().filter_map(issue).take(MAX_SLOT_ISSUES).collect(),
     }
 }

@@ -11,7 +11,7 @@ use crate::Refusal;
 ///
 /// # Errors
 /// What it can't take over.
-pub(super) fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(), Refusal> {
+pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(), Refusal> {
     let (current, asked) = (old.topology().key_groups, new.topology().key_groups);
     if current != asked {
         return Err(Refusal::KeyGroupsChanged { name: name.clone(), current, asked });

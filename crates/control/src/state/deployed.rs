@@ -167,6 +167,11 @@ impl Deployed {
         &self.shape
     }
 
+    /// Returns `true` if this version takes checkpoints.
+    pub fn has_checkpoints(&self) -> bool {
+        self.shape.checked().topology().checkpoints.is_some()
+    }
+
     /// Where its executors are, if that was ever decided.
     pub fn assignment(&self) -> Option<&Arc<Assignment>> {
         self.assignment.as_ref()

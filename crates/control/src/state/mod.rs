@@ -33,6 +33,7 @@ pub use apply::{Outcome, Reply};
 pub use blobs::{Blob, UNUSED_BLOBS_KEPT};
 pub(crate) use cells::Cells;
 pub use cells::{Cell, CellScope};
+pub use compatibility::takes_over;
 pub use deployed::{Deployed, VERSIONS_KEPT, Version};
 pub(crate) use fencing::SlotHistory;
 pub use members::{Member, RaftMember};

@@ -159,7 +159,7 @@ fn status(slot: &SlotId, report: Option<&v1::SlotReport>) -> v1::SlotStatus {
         address: report.address.clone(),
         incarnation: report.incarnation,
         pid: report.pid,
-        failures: report.failures,
+        failures: report.failures.max(report.failed_generations),
         assignment_version: report.assignment_version,
         text: report.text.clone(),
     }

@@ -18,7 +18,7 @@ const LONGEST: usize = 1 << 10;
 
 /// Returns the issues of all topologies' components, or of one topology's.
 pub(crate) fn concerns(state: &State, view: &View, only: Option<&TopologyName>) -> Vec<v1::Concern> {
-    let mut concerns = Vec::new();
+    let mut concerns = super::checkpoints::concerns(state, view, only);
     for (topology, reports) in by_version(state, view, only) {
         concerns.extend(problems(topology.name(), &reports));
         if topology.lifecycle() == Lifecycle::Active {
@@ -82,7 +82,7 @@ fn problems(topology: &TopologyName, reports: &[&ComponentReport]) -> Vec<v1::Co
 }
 
 /// Makes a slot's text safe for terminals.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.chars().take(LONGEST).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
 }
 

@@ -1,5 +1,6 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
+pub(crate) mod checkpoints;
 pub(crate) mod components;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -102,6 +102,8 @@ fn part(
     // Who is asked has to know who may ask, and the other way round. Who doesn't stay up has nothing to hand over.
     let gives = |slot: &&SlotId| !known.0.of_version(slot, other).is_some_and(is_down);
     let others = match kind {
+        // The state is in the store.
+        Kind::Take if other.has_checkpoints() => Vec::new(),
         Kind::Take => peers(state, known, name, other.slots().filter(gives)),
         Kind::Keep => peers(state, known, name, other.slots()),
         Kind::Unspecified | Kind::Close | Kind::Rest => Vec::new(),

@@ -61,6 +61,9 @@ fn lost(
     name: &TopologyName,
     executors: impl IntoIterator<Item = ExecutorId>,
 ) -> Option<Command> {
+    if topology.has_checkpoints() {
+        return None;
+    }
     let checked = topology.shape().checked();
     let here = executors.into_iter().filter_map(|executor| checked.component_of(executor.first));
     let keyed = here.filter(|index| !matches!(checked.keying(*index), Keying::No(_)));

@@ -319,6 +319,7 @@ impl WorkerMonitor {
         let tickets = self.streams.iter().map(|(name, it)| (name.clone(), it.ticket.clone())).collect();
         let roots = self.stats.roots(Instant::now());
         let components = self.stats.components(Instant::now());
-        View { workers, reported, concerns, turned_away, tickets, roots, components, broken, stuck }
+        let checkpoints = self.stats.checkpoints(Instant::now());
+        View { workers, reported, concerns, turned_away, tickets, roots, components, checkpoints, broken, stuck }
     }
 }

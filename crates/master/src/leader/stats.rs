@@ -8,7 +8,7 @@ use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use tokio::time::Instant;
 
 use crate::convert;
-use crate::soft_state::{ComponentReport, Mark, Roots, SlotMetrics, SlotReports};
+use crate::soft_state::{CheckpointReport, ComponentReport, Mark, Roots, SlotMetrics, SlotReports};
 
 /// Slots speak once a second: what one said that has been silent for so long says nothing of now.
 const SILENT: Duration = Duration::from_secs(5);
@@ -73,6 +73,15 @@ impl Stats {
             }));
         }
         reports
+    }
+
+    /// Returns the recent reports of checkpoint coordinators.
+    pub(super) fn checkpoints(&self, now: Instant) -> Vec<CheckpointReport> {
+        let report = |(slot, heard): (&SlotId, &Sample)| {
+            let stats = heard.stats.checkpoints.clone()?;
+            Some(CheckpointReport { slot: slot.clone(), topology: heard.stats.topology.clone(), stats })
+        };
+        self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT).filter_map(report).collect()
     }
 
     /// What these slots do now. Only they count: whatever else was heard is of a place that its topology has left.

@@ -259,7 +259,7 @@ fn told(report: &v1::SlotReport) -> SlotProgress {
         running: report.state() == v1::SlotState::Running,
         done: AssignmentVersion::new(report.done_version),
         upgraded: Revision::new(report.upgraded),
-        failing: is_failing(report),
+        failing: is_failing(report) || report.failed_generations >= crate::health::checkpoints::FAILING,
         down: is_down(report),
         lifecycle_busy: report.lifecycle_busy,
         misread: report.misread.clone(),

@@ -13,6 +13,10 @@ pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> Strin
     let slots = distinct(new).len();
     let until =
         if keeps.is_zero() { "the switch".to_owned() } else { format!("{} after the switch", duration::format(keeps)) };
+    if old.has_checkpoints() {
+        let pause = "processing pauses between the old version's last checkpoint and the new version's restore";
+        return format!("{}: {slots} more slot(s) until {until}; {pause}", old.name());
+    }
     format!(
         "{}: {slots} more slot(s) until {until}; spouts pause while in-flight tuples finish and keyed state is \
          transferred; tuples still in flight after 10 s fail",
@@ -25,6 +29,11 @@ pub(crate) fn in_place(old: &Deployed) -> String {
     format!("{}: processing stops until the new processes are running, and state starts empty", old.name())
 }
 
+/// Describes a restart of all executors from a checkpoint.
+pub(crate) fn from_checkpoint(old: &Deployed) -> String {
+    format!("{}: processing pauses until all executors have restored the latest checkpoint", old.name())
+}
+
 /// The end of a topology.
 pub(crate) fn kill(topology: &Deployed) -> String {
     let wait = duration::format(topology.shape().checked().topology().message_timeout);
@@ -35,6 +44,9 @@ pub(crate) fn kill(topology: &Deployed) -> String {
 pub(crate) fn places(before: &State, after: &State, name: &TopologyName, goal: &Assignment) -> Option<String> {
     let (old, new) = (before.topology(name)?, after.topology(name)?);
     let now = old.assignment().filter(|now| !now.places.is_empty())?;
+    if old.has_checkpoints() && new.has_checkpoints() {
+        return (now.topology != goal.topology || now.places != goal.places).then(|| from_checkpoint(old));
+    }
     if old.current().version == new.current().version && is_same_tasks(new, now, goal) {
         let moves = goal.places.iter().filter(|(executor, slot)| now.places.get(*executor) != Some(*slot)).count();
         let text =

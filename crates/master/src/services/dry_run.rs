@@ -9,7 +9,7 @@ use squall_types::cluster::{RequestId, TopologyName, UnixMillis};
 use squall_types::codes;
 
 use super::upgrade::{self, Placed, UpgradeOptions};
-use super::{costs, read, rebalance, state_moves};
+use super::{checkpoint_rules, costs, read, rebalance, state_moves};
 use crate::convert;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
@@ -38,13 +38,20 @@ fn planned(
         return Ok(undone);
     }
     let (mut in_place, mut costs) = (Vec::new(), Vec::new());
-    let command = match version_of(state, &what)? {
+    let version = version_of(state, &what)?;
+    version.iter().try_for_each(|it| checkpoint_rules::admit(state, &it.name, &it.to, it.how))?;
+    let command = match version {
         Some(it) if upgrade::is_beside(state, &it.name, it.has_program, it.how) => {
             return upgraded(state, view, &it.how.to(it.name, it.to), at);
         }
         Some(it) => {
-            in_place = lost_in_place(state, &it);
-            costs.extend(state.topology(&it.name).filter(|old| old.slots().next().is_some()).map(costs::in_place));
+            let old = state.topology(&it.name).filter(|old| old.slots().next().is_some());
+            if checkpoint_rules::continues(state, &it.name, &it.to) {
+                costs.extend(old.map(costs::from_checkpoint));
+            } else {
+                in_place = lost_in_place(state, &it);
+                costs.extend(old.map(costs::in_place));
+            }
             it.in_place()
         }
         None => command(what)?,
@@ -151,7 +158,8 @@ fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::Pla
     let runs = |version| format!("version {} stops, and version {version} continues", new.current().version);
     // Until the switch nothing has been counted in the new version.
     let since = format!("version {old} resumes from its state at the switchover");
-    let states = if beside.is_new() { Vec::new() } else { state_moves::lost(new, &since) };
+    let is_kept = beside.is_new() || beside.other().has_checkpoints();
+    let states = if is_kept { Vec::new() } else { state_moves::lost(new, &since) };
     let (revision, moves) = (state.revision().get(), ended(new, &runs(old)));
     Ok(Some(v1::PlanResponse { revision, moves, states, ..v1::PlanResponse::default() }))
 }

@@ -1,5 +1,6 @@
 //! The master's gRPC services, which validate requests and build responses.
 
+mod checkpoint_rules;
 mod chunks;
 pub(crate) mod cluster;
 mod costs;

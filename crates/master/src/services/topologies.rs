@@ -8,7 +8,7 @@ use squall_types::cluster::TopologyName;
 use squall_types::codes;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{dry_run, logs, read, rebalance, upgrade};
+use super::{checkpoint_rules, dry_run, logs, read, rebalance, upgrade};
 use crate::convert;
 use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
@@ -52,11 +52,22 @@ impl TopologiesService {
 
     /// Submits a topology, as a version beside the one that runs where there is one, or in its place.
     async fn submit_as(&self, meta: ProposalMeta, submit: Submit, how: upgrade::UpgradeOptions) -> Answer<Outcome> {
+        self.admit(&meta, &submit.name, &Target::Submitted(submit.clone()), how)?;
         if upgrade::is_beside(&self.0.read(), &submit.name, submit.package.is_some(), how) {
             upgrade::begin(&self.0, meta, how.to(submit.name.clone(), Target::Submitted(submit))).await
         } else {
             self.0.decide(meta, Command::Submit(Box::new(submit))).await
         }
+    }
+
+    /// Applies the rules for checkpoints to a new version, unless the request has already been answered.
+    fn admit(&self, meta: &ProposalMeta, name: &TopologyName, to: &Target, how: upgrade::UpgradeOptions) -> Answer<()> {
+        let now = self.0.cluster_time();
+        let state = self.0.read();
+        if matches!(state.answered(meta.request, now), Ok(Some(_))) {
+            return Ok(());
+        }
+        checkpoint_rules::admit(&state, name, to, how)
     }
 
     /// The executors that a change left without a place, once the planner has looked at it.
@@ -226,6 +237,7 @@ impl Topologies for TopologiesService {
             let name = name.to_string();
             return Ok(Response::new(v1::SubmitResponse { applied, version, unplaced, name, beside: false }));
         }
+        self.admit(&meta, &name, &Target::Earlier(to), how)?;
         let beside = {
             let state = self.0.read();
             upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how)

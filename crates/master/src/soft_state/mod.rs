@@ -6,4 +6,4 @@ mod view;
 
 pub(crate) use flows::{Flows, Mark, Roots};
 pub(crate) use reported::SlotReports;
-pub(crate) use view::{ComponentReport, SlotMetrics, View, WorkerView, is_gone};
+pub(crate) use view::{CheckpointReport, ComponentReport, SlotMetrics, View, WorkerView, is_gone};

@@ -39,6 +39,14 @@ pub(crate) struct ComponentReport {
     pub problem: Option<v1::TaskProblem>,
 }
 
+/// The checkpoint statistics that a topology's coordinator has recently reported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CheckpointReport {
+    pub slot: SlotId,
+    pub topology: String,
+    pub stats: v1::CheckpointStats,
+}
+
 /// A snapshot of the leader's unreplicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct View {
@@ -55,6 +63,8 @@ pub(crate) struct View {
     pub roots: BTreeMap<String, Roots>,
     /// The spouts, and the components that report a problem.
     pub components: Vec<ComponentReport>,
+    /// The coordinators of topologies with checkpoints.
+    pub checkpoints: Vec<CheckpointReport>,
     /// Rules that the last plan broke.
     pub broken: Vec<String>,
     /// Executors that should leave a worker which is being drained, and can't.

@@ -56,6 +56,8 @@ pub struct Beat {
     pub unreached: Vec<String>,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
+    /// Generations that a component ended since the last committed checkpoint.
+    pub failed_generations: u32,
     /// Problems that the slot has detected.
     pub issues: Vec<HealthIssue>,
     /// What there is to say.

@@ -43,6 +43,8 @@ pub struct Report {
     pub handed: u64,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
+    /// Generations that a component ended since the last committed checkpoint.
+    pub failed_generations: u32,
     /// Which of its lives; none: no process was started yet.
     pub incarnation: Option<SlotIncarnation>,
     /// How it does.
@@ -117,6 +119,7 @@ impl Core {
             upgraded: beat.map(|beat| beat.upgraded).unwrap_or_default(),
             misread: beat.map(|beat| beat.misread.clone()).unwrap_or_default(),
             lifecycle_busy: beat.is_some_and(|beat| beat.lifecycle_busy),
+            failed_generations: beat.map_or(0, |beat| beat.failed_generations),
             handed: beat.map(|beat| beat.handed).unwrap_or_default(),
             incarnation: Some(process.identity.incarnation),
             state,
@@ -206,6 +209,7 @@ fn bare(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
         misread: String::new(),
         handed: 0,
         lifecycle_busy: false,
+        failed_generations: 0,
         incarnation: None,
         state: State::Waiting,
         address: String::new(),

@@ -70,6 +70,7 @@ pub fn beat(doing: Activity) -> Beat {
         misread: String::new(),
         handed: 0,
         lifecycle_busy: false,
+        failed_generations: 0,
         issues: Vec::new(),
         unreached: Vec::new(),
         text: String::new(),
