@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt as _};
+use squall_runtime::store::Bytes;
 use squall_runtime::transport::memory::Network;
 use squall_runtime::transport::{
     Acceptor, Ask, Channel, ConnectError, Connection, Dialled, Giving, Hello, Inbound, Incoming, Lost, Outbound,
-    Outgoing, Sent, Taking, Transport, Welcome,
+    Outgoing, Sent, Session, Taking, Transport, Welcome,
 };
 use squall_types::cluster::{Refusal, SlotId, SlotIncarnation};
 use squall_types::{Batch, Value};
@@ -94,6 +95,13 @@ impl Lines {
         }
     }
 
+    /// Delays the messages that one end of a control session receives.
+    fn delayed(&self, Session { sender, receiver }: Session) -> Session {
+        let lines = self.clone();
+        let receiver = receiver.then(move |message| tokio::time::sleep(lines.on_the_way()).map(|()| message));
+        Session { sender, receiver: receiver.boxed() }
+    }
+
     fn on_the_way(&self) -> Duration {
         let slowest = self.record().slowest;
         // Half of all parcels come at once, so that there is no order but that of a channel.
@@ -137,6 +145,19 @@ impl Transport for Dialler {
         async move {
             tokio::time::sleep(self.lines.on_the_way()).await;
             self.inner.take(address, ask).await
+        }
+        .boxed()
+    }
+
+    fn coordinate<'a>(
+        &'a self,
+        address: &'a str,
+        hello: &'a Hello,
+        invitation: Bytes,
+    ) -> BoxFuture<'a, Result<Session, ConnectError>> {
+        async move {
+            tokio::time::sleep(self.lines.on_the_way()).await;
+            Ok(self.lines.delayed(self.inner.coordinate(address, hello, invitation).await?))
         }
         .boxed()
     }
@@ -225,6 +246,10 @@ impl Acceptor for Door {
 
     fn give(&self, ask: &Ask) -> Result<Giving, Refusal> {
         self.acceptor.give(ask)
+    }
+
+    fn coordinate(&self, hello: &Hello, invitation: &[u8], session: Session) -> Result<(), Refusal> {
+        self.acceptor.coordinate(hello, invitation, self.lines.delayed(session))
     }
 }
 

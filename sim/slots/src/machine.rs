@@ -11,6 +11,7 @@ use squall_worker::core::{Core, Effect, Event, Exit, PersistedState, Planted, Ti
 use squall_worker::wire;
 use tokio::time::Instant;
 
+use crate::checkpoints::Audit;
 use crate::dice::Dice;
 use crate::lines::Lines;
 use crate::oracle::Oracle;
@@ -28,6 +29,7 @@ pub const EPOCH_MS: u64 = 1_800_000_000_000;
 #[derive(Clone)]
 pub struct Common {
     pub oracle: Oracle,
+    pub audit: Option<Audit>,
     pub lines: Lines,
     pub dice: Dice,
     pub began: Instant,
@@ -214,6 +216,7 @@ impl Machine {
                     incarnation,
                     package,
                     oracle: self.common.oracle.clone(),
+                    audit: self.common.audit.clone(),
                     lines: self.common.lines.clone(),
                     seed: self.common.dice.roll(),
                     epoch: (Timestamp::from_micros(EPOCH_MS as i64 * 1_000), self.common.began),

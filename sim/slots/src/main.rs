@@ -7,6 +7,7 @@
 #[cfg(not(tokio_unstable))]
 compile_error!("the simulation needs `--cfg tokio_unstable`: add it to RUSTFLAGS, or unset RUSTFLAGS");
 
+mod checkpoints;
 #[path = "../../src/cli.rs"]
 mod cli;
 mod dice;
@@ -26,41 +27,65 @@ mod world;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::Parser;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use cli::{Cli, Command};
 use many::Report;
 use plant::Plant;
-use world::{Outcome, World};
+use world::{Guarantee, Outcome, World};
+
+/// Simulates workers and slots.
+#[derive(Parser)]
+struct Args {
+    #[command(flatten)]
+    cli: Cli,
+    /// With `run`: simulate only the topology with checkpoints.
+    #[arg(long, global = true)]
+    checkpoints: bool,
+}
 
 fn main() -> ExitCode {
-    let holds = match Cli::parse().command {
-        Command::Run { seed, trace, plant } => one(seed, trace, plant),
+    let Args { cli, checkpoints } = Args::parse();
+    let holds = match cli.command {
+        Command::Run { seed, trace, plant } if checkpoints => {
+            print(seed, trace, &run(seed, plant, Guarantee::Checkpoints))
+        }
+        Command::Run { seed, trace, plant } => print(seed, trace, &simulate(seed, plant)),
         Command::Many { from, seeds } => many::many(from, seeds),
         Command::Hunt { bug, seeds } => many::hunt(bug, seeds),
     };
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn one(seed: u64, trace: bool, plant: Plant) -> bool {
-    let outcome = simulate(seed, plant);
+/// Prints a seed's outcome. Returns `true` if all invariants held.
+fn print(seed: u64, trace: bool, outcome: &Outcome) -> bool {
     if trace {
         print!("{}", outcome.trace);
     }
-    let report = Report::of(seed, &outcome);
+    let report = Report::of(seed, outcome);
     println!("{}", report.line());
     report.violation.is_none()
 }
 
 fn simulate(seed: u64, plant: Plant) -> Outcome {
-    let mut outcome = with_simulated_time(seed, async move {
-        let began = Instant::now();
-        World::new(seed, plant, began).run(began).await
-    });
+    let mut outcome = run(seed, plant, Guarantee::Ledger);
     outcome.violation = outcome.violation.or_else(|| with_simulated_time(seed, slow::run(seed)));
+    if outcome.violation.is_none() && plant == Plant::None {
+        let Outcome { trace, faults, violation, .. } = run(seed, plant, Guarantee::Checkpoints);
+        outcome.trace += &format!("with checkpoints:\n{trace}");
+        outcome.faults += faults;
+        outcome.violation = violation.map(|violation| format!("with checkpoints: {violation}"));
+    }
     outcome
+}
+
+fn run(seed: u64, plant: Plant, guarantee: Guarantee) -> Outcome {
+    with_simulated_time(seed, async move {
+        let began = Instant::now();
+        World::new(seed, plant, guarantee, began).run(began).await
+    })
 }
 
 fn with_simulated_time<T>(seed: u64, scenario: impl Future<Output = T>) -> T {

@@ -46,6 +46,17 @@ impl Operator {
         }
     }
 
+    /// Gives each component of the next version one to four tasks, as `which` decides.
+    pub fn rescale(&mut self, mut which: u64) {
+        let mut topology = self.checked.topology().clone();
+        for component in &mut topology.components {
+            component.tasks = 1 + u32::try_from(which % 4).unwrap_or(0);
+            component.parallelism = component.tasks.min(2);
+            which /= 4;
+        }
+        self.checked = topology.validate().expect("there are more key groups than tasks");
+    }
+
     /// Asks for a worker to be emptied, or opens it again.
     pub fn drain(&self, leader: &mut BareLeader, worker: &WorkerName, drains: bool) {
         let worker = worker.clone();

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use squall_proto::internal;
-use squall_runtime::host::{Part, SlotController, Turn, Wanted};
+use squall_proto::{internal, v1};
+use squall_runtime::host::{Part, Setup, SlotController, Turn, Wanted};
 use squall_runtime::{Look, Membership, Options, Slot};
 use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, Placement, SlotId, SlotIncarnation, TopologyVersion,
@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::checkpoints::{self, Audit};
 use crate::lines::Lines;
 use crate::operator::CRASHES;
 use crate::oracle::{Oracle, Process as Number};
@@ -45,6 +46,8 @@ pub struct Seen {
     pub version: Option<(TopologyVersion, AssignmentVersion)>,
     pub executors: BTreeSet<ExecutorId>,
     pub look: Option<Look>,
+    /// The coordinator's statistics, if the topology has checkpoints.
+    pub checkpoints: Option<v1::CheckpointStats>,
     /// Rows that it has counted as lost before they went anywhere.
     pub rows_lost: u64,
     /// It has ended by itself.
@@ -66,6 +69,7 @@ pub struct Parts {
     pub incarnation: SlotIncarnation,
     pub package: BlobId,
     pub oracle: Oracle,
+    pub audit: Option<Audit>,
     pub lines: Lines,
     pub seed: u64,
     /// What the clock shows where simulated time begins, and when that was.
@@ -133,6 +137,7 @@ struct Host {
 impl Host {
     async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Told>) {
         let mut looks = tokio::time::interval(Duration::from_millis(20));
+        let mut reports = tokio::time::interval(Duration::from_secs(1));
         loop {
             let over = tokio::select! {
                 biased;
@@ -153,6 +158,10 @@ impl Host {
                     None => return,
                 },
                 _ = looks.tick() => false,
+                _ = reports.tick() => {
+                    self.seen.borrow_mut().checkpoints = self.controller.generation_stats().and_then(|it| it.checkpoints);
+                    false
+                }
             };
             self.look();
             if over {
@@ -191,14 +200,32 @@ impl Host {
         });
         let placement = wanted.placement;
         self.parts.oracle.is_of(self.number, identity.program.version);
-        if self.controller.want(Wanted { placement: placement.clone(), active: wanted.active, part }) {
-            self.begin(&identity, placement);
+        let (description, is_first) = (wanted.description, self.controller.waits());
+        let wanted = Wanted { placement: placement.clone(), active: wanted.active, part };
+        let begins = self.controller.want(wanted.clone());
+        if let Some(audit) = &self.parts.audit {
+            if is_first {
+                let (options, membership) = self.membership(&identity, placement.clone());
+                let program = checkpoints::program(audit, &self.parts.slot, &description);
+                let (address, version) = (self.address.clone(), identity.program.version);
+                let fingerprint = format!("{version}:{}", identity.program.shape);
+                let setup = Setup { program, options, membership, address, version, fingerprint };
+                let acceptor = self.controller.begin_generations(setup, wanted);
+                self.lines().listen(&self.address, self.number, acceptor);
+            }
+            let mut seen = self.seen.borrow_mut();
+            seen.version = Some((identity.program.version, placement.version));
+            seen.executors.clone_from(&identity.program.executors);
+        } else if begins {
+            let (options, membership) = self.membership(&identity, placement.clone());
+            let program = program(&Seat { oracle: self.parts.oracle.clone(), process: self.number });
+            self.controller.begin(placement, async move { Slot::join(&program, &options, membership).await });
         }
         self.seen.borrow_mut().identity = Some(identity);
     }
 
-    fn begin(&mut self, identity: &Identity, placement: Placement) {
-        let Parts { slot, incarnation, oracle, lines, seed, epoch, .. } = &self.parts;
+    fn membership(&self, identity: &Identity, placement: Placement) -> (Options, Membership) {
+        let Parts { slot, incarnation, lines, seed, epoch, .. } = &self.parts;
         let elapsed = i64::try_from(epoch.1.elapsed().as_micros()).unwrap_or(i64::MAX);
         let options = Options {
             cores: 1,
@@ -214,11 +241,10 @@ impl Host {
             topology: identity.program.topology.clone(),
             own: slot.clone(),
             incarnation: *incarnation,
-            placement: placement.clone(),
+            placement,
             transport: lines.transport(&self.address),
         };
-        let program = program(&Seat { oracle: oracle.clone(), process: self.number });
-        self.controller.begin(placement, async move { Slot::join(&program, &options, membership).await });
+        (options, membership)
     }
 
     fn look(&mut self) {

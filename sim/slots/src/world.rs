@@ -5,6 +5,7 @@
 //! - work is moved off a worker only if its machine or process was gone, nobody could reach it, or an operator asked;
 //! - once all is well, each executor runs where it is assigned, spouts come to their end, and everything rests.
 
+mod checkpoints;
 mod leading;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use squall_proto::v1;
 use squall_types::cluster::{ClusterId, Revision, SlotId, UnixMillis, WorkerName};
 use tokio::time::Instant;
 
+use crate::checkpoints::Audit;
 use crate::dice::Dice;
 use crate::fault::{Ambush, Fault, HEALED, Kind, Strike, ambush, scenario};
 use crate::lines::Lines;
@@ -39,6 +41,13 @@ const EXCUSED: Duration = Duration::from_secs(12);
 const FAIR: Duration = Duration::from_millis(3);
 const FOUL: Duration = Duration::from_millis(120);
 
+/// Selects the topology and its invariants.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Guarantee {
+    Ledger,
+    Checkpoints,
+}
+
 /// What came of a seed.
 pub struct Outcome {
     pub trace: String,
@@ -53,6 +62,8 @@ pub struct Outcome {
 /// Everything.
 pub struct World {
     oracle: Oracle,
+    /// Set if the topology has checkpoints.
+    audit: Option<Audit>,
     lines: Lines,
     dice: Dice,
     machines: Vec<Machine>,
@@ -83,25 +94,37 @@ pub struct World {
 
 impl World {
     /// As a seed has it.
-    pub fn new(seed: u64, plant: Plant, began: Instant) -> Self {
+    pub fn new(seed: u64, plant: Plant, guarantee: Guarantee, began: Instant) -> Self {
         let (oracle, dice) = (Oracle::default(), Dice::new(seed));
         squall_engine::planted::plant(plant.in_slots());
         let lines = Lines::new(&oracle, dice.roll());
         let planted = plant.in_workers();
-        let common = Common { oracle: oracle.clone(), lines: lines.clone(), dice: dice.clone(), began, planted };
+        let audit = (guarantee == Guarantee::Checkpoints).then(|| Audit::new(&oracle, &dice, began));
+        let common = Common {
+            oracle: oracle.clone(),
+            audit: audit.clone(),
+            lines: lines.clone(),
+            dice: dice.clone(),
+            began,
+            planted,
+        };
         let count = 3 + dice.below(2);
         let machine = |number: u64| Machine::new(format!("w{number}").parse().expect("legal"), common.clone());
-        let described = program(&Seat { oracle: oracle.clone(), process: oracle.begins() });
+        let described = match &audit {
+            Some(audit) => crate::checkpoints::checked(audit),
+            None => program(&Seat { oracle: oracle.clone(), process: oracle.begins() }).topology().clone(),
+        };
         let mut leader = BareLeader::new(cluster(), UnixMillis::new(EPOCH_MS));
         leader.moves_cut_off = plant == Plant::CutOffMoved;
         leader.rise();
-        let operator = Operator::new(described.topology(), &mut leader);
+        let operator = Operator::new(&described, &mut leader);
         Self {
             faults: scenario(&dice),
             ambush: Some(ambush(seed, &dice)),
             struck: None,
             machines: (0..count).map(machine).collect(),
             oracle,
+            audit,
             lines,
             dice,
             leader,
@@ -163,6 +186,9 @@ impl World {
         self.lead(now, ms);
         self.lie_in_wait(now, ms);
         self.owners();
+        if let Some(audit) = self.audit.clone() {
+            return self.audit(&audit, now, ms);
+        }
         match ms {
             ENDS => {
                 self.runs_as_assigned();
@@ -338,6 +364,9 @@ impl World {
 
     fn upgrade(&mut self, crashes: bool) {
         let keeps = Duration::from_millis(self.dice.below(3_000));
+        if self.audit.is_some() {
+            self.operator.rescale(self.dice.roll());
+        }
         self.operator.upgrade(&mut self.leader, crashes, keeps);
     }
 

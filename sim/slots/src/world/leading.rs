@@ -13,7 +13,7 @@ use super::{EXCUSED, World, cluster};
 use crate::machine::Machine;
 
 impl World {
-    fn heard_by_master(&self, name: &WorkerName) -> bool {
+    pub(super) fn heard_by_master(&self, name: &WorkerName) -> bool {
         self.leader.leads()
             && !self.down.contains(name)
             && !self.cut_from_masters.contains(name)
@@ -65,6 +65,9 @@ impl World {
                 EventKind::TopologyUpgrading { to: Some(UpgradeStep::Undo(_)), ran_ms: Some(_), version, .. } => {
                     self.oracle.goes_back(version);
                     self.oracle.owns_up();
+                }
+                EventKind::Audited(Audit::StateLost { .. }) if self.audit.is_some() => {
+                    self.oracle.violated("state that is in checkpoints is reported as lost".to_owned());
                 }
                 EventKind::Audited(Audit::StateLost { .. }) => {
                     self.oracle.given_up();

@@ -1,5 +1,6 @@
 //! Workers and their slots as real processes: a topology runs on several, and goes on when they die.
 
+mod checkpoints;
 mod deaths;
 mod guard;
 mod health;

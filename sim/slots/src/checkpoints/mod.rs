@@ -1,0 +1,189 @@
+//! The scenario with checkpoints: the same faults, and more at the protocol's crash points.
+//!
+//! Invariants:
+//! - every committed row is one that a run without faults commits, and no row is committed twice;
+//! - once all is well, every row has been committed, and no old checkpoint files are left.
+
+mod store;
+mod topology;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use squall::store::MemoryStore;
+use squall_types::cluster::{SlotId, WorkerName};
+use tokio::time::Instant;
+
+use crate::dice::Dice;
+use crate::fault::{FROM, HEALED};
+use crate::oracle::Oracle;
+use topology::{Row, expected};
+pub use topology::{checked, program};
+
+/// A place in the checkpoint protocol at which a fault can strike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Point {
+    /// A claim or a commit is sent. It is applied even if its sender dies.
+    BeforeSwap,
+    /// It is applied, and the answer is on its way.
+    AfterSwap,
+    BeforeUpload,
+    AfterUpload,
+    Restore,
+    Deletion,
+    /// A bolt has changed its state for a row.
+    Row,
+    /// A timer has emitted its window.
+    Timer,
+    Stage,
+    BeforeSinkCommit,
+    AfterSinkCommit,
+    SourceCommit,
+}
+
+/// The fault that strikes at a crash point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crash {
+    /// The process that reached the point is killed.
+    Kill,
+    /// The process of another slot is killed.
+    KillOther,
+    /// The machine is cut off until it has been replaced, and then the operation continues.
+    Zombie,
+    /// The operation returns an error or panics, whether or not it took effect.
+    Error,
+}
+
+/// A fault that waits for a process to reach a crash point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Trap {
+    pub point: Point,
+    pub crash: Crash,
+}
+
+impl Trap {
+    const POINTS: [Point; 12] = [
+        Point::BeforeSwap,
+        Point::AfterSwap,
+        Point::BeforeUpload,
+        Point::AfterUpload,
+        Point::Restore,
+        Point::Deletion,
+        Point::Row,
+        Point::Timer,
+        Point::Stage,
+        Point::BeforeSinkCommit,
+        Point::AfterSinkCommit,
+        Point::SourceCommit,
+    ];
+    const CRASHES: [Crash; 4] = [Crash::Kill, Crash::KillOther, Crash::Zombie, Crash::Error];
+    /// The time for which a zombie is cut off.
+    pub const ZOMBIE: Duration = Duration::from_secs(6);
+
+    /// Returns a seed's traps in the order of the times from which they wait. Some wait during another's recovery.
+    fn all(dice: &Dice) -> Vec<(Instant, Self)> {
+        let pick = |count: usize| usize::try_from(dice.below(count as u64)).unwrap_or(0);
+        let trap = |ms| {
+            let trap = Self { point: Self::POINTS[pick(Self::POINTS.len())], crash: Self::CRASHES[pick(4)] };
+            (Instant::now() + Duration::from_millis(ms), trap)
+        };
+        // The first pair may strike before the first checkpoint.
+        let times = [FROM / 3].into_iter().chain((0..3).map(|_| FROM + dice.below(HEALED - FROM - 8_000)));
+        let mut times: Vec<u64> = times.flat_map(|ms| [ms, ms]).collect();
+        times.sort_unstable();
+        times.into_iter().map(trap).collect()
+    }
+}
+
+#[derive(Default)]
+struct State {
+    traps: Vec<(Instant, Trap)>,
+    sprung: Vec<(SlotId, Trap)>,
+    /// The workers that cannot reach the store.
+    offline: BTreeSet<WorkerName>,
+    /// The rows that are still to be committed.
+    missing: BTreeSet<Row>,
+    /// The last checkpoint that each sink task has committed, by lineage.
+    markers: BTreeMap<(String, usize), u64>,
+}
+
+/// The systems around the topology: its store and its sink's target. Clones share them.
+#[derive(Clone)]
+pub struct Audit {
+    oracle: Oracle,
+    store: Arc<MemoryStore>,
+    /// True if the store does not depend on the masters, like S3.
+    is_external: bool,
+    began: Instant,
+    state: Arc<Mutex<State>>,
+}
+
+impl Audit {
+    pub fn new(oracle: &Oracle, dice: &Dice, began: Instant) -> Self {
+        let state = Arc::new(Mutex::new(State { traps: Trap::all(dice), missing: expected(), ..State::default() }));
+        Self { oracle: oracle.clone(), store: Arc::default(), is_external: dice.below(2) == 0, began, state }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the workers that cannot reach the masters.
+    pub fn set_offline(&self, workers: BTreeSet<WorkerName>) {
+        if !self.is_external {
+            self.state().offline = workers;
+        }
+    }
+
+    /// Returns the traps that have sprung since the last call, each with the slot that reached it.
+    pub fn take_sprung(&self) -> Vec<(SlotId, Trap)> {
+        std::mem::take(&mut self.state().sprung)
+    }
+
+    /// Records that a slot has reached a crash point. Returns the fault that strikes, if any.
+    fn reach(&self, slot: &SlotId, point: Point) -> Option<Crash> {
+        let (mut state, now) = (self.state(), Instant::now());
+        let is_late = now + Trap::ZOMBIE > self.began + Duration::from_millis(HEALED);
+        let index = state.traps.iter().position(|(from, trap)| !is_late && *from <= now && trap.point == point)?;
+        let (_, trap) = state.traps.remove(index);
+        state.sprung.push((slot.clone(), trap));
+        Some(trap.crash)
+    }
+
+    /// Like [`reach`](Self::reach), but stays at the point until the fault has struck. Returns `false` for an error.
+    async fn pass(&self, slot: &SlotId, point: Point) -> bool {
+        let pause = match self.reach(slot, point) {
+            None => return true,
+            Some(Crash::Error) => return false,
+            Some(Crash::Kill | Crash::KillOther) => Duration::from_millis(150),
+            Some(Crash::Zombie) => Trap::ZOMBIE,
+        };
+        tokio::time::sleep(pause).await;
+        true
+    }
+
+    /// Commits a sink task's rows in one transaction, unless its marker shows that they are committed.
+    fn commit(&self, marker: (String, usize), checkpoint: u64, rows: &[Row]) {
+        let mut state = self.state();
+        let last = state.markers.entry(marker).or_default();
+        if *last >= checkpoint {
+            return;
+        }
+        *last = checkpoint;
+        if let Some(row) = rows.iter().find(|row| !state.missing.remove(row)) {
+            let fault =
+                if expected().contains(row) { "twice" } else { "although a run without faults has no such row" };
+            self.oracle.violated(format!("checkpoint {checkpoint} commits {row:?} {fault}"));
+        }
+    }
+
+    /// Describes the work that is left, if there is any.
+    pub fn unfinished(&self) -> Option<String> {
+        let state = self.state();
+        match state.missing.first() {
+            Some(row) => Some(format!("{} rows are not committed, such as {row:?}", state.missing.len())),
+            None => store::leftovers(&self.store),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The world's part in the scenario with checkpoints: store outages, faults at crash points, and the end of the run.
+
+use std::time::Duration;
+
+use squall_proto::internal::Phase;
+use squall_types::cluster::SlotId;
+
+use super::{RESTS, World};
+use crate::checkpoints::{Audit, Crash, Trap};
+use crate::fault::{Fault, HEALED, Kind};
+
+/// The time by which all output must be committed. Workers back off for up to 30 s after repeated kills.
+const COMMITTED: u64 = RESTS + 30_000;
+
+impl World {
+    /// Runs one step. Returns `true` once the run is over.
+    pub(super) fn audit(&mut self, audit: &Audit, now: Duration, ms: u64) -> bool {
+        let is_offline = |it: &&crate::machine::Machine| it.core.is_none() || !self.heard_by_master(&it.name);
+        audit.set_offline(self.machines.iter().filter(is_offline).map(|it| it.name.clone()).collect());
+        for (slot, trap) in audit.take_sprung() {
+            self.note(now, format_args!("{slot}: {:?} at {:?}", trap.crash, trap.point));
+            self.spring(now, &slot, trap.crash);
+        }
+        if ms <= HEALED || !ms.is_multiple_of(100) {
+            return false;
+        }
+        let Some(unfinished) = audit.unfinished().or_else(|| self.unsettled()) else {
+            self.runs_as_assigned();
+            return true;
+        };
+        if ms > COMMITTED {
+            let slots = self.seen().map(|(slot, _, seen)| format!("{slot}: {:?} {:?}", seen.beat, seen.checkpoints));
+            self.oracle.violated(format!("{unfinished}; {}", slots.collect::<Vec<_>>().join("; ")));
+        }
+        false
+    }
+
+    fn spring(&mut self, now: Duration, slot: &SlotId, crash: Crash) {
+        let victim = match crash {
+            Crash::Error => None,
+            Crash::Kill | Crash::Zombie => Some(slot.clone()),
+            Crash::KillOther => {
+                let others: Vec<_> = self.seen().map(|(other, ..)| other).filter(|other| other != slot).collect();
+                others.get(usize::try_from(self.dice.below(others.len() as u64)).unwrap_or(0)).cloned()
+            }
+        };
+        let Some(victim) = victim else { return };
+        let Some(machine) = self.machines.iter().position(|it| it.name == victim.worker) else { return };
+        if crash == Crash::Zombie {
+            let hits = [machine as u64; 3];
+            return self.strike(now, Fault { kind: Kind::Isolated, begins: now, ends: now + Trap::ZOMBIE, hits });
+        }
+        self.machines[machine].kill_slot(now, victim.number);
+        self.slot_excuses.insert(victim, now);
+    }
+
+    /// Describes the change that is still in progress, or the slot that has not finished.
+    fn unsettled(&self) -> Option<String> {
+        if let Some(moment) = self.operator.moment(self.leader.state()) {
+            return Some(format!("the topology is at {moment:?}"));
+        }
+        let deployed = self.deployed()?;
+        let version = Some((deployed.current().version, deployed.parent()));
+        let is_finished = |slot: &SlotId| {
+            let mut here = self.seen().filter(|(at, _, seen)| at == slot && seen.version == version);
+            here.any(|(.., seen)| seen.beat.is_some_and(|beat| beat.phase() == Phase::Finished))
+        };
+        deployed.slots().find(|slot| !is_finished(slot)).map(|slot| format!("slot {slot} has not finished"))
+    }
+}
