@@ -20,6 +20,9 @@ impl Supported {
     /// The first level with [`RollbackReason::Degraded`].
     pub const DEGRADED: FeatureLevel = FeatureLevel::new(7);
 
+    /// The first level at which masters understand topologies with checkpoints.
+    pub const CHECKPOINTS: FeatureLevel = FeatureLevel::new(7);
+
     /// The first level at which masters store cells.
     pub const CELLS: FeatureLevel = FeatureLevel::new(6);
 

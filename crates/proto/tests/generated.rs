@@ -17,6 +17,7 @@ const MASTERS: [&str; 10] = [
     "squall/v1/cluster.proto",
     "squall/v1/live.proto",
     "squall/v1/blobs.proto",
+    "squall/v1/checkpoints.proto",
     "squall/v1/worker_link.proto",
     "squall/internal/v1/raft.proto",
     "squall/internal/v1/packages.proto",

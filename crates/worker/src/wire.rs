@@ -234,6 +234,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         handed: report.handed,
         lifecycle_busy: report.lifecycle_busy,
         active: report.active,
+        failed_generations: report.failed_generations,
         certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
         upgraded: report.upgraded.get(),
         misread: clipped(&report.misread),
@@ -369,6 +370,7 @@ pub fn beat(beat: internal::Beat) -> Beat {
         unreached: beat.unreached,
         lifecycle_busy: beat.lifecycle_busy,
         active: beat.active,
+        failed_generations: beat.failed_generations,
         issues: beat.issues.into_iter().filter_map(issue).take(MAX_SLOT_ISSUES).collect(),
     }
 }

@@ -62,7 +62,12 @@ pub(crate) fn last_error(component: &ComponentProgress) -> String {
 /// Returns the time for which a version's roots may be pending without an ack, or `None` if it does not ack roots.
 pub(crate) fn ack_deadline(version: &Deployed) -> Option<Duration> {
     let topology = version.shape().checked().topology();
-    (topology.delivery == Delivery::AtLeastOnce).then_some(topology.message_timeout.max(MIN_PENDING))
+    let deadline = topology.message_timeout.max(MIN_PENDING);
+    match &topology.checkpoints {
+        // A row is acked when its checkpoint commits.
+        Some(checkpoints) => Some(deadline + checkpoints.interval * 3),
+        None => (topology.delivery == Delivery::AtLeastOnce).then_some(deadline),
+    }
 }
 
 /// Describes a spout that has had pending roots and no ack for the message timeout.

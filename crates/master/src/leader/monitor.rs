@@ -351,6 +351,7 @@ impl WorkerMonitor {
             tickets,
             roots,
             components,
+            checkpoints: self.stats.checkpoints(Instant::now()),
             progress,
             applied,
             clocks,

@@ -65,7 +65,8 @@ pub(super) fn undo(
     request: &v1::RollbackRequest,
     now: UnixMillis,
 ) -> Undo {
-    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait);
+    // An old version with checkpoints resumes from the newest one, which has the current state.
+    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait && !it.other().has_checkpoints());
     let Some((standby, new)) = standby.zip(state.topology(name).filter(|it| state_moves::has_state(it))) else {
         return Undo::Resume(None);
     };

@@ -8,6 +8,7 @@ mod clock;
 mod control;
 mod controller;
 mod error;
+mod generations;
 mod live;
 mod logs;
 mod orders;
@@ -27,6 +28,7 @@ use squall_types::topology::Topology;
 
 pub use controller::{Happened, Part, SlotController, Turn, Wanted};
 pub use error::HostError;
+pub use generations::Setup;
 pub use live::LiveSlot;
 
 use crate::Program;

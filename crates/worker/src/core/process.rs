@@ -58,6 +58,8 @@ pub struct Beat {
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
     pub active: Option<bool>,
+    /// Generations that a component ended since the last committed checkpoint.
+    pub failed_generations: u32,
     /// Problems that the slot has detected.
     pub issues: Vec<HealthIssue>,
     /// What there is to say.

@@ -45,6 +45,8 @@ pub struct Report {
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
     pub active: Option<bool>,
+    /// Generations that a component ended since the last committed checkpoint.
+    pub failed_generations: u32,
     /// Which of its lives; none: no process was started yet.
     pub incarnation: Option<SlotIncarnation>,
     /// How it does.
@@ -120,6 +122,7 @@ impl Core {
             misread: beat.map(|beat| beat.misread.clone()).unwrap_or_default(),
             lifecycle_busy: beat.is_some_and(|beat| beat.lifecycle_busy),
             active: beat.and_then(|beat| beat.active),
+            failed_generations: beat.map_or(0, |beat| beat.failed_generations),
             handed: beat.map(|beat| beat.handed).unwrap_or_default(),
             incarnation: Some(process.identity.incarnation),
             state,
@@ -210,6 +213,7 @@ fn bare(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
         handed: 0,
         lifecycle_busy: false,
         active: None,
+        failed_generations: 0,
         incarnation: None,
         state: State::Waiting,
         address: String::new(),

@@ -71,6 +71,7 @@ pub fn beat(doing: Activity) -> Beat {
         handed: 0,
         lifecycle_busy: false,
         active: None,
+        failed_generations: 0,
         issues: Vec::new(),
         unreached: Vec::new(),
         text: String::new(),
