@@ -15,6 +15,10 @@ pub fn visit(visitor: &mut impl Visitor) {
     visitor.sink::<crate::stdio::StdoutOptions>();
     visitor.source::<crate::generator::GeneratorOptions>();
     visitor.table::<crate::table::FileTableOptions>();
+    #[cfg(feature = "http")]
+    visitor.sink::<crate::http::HttpSinkOptions>();
+    #[cfg(feature = "http")]
+    visitor.sink::<crate::http::AlertmanagerOptions>();
     #[cfg(feature = "kafka")]
     visitor.source::<crate::kafka::KafkaSourceOptions>();
     #[cfg(feature = "kafka")]

@@ -6,17 +6,12 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::metrics::Counter;
-use squall::{
-    Bolt, BoltContext, Collector, Declarer, OnError, Result, TimeDomain, Timer, Timestamp, TopologyBuilder, Tuple,
-    Value,
-};
-use squall_sql::StreamSchema;
+use squall::{Bolt, BoltContext, Collector, Declarer, OnError, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
 use squall_sql::stage::layout_version;
 
 use crate::keyed::Keyed;
-use crate::topology::{check_fields, size};
+use crate::operator::{Operator, OperatorError, OperatorInput, OperatorOptions};
 use crate::transform::event_time;
-use crate::{Added, QueryOptions};
 
 /// Passes the first row of each key, and drops the key's later rows for a period.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -44,103 +39,47 @@ pub enum DedupeTime {
     Processing,
 }
 
-/// An error in the options of a `dedupe` bolt.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-#[non_exhaustive]
-pub struct DedupeError {
-    /// The option at fault: `key`, `within`, `time` or `input`.
-    pub option: &'static str,
-    /// The problem and its fix.
-    pub message: String,
-}
-
 impl DedupeOptions {
     /// Creates options with the default clock.
     pub fn new(key: impl IntoIterator<Item = impl Into<String>>, within: Duration) -> Self {
         Self { key: key.into_iter().map(Into::into).collect(), within, time: None }
     }
-
-    /// Checks the options against the input's schema, which is also the output's.
-    ///
-    /// # Errors
-    /// Fails if a key column is unknown, `within` is zero, or the input is unsuitable.
-    pub fn check(&self, input: &StreamSchema) -> Result<(), DedupeError> {
-        self.resolve(input).map(drop)
-    }
-
-    /// Returns the positions of the key columns, and that of the event time if it is the clock.
-    fn resolve(&self, input: &StreamSchema) -> Result<(Vec<usize>, Option<usize>), DedupeError> {
-        let fail = |option, message: &str| Err(DedupeError { option, message: message.to_owned() });
-        if input.update_key.is_some() {
-            return fail("input", "dedupe cannot read the updates of a GROUP BY without a window; add a window");
-        }
-        if self.key.is_empty() {
-            return fail("key", "key is empty; list the columns that identify a duplicate");
-        }
-        if self.within.as_micros() == 0 {
-            return fail("within", "within must be greater than zero");
-        }
-        let (names, mut key) = (|| input.columns.iter().map(|column| column.name.as_str()), Vec::new());
-        for name in &self.key {
-            match (names().position(|column| column == name), squall_types::nearest(name, names())) {
-                (Some(position), _) if key.contains(&position) => {
-                    return fail("key", &format!("key lists {name:?} twice"));
-                }
-                (Some(position), _) => key.push(position),
-                (None, Some(meant)) => {
-                    return fail("key", &format!("unknown column {name:?}; did you mean {meant:?}?"));
-                }
-                (None, None) => {
-                    let columns = Vec::from_iter(names()).join(", ");
-                    return fail("key", &format!("unknown column {name:?}; the columns are {columns}"));
-                }
-            }
-        }
-        match (self.time, input.event_time) {
-            (Some(DedupeTime::Event), None) => fail("time", "the input has no event time; set event_time on its spout"),
-            (Some(DedupeTime::Processing), _) => Ok((key, None)),
-            (_, time) => Ok((key, time)),
-        }
-    }
 }
 
-/// Adds a `dedupe` bolt that reads the stream named `input`, whose schema is `schema`.
-///
-/// The bolt counts the rows that it drops as `duplicates`. It uses the parallelism, tasks, error policy and inputs of
-/// `settings`.
-///
-/// # Errors
-/// Fails if [`DedupeOptions::check`] does, or if the input's fields differ from `schema`.
-pub fn add_dedupe(
-    builder: &mut TopologyBuilder,
-    id: &str,
-    input: &str,
-    schema: &StreamSchema,
-    options: &DedupeOptions,
-    settings: &QueryOptions,
-) -> Result<Added, DedupeError> {
-    let (key, time) = options.resolve(schema)?;
-    let fields: Vec<_> = schema.columns.iter().map(|column| column.name.clone()).collect();
-    let inputs = settings.resolve(input);
-    check_fields(builder, &inputs, &fields).map_err(|message| DedupeError { option: "input", message })?;
-    let (parallelism, tasks) = size(builder, &inputs, Some(settings));
-    let columns: Vec<_> = key.iter().map(|at| format!("{}:{}", fields[*at], schema.columns[*at].data_type)).collect();
-    let clock = if time.is_some() { "event" } else { "processing" };
-    let version = layout_version(&format!("dedupe by {} in {clock} time", columns.join(", ")));
-    let plan = Arc::new(Plan { fields, key, time, within: options.within, on_error: settings.on_error });
-    let make = move || DedupeBolt {
-        plan: Arc::clone(&plan),
-        keyed: Keyed::default(),
-        duplicates: Counter::default(),
-        now: None,
-        key: Vec::new(),
-    };
-    let mut bolt = builder.bolt(id, make).parallelism(parallelism).tasks(tasks).state_version(version, version);
-    for (component, stream) in &inputs {
-        bolt = bolt.fields((component.as_str(), stream.as_str()), &options.key);
+impl OperatorOptions for DedupeOptions {
+    const TYPE: &'static str = "dedupe";
+
+    fn plan(&self, input: &OperatorInput<'_>) -> Result<Operator, OperatorError> {
+        let (require, schema, key) = (OperatorError::require, input.schema, input.key(&self.key)?);
+        require(!key.is_empty(), "key", "key is empty; list the columns that identify a duplicate")?;
+        require(self.within.as_micros() > 0, "within", "within must be greater than zero")?;
+        let has_clock = self.time != Some(DedupeTime::Event) || schema.event_time.is_some();
+        require(has_clock, "time", "the input has no event time; set event_time on its spout")?;
+        let time = schema.event_time.filter(|_| self.time != Some(DedupeTime::Processing));
+        let fields: Vec<_> = schema.columns.iter().map(|column| column.name.clone()).collect();
+        let columns: Vec<_> =
+            key.iter().map(|at| format!("{}:{}", fields[*at], schema.columns[*at].data_type)).collect();
+        let clock = if time.is_some() { "event" } else { "processing" };
+        let plan = Arc::new(Plan { fields: fields.clone(), key: key.clone(), time, within: self.within });
+        Ok(Operator {
+            input: fields,
+            key,
+            output: schema.clone(),
+            is_single_task: false,
+            state_version: layout_version(&format!("dedupe by {} in {clock} time", columns.join(", "))),
+            add_bolt: Arc::new(move |builder, id, on_error| {
+                let plan = Arc::clone(&plan);
+                builder.bolt(id, move || DedupeBolt {
+                    plan: Arc::clone(&plan),
+                    on_error,
+                    keyed: Keyed::default(),
+                    duplicates: Counter::default(),
+                    now: None,
+                    key: Vec::new(),
+                })
+            }),
+        })
     }
-    Ok(Added::new(vec![id.to_owned()]))
 }
 
 struct Plan {
@@ -149,11 +88,11 @@ struct Plan {
     /// The event time column, or `None` for processing time.
     time: Option<usize>,
     within: Duration,
-    on_error: OnError,
 }
 
 struct DedupeBolt {
     plan: Arc<Plan>,
+    on_error: OnError,
     /// For each key, the times of the passed rows that a later row can still duplicate, in ascending order.
     keyed: Keyed<Vec<i64>>,
     duplicates: Counter,
@@ -164,7 +103,7 @@ struct DedupeBolt {
 
 impl Bolt for DedupeBolt {
     fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.plan.fields).rejected(self.plan.on_error);
+        streams.stream("default", &self.plan.fields).rejected(self.on_error);
         self.keyed.declare(streams, self.plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event));
     }
 

@@ -1,4 +1,4 @@
-//! Bolts for SQL queries, windows, joins and deduplication.
+//! Bolts for SQL queries, windows, joins, alerts, patterns and online learning.
 //!
 //! Plan a query with [`squall_sql::plan`], then add its bolts to a topology with [`add_query`]. Other components read
 //! the results as they would from any bolt.
@@ -44,23 +44,33 @@
 //! # Ok::<(), squall::testing::CompleteError>(())
 //! ```
 //!
-//! To join a [`Table`], list its columns in the catalog and its loader in [`QueryOptions::tables`]. To drop repeated
-//! rows, use [`add_dedupe`].
+//! To join a [`Table`], list its columns in the catalog and its loader in [`QueryOptions::tables`].
+//!
+//! The other operators read one stream. [Plan](OperatorOptions::plan) their options, such as [`AlertOptions`], and add
+//! the result with [`add_operator`].
 
 mod combine;
 mod dedupe;
+mod events;
+mod expression;
 mod group;
 mod join;
 mod keyed;
+mod learning;
 mod map;
+mod operator;
 mod options;
+mod ordered;
 mod table;
 mod top_n;
 mod topology;
 mod transform;
 mod window;
 
-pub use dedupe::{DedupeError, DedupeOptions, DedupeTime, add_dedupe};
+pub use dedupe::{DedupeOptions, DedupeTime};
+pub use events::{AlertOptions, PatternOptions, PatternStep};
 pub use keyed::OPEN_WINDOWS;
+pub use learning::{AnomalyMethod, AnomalyOptions, LearnModel, LearnOptions};
+pub use operator::{Operator, OperatorError, OperatorInput, OperatorOptions, add_operator};
 pub use options::{QueryOptions, Table};
 pub use topology::{Added, Pinned, add_query};

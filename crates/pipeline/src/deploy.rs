@@ -13,6 +13,7 @@ use squall_types::topology::Config;
 
 use crate::build::Target;
 use crate::codes;
+use crate::document::params::{SQL_OPTIONS, sql_texts};
 use crate::document::write::{escape_placeholders, inline, key};
 use crate::document::{Entry, Item, Node};
 use crate::model::{Component, Kind, Pipeline, Table, owner};
@@ -206,7 +207,7 @@ impl Writer<'_> {
         file += "[params]\n";
         let added = self.secrets.keys().chain(self.tables.iter().map(|(param, ..)| param));
         file.extend(added.map(|param| format!("{param} = \"\"\n")));
-        let queries: Vec<_> = root.section("bolt").iter().filter_map(|bolt| bolt.node.get("sql")?.as_text()).collect();
+        let queries: Vec<_> = root.section("bolt").iter().flat_map(|bolt| sql_texts(&bolt.node)).collect();
         for (name, item) in self.pipeline.params.iter() {
             match item {
                 _ if !queries.iter().any(|sql| sql.contains(&format!("${name}"))) => {}
@@ -226,14 +227,17 @@ impl Writer<'_> {
         let component = self.pipeline.component(id);
         let path = table.and_then(|it| it.connector.local_path()).or_else(|| Some(component?.local_path()?.0));
         match (option.key.as_str(), path) {
-            ("sql", _) if matches!(component.map(|it| &it.kind), Some(Kind::Query { .. })) => {}
+            // SQL is never substituted, and a pattern's steps hold nothing else that could be.
+            (key, _)
+                if component.is_some_and(|it| it.section() == "bolt")
+                    && (SQL_OPTIONS.contains(&key) || key == "steps") => {}
             ("path", Some(path)) if table.is_some_and(is_attached) => node.item = self.attach(id, path),
             ("path", Some(path)) => {
                 let is_source = matches!(component.map(|it| &it.kind), Some(Kind::Source { .. }));
                 let is_pattern = is_source && path.to_string_lossy().contains(['*', '?', '[']);
                 node.item = Item::Text(escape_placeholders(&self.absolute(path, is_pattern)));
             }
-            ("fields", _) => self.rewrite(None, &mut node),
+            ("fields" | "labels", _) => self.rewrite(None, &mut node),
             (key, _) => self.rewrite(Some(key), &mut node),
         }
         node

@@ -102,7 +102,7 @@ pub(crate) struct SqlKeys {
     pub ttl: Option<Period>,
 }
 
-/// The input of a `dedupe` bolt.
+/// The input of a bolt that is not a query.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub(crate) struct InputKey {
     /// The stream to read.

@@ -4,6 +4,7 @@
 //! then be [built](Pipeline::local) for a local run, [deployed](Pipeline::deploy) to a cluster,
 //! [tested](Pipeline::test) against its fixtures, or [outlined](Pipeline::outline).
 
+mod backtest;
 mod build;
 mod check;
 pub mod codes;
@@ -13,6 +14,7 @@ mod document;
 mod fixtures;
 mod keys;
 mod model;
+mod operators;
 mod options;
 mod outline;
 mod problem;
@@ -20,6 +22,7 @@ mod scaffold;
 mod schema;
 mod secrets;
 
+pub use backtest::{Backtest, Episode, RuleTotals};
 pub use check::MAX_FILE_BYTES;
 pub use deploy::{Attachment, Deployment, Worker, rebuild};
 pub use fixtures::{Mismatch, TestResult};

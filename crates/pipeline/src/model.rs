@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::Column;
-use squall_operators::DedupeOptions;
+use squall_operators::Operator;
 use squall_sql::{Query, StreamSchema};
 
 use crate::connectors::{AnySink, AnySource, AnyTable};
@@ -51,8 +51,14 @@ pub(crate) struct Component {
 pub(crate) enum Kind {
     Source { connector: Arc<dyn AnySource>, keys: SpoutKeys },
     Query { query: Box<Query>, tables: Vec<String>, ttl: Option<Duration> },
-    Dedupe(DedupeOptions),
+    Operator(Box<Operators>),
     Sink { connector: Arc<dyn AnySink>, shared: bool },
+}
+
+/// An operator, compiled for both kinds of input.
+pub(crate) struct Operators {
+    pub live: Operator,
+    pub recorded: Operator,
 }
 
 /// A lookup table.
@@ -74,7 +80,7 @@ impl Component {
     pub fn section(&self) -> &'static str {
         match self.kind {
             Kind::Source { .. } => "spout",
-            Kind::Query { .. } | Kind::Dedupe(_) => "bolt",
+            Kind::Query { .. } | Kind::Operator(_) => "bolt",
             Kind::Sink { .. } => "sink",
         }
     }
@@ -83,7 +89,7 @@ impl Component {
     pub fn is_stateful(&self) -> bool {
         match &self.kind {
             Kind::Query { query, .. } => query.is_stateful(),
-            Kind::Dedupe(_) => true,
+            Kind::Operator(_) => true,
             Kind::Source { .. } | Kind::Sink { .. } => false,
         }
     }
@@ -92,7 +98,8 @@ impl Component {
         match &self.kind {
             Kind::Source { connector, .. } => connector.is_single_task(),
             Kind::Sink { connector, .. } => connector.is_single_task(),
-            Kind::Query { .. } | Kind::Dedupe(_) => false,
+            Kind::Operator(operators) => operators.live.is_single_task(),
+            Kind::Query { .. } => false,
         }
     }
 
@@ -101,7 +108,7 @@ impl Component {
         match &self.kind {
             Kind::Source { connector, keys } => Some((connector.local_path()?, keys.shared)),
             Kind::Sink { connector, shared } => Some((connector.local_path()?, *shared)),
-            Kind::Query { .. } | Kind::Dedupe(_) => None,
+            Kind::Query { .. } | Kind::Operator(_) => None,
         }
     }
 }

@@ -107,7 +107,7 @@ impl Pipeline {
         let (role, tables) = match &component.kind {
             Kind::Source { .. } => (Role::Spout, &[][..]),
             Kind::Query { tables, .. } => (Role::Bolt, tables.as_slice()),
-            Kind::Dedupe(_) => (Role::Bolt, &[][..]),
+            Kind::Operator(_) => (Role::Bolt, &[][..]),
             Kind::Sink { .. } => (Role::Sink, &[][..]),
         };
         let is_kept = |stream: &str| self.reaches_sink(&format!("{}.{stream}", component.id));

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use squall_operators::DedupeOptions;
 
 use crate::connectors::{ConnectorType, Registry};
 use crate::keys::{CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
+use crate::operators::OPERATORS;
 use crate::options::schema_of;
 
 /// Returns the JSON Schema (draft 7) of a topology file.
@@ -15,7 +15,7 @@ pub fn schema() -> Value {
     let common = schema_of::<CommonKeys>;
     let mut sql = section("sql", vec![schema_of::<SqlKeys>(), common()]);
     sql["required"] = json!(["sql"]);
-    let dedupe = section("dedupe", vec![schema_of::<DedupeOptions>(), schema_of::<InputKey>(), common()]);
+    let operators = OPERATORS.iter().map(|it| section(it.name, vec![(it.schema)(), schema_of::<InputKey>(), common()]));
     let named = |description: &str, kinds: Vec<Value>| {
         let kinds = json!({ "anyOf": kinds });
         json!({ "description": description, "type": "object", "additionalProperties": kinds })
@@ -47,7 +47,7 @@ pub fn schema() -> Value {
         "additionalProperties": { "type": ["string", "number", "boolean"] },
     });
     properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
-    properties["bolt"] = named("Queries and other operators.", vec![sql, dedupe]);
+    properties["bolt"] = named("Queries and other operators.", [sql].into_iter().chain(operators).collect());
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
     properties["table"] = named("Lookup tables.", sections(&registry.tables, &[schema_of::<TableKeys>()]));
     properties["test"] = named("Fixtures for `squall test`.", vec![test]);
@@ -68,9 +68,10 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
         ("keys sql", schema_of::<SqlKeys>()),
         ("keys sink", schema_of::<SinkKeys>()),
         ("keys table", schema_of::<TableKeys>()),
-        ("bolt dedupe", schema_of::<DedupeOptions>()),
+        ("keys step", schema_of::<squall_operators::PatternStep>()),
     ];
-    let own = own.map(|(name, schema)| (name.to_owned(), schema)).to_vec();
+    let mut own = own.map(|(name, schema)| (name.to_owned(), schema)).to_vec();
+    own.extend(OPERATORS.iter().map(|it| (format!("bolt {}", it.name), (it.schema)())));
     [own, named("source", &sources), named("sink", &sinks), named("table", &tables)].into_iter().flatten().collect()
 }
 

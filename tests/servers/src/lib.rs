@@ -5,6 +5,7 @@
 //! in `~/.cache/squall-tools`. If a server cannot be installed or started, the test panics with the cause; it is never
 //! skipped.
 
+mod alertmanager;
 mod certificates;
 mod install;
 mod kafka;
@@ -15,6 +16,7 @@ mod process;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+pub use alertmanager::Alertmanager;
 pub use certificates::Certificates;
 pub use kafka::Kafka;
 pub use port::Port;

@@ -65,6 +65,8 @@ pub enum Command {
     Check(pipeline::FileArgs),
     /// Run a topology file's tests in simulated time
     Test(pipeline::FileArgs),
+    /// Run a topology file's alerts and patterns over recorded data
+    Backtest(pipeline::BacktestArgs),
     /// Print the JSON Schema of topology files
     Schema,
     /// Show cluster health and current problems
@@ -158,6 +160,7 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::Run(args) => pipeline::run(&args, settings(flags)?.output),
         Command::Check(args) => pipeline::check(&args, settings(flags)?.output),
         Command::Test(args) => pipeline::test(&args, settings(flags)?.output),
+        Command::Backtest(args) => pipeline::backtest(&args, settings(flags)?.output),
         Command::Schema => pipeline::schema(),
         Command::Certs(command) => certs::run(&command, settings(flags)?.output),
         Command::Config(command) => config::run(&command, settings(flags)?.output),
@@ -223,6 +226,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         | Command::Run(_)
         | Command::Check(_)
         | Command::Test(_)
+        | Command::Backtest(_)
         | Command::Schema
         | Command::Doctor(_)
         | Command::Debug(_)

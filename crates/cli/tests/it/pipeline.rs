@@ -131,6 +131,23 @@ fn every_example_passes_its_tests() {
 }
 
 #[test]
+fn backtest_prints_the_episodes_of_recorded_data() {
+    let readings = [80, 101, 102, 103, 90].iter().enumerate();
+    let rows: String = readings.map(|(minute, temp)| format!("kiln,{temp},2026-01-31 08:0{minute}:00\n")).collect();
+    let example = std::fs::read_to_string(repository("examples/temperature.toml")).unwrap();
+    let folder = Folder::with(&[("t.toml", &example), ("history.csv", &format!("machine,temp,at\n{rows}"))]);
+    let output = folder
+        .command("backtest t.toml --input readings=history.csv --param for=2m --param silence=5m")
+        .output()
+        .unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let lines: Vec<_> = stdout.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    assert!(lines[1].ends_with(" 1m overheat machine=kiln condition kiln is at 103.0 °C"), "{stdout}");
+    assert_eq!(lines[2..], ["", "RULE EPISODES STILL FIRING TOTAL DURATION", "overheat 1 0 1m"]);
+}
+
+#[test]
 fn the_live_examples_print_results_and_report_open_windows_on_ctrl_c() {
     let started = [("trending", "\"tag\""), ("traffic", "Z,")].map(|(name, result)| {
         let folder = Folder::with(&[]);

@@ -4,6 +4,8 @@
 
 mod conformance;
 mod file;
+#[cfg(feature = "http")]
+mod http;
 mod job;
 #[cfg(feature = "kafka")]
 mod kafka;

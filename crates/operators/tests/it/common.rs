@@ -2,7 +2,7 @@
 
 use squall::testing::{CompleteOptions, Completed, Mock, complete_topology};
 use squall::{Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, Timestamp, TopologyBuilder, Value};
-use squall_operators::{QueryOptions, Table, add_query};
+use squall_operators::{OperatorInput, OperatorOptions, QueryOptions, Table, add_operator, add_query};
 use squall_sql::{Catalog, Query, StreamSchema};
 
 pub const FIELDS: [&str; 6] = ["id", "k", "n", "x", "tags", "at"];
@@ -76,6 +76,15 @@ impl Pipeline {
         self
     }
 
+    /// Adds an operator named `q`, with three tasks if it can have several.
+    pub fn operator(mut self, input: &str, options: &impl OperatorOptions, is_live: bool) -> Self {
+        let describe = if is_live { OperatorInput::live } else { OperatorInput::recorded };
+        let operator = options.plan(&describe(&self.catalog.streams[input], &self.catalog.env)).expect("valid options");
+        self.options.parallelism = Some(3);
+        add_operator(&mut self.builder, "q", input, &operator, &self.options).expect("matching fields");
+        self
+    }
+
     pub fn run(self, a: Mock, b: Mock) -> Completed {
         let done = complete_topology(self.builder, CompleteOptions::new().mock("a", a).mock("b", b)).expect("it runs");
         for component in &done.metrics().components {
@@ -100,4 +109,17 @@ pub fn rejected(done: &Completed) -> Vec<(String, String)> {
     let streams = done.streams().filter(|(_, stream, _)| stream.as_str() == squall::REJECTED);
     let text = |value: &Value| value.as_str().expect("text").to_owned();
     streams.flat_map(|(_, _, rows)| rows.iter()).map(|row| (text(&row.values()[0]), text(&row.values()[2]))).collect()
+}
+
+/// Reads an operator's options from JSON.
+pub fn options<T: OperatorOptions>(json: serde_json::Value) -> T {
+    serde_json::from_value(json).expect("well-formed options")
+}
+
+/// Returns the option at fault and the message, if these options read `a`.
+pub fn refusal<T: OperatorOptions>(json: serde_json::Value) -> String {
+    let catalog = catalog();
+    let error =
+        options::<T>(json).plan(&OperatorInput::live(&catalog.streams["a"], &catalog.env)).expect_err("invalid");
+    format!("{}: {error}", error.option)
 }

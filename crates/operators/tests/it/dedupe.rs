@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use squall::testing::{Completed, Mock};
-use squall_operators::{DedupeOptions, DedupeTime, add_dedupe};
+use squall_operators::{DedupeOptions, DedupeTime, OperatorInput, OperatorOptions as _};
+use squall_sql::Environment;
 
 use crate::common::{Pipeline, catalog, event, plan, rows, second};
 
@@ -11,11 +12,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Returns column `n` of the rows that pass.
 fn passed(options: &DedupeOptions, input: Mock) -> (Vec<i64>, Completed) {
-    let mut pipeline = Pipeline::new(1, 1);
-    pipeline.options.parallelism = Some(3);
-    add_dedupe(&mut pipeline.builder, "q", "a", &pipeline.catalog.streams["a"], options, &pipeline.options)
-        .expect("valid");
-    let done = pipeline.run(input, Mock::new());
+    let done = Pipeline::new(1, 1).operator("a", options, true).run(input, Mock::new());
     let mut numbers: Vec<_> = rows(&done, "q").iter().filter_map(|row| row[2].as_i64()).collect();
     numbers.sort_unstable();
     (numbers, done)
@@ -53,7 +50,8 @@ fn processing_time_runs_from_the_row_that_passed() {
 #[test]
 fn invalid_options_are_named() {
     let schema = &catalog().streams["a"];
-    let error = |options: DedupeOptions, schema| options.check(schema).expect_err("invalid");
+    let env = Environment::default();
+    let error = |options: DedupeOptions, schema| options.plan(&OperatorInput::live(schema, &env)).expect_err("invalid");
     assert!(error(DedupeOptions::new(["tag"], MINUTE), schema).message.contains(r#"did you mean "tags""#));
     assert_eq!(error(DedupeOptions::new(["k", "k"], MINUTE), schema).option, "key");
     assert_eq!(error(DedupeOptions::new(["k"], Duration::ZERO), schema).option, "within");

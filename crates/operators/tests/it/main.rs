@@ -1,9 +1,12 @@
 //! Integration tests for queries and `dedupe`.
 
+mod alert;
 mod common;
 mod dedupe;
 mod errors;
+mod learning;
 mod oracle;
+mod pattern;
 mod planning;
 mod state;
 mod tables;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use squall::{BoltDeclarer, EventTime, SourceSettings, TopologyBuilder};
 use squall_connectors::registry::OptionError;
-use squall_operators::{Pinned, QueryOptions, add_dedupe, add_query};
+use squall_operators::{Pinned, QueryOptions, add_operator, add_query};
 
 use crate::codes;
 use crate::connectors::{AnySink, AnySource};
@@ -26,6 +26,8 @@ pub(crate) enum Target<'a> {
     Cluster,
     /// A test, in which the fixture replaces all sources, tables and sinks.
     Test(&'a Fixture),
+    /// A run over recorded data, in which sinks discard their rows.
+    Backtest,
 }
 
 impl Pipeline {
@@ -112,9 +114,10 @@ impl Builder<'_> {
                 options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
                 add_query(&mut self.topology, id, query, options).rejected
             }
-            Kind::Dedupe(dedupe) => {
+            Kind::Operator(operators) => {
+                let operator = if self.reads_recorded_data() { &operators.recorded } else { &operators.live };
                 let (input, options) = (&component.inputs[0], self.query_options(component));
-                let added = add_dedupe(&mut self.topology, id, input, &self.pipeline.streams[input], dedupe, &options);
+                let added = add_operator(&mut self.topology, id, input, operator, &options);
                 added.map_err(|error| OptionError::new(error.option, error.message))?.rejected
             }
             Kind::Sink { connector, .. } => {
@@ -125,6 +128,12 @@ impl Builder<'_> {
         self.streams.insert(id.clone(), own("default"));
         self.streams.insert(format!("{id}.rejected"), rejected);
         Ok(())
+    }
+
+    /// Returns `true` if no source delivers rows as they happen. Standard input ends, but can be a live pipe.
+    fn reads_recorded_data(&self) -> bool {
+        let is_live = |it: &Component| matches!(&it.kind, Kind::Source { connector, .. } if !(connector.is_bounded() && connector.is_replayable()));
+        matches!(self.target, Target::Test(_) | Target::Backtest) || !self.pipeline.components.iter().any(is_live)
     }
 
     /// Returns the number of executors and of tasks.
@@ -206,7 +215,7 @@ impl Builder<'_> {
         let (parallelism, tasks) = self.counts(component);
         let (id, columns) = (&component.id, &self.pipeline.schema_of(component).columns);
         let mut sink: BoltDeclarer<'_> = match self.target {
-            Target::Test(_) => crate::fixtures::add_sink(&mut self.topology, id),
+            Target::Test(_) | Target::Backtest => crate::fixtures::add_sink(&mut self.topology, id),
             _ => connector.add(&mut self.topology, id, component.common.on_error.into(), columns)?,
         };
         sink = sink.parallelism(parallelism).tasks(tasks);

@@ -3,16 +3,16 @@
 use squall::{Column, DataType};
 use squall_connectors::registry::OptionError;
 use squall_formats::Fields;
-use squall_operators::DedupeOptions;
+use squall_operators::OperatorInput;
 use squall_sql::StreamSchema;
 
 use super::Checker;
 use super::graph::{Declared, Section, report_sql};
-use crate::codes;
 use crate::connectors::ConnectorType;
-use crate::document::{Item, Node, write};
+use crate::document::{Item, Node, span_in_string, write};
 use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
-use crate::model::{Component, Kind, Table};
+use crate::model::{Component, Kind, Operators, Table};
+use crate::operators::{OPERATORS, OperatorType};
 use crate::options::{keys_of, schema_of};
 use crate::problem::Problems;
 
@@ -159,18 +159,15 @@ impl Checker<'_> {
         let node = &it.entry.node;
         let name = node.get("type").map_or(Some("sql".to_owned()), |node| node.item.to_text()).unwrap_or_default();
         let span = node.span_of(["type"]);
-        match name.as_str() {
-            "sql" => return Some(("sql", self.query(it)?)),
-            "dedupe" => return Some(("dedupe", self.dedupe(it)?)),
-            "alert" => {
-                let problem = self.reader.problems.at(&span, "`alert` bolts are not supported yet");
-                problem.code(codes::UNSUPPORTED_FEATURE).help("use a SQL bolt with a window and HAVING")
-            }
-            _ => {
-                self.reader.problems.at(&span, format!("unknown bolt type `{name}`")).suggest(&name, ["sql", "dedupe"])
-            }
+        if name == "sql" {
+            return Some(("sql", self.query(it)?));
+        }
+        let Some(operator) = OPERATORS.iter().find(|operator| operator.name == name) else {
+            let known = OPERATORS.iter().map(|operator| operator.name).chain(["sql"]);
+            self.reader.problems.at(&span, format!("unknown bolt type `{name}`")).suggest(&name, known);
+            return None;
         };
-        None
+        Some((operator.name, self.operator(it, operator)?))
     }
 
     /// Returns `true` if the columns of all inputs are known, and none of the inputs is a stream of updates.
@@ -209,18 +206,29 @@ impl Checker<'_> {
         Some(Kind::Query { query: Box::new(query), tables: tables.cloned().collect(), ttl })
     }
 
-    fn dedupe(&mut self, it: &Declared<'_>) -> Option<Kind> {
+    fn operator(&mut self, it: &Declared<'_>, operator: &OperatorType) -> Option<Kind> {
         let node = &it.entry.node;
         let input = self.reader.read_own::<InputKey>(node);
         let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<InputKey>()]);
-        let options = self.reader.read::<DedupeOptions>(node, &others);
+        let plan = (operator.read)(&mut self.reader, node, &others);
         let (name, _) = input.and(it.inputs().first()).filter(|_| self.can_read_inputs(it))?;
-        let schema = self.catalog.streams.get(name)?.clone();
-        if let Some(Err(error)) = options.as_ref().map(|options| options.check(&schema)) {
-            self.reader.problems.at(&node.span_of([error.option]), error.message);
+        let (plan, schema, env) = (plan?, self.catalog.streams.get(name)?, &self.catalog.env);
+        let planned = plan(&OperatorInput::live(schema, env))
+            .and_then(|live| Ok(Operators { live, recorded: plan(&OperatorInput::recorded(schema, env))? }));
+        match planned {
+            Ok(operators) => {
+                self.catalog.streams.insert(it.id().to_owned(), operators.live.output().clone());
+                Some(Kind::Operator(Box::new(operators)))
+            }
+            Err(error) => {
+                let mut span = node.span_of(error.option.split('.'));
+                if let Some(range) = error.range {
+                    span = span_in_string(self.text, &span, &range);
+                }
+                self.reader.problems.at(&span, error.message);
+                None
+            }
         }
-        self.catalog.streams.insert(it.id().to_owned(), schema);
-        Some(Kind::Dedupe(options?))
     }
 
     fn sink(&mut self, it: &Declared<'_>) -> Option<(&'static str, Kind)> {

@@ -7,6 +7,16 @@ use squall::{Timestamp, Value};
 use super::{Item, Node};
 use crate::problem::Problems;
 
+/// The options that hold SQL, directly or in a list. Parameters are bound there as values, never substituted as text.
+pub(crate) const SQL_OPTIONS: [&str; 6] = ["sql", "when", "clear", "message", "features", "label"];
+
+/// Returns the SQL in a bolt's options.
+pub(crate) fn sql_texts(bolt: &Node) -> Vec<&str> {
+    let steps = bolt.get("steps").map_or(&[][..], Node::one_or_many);
+    let options = [bolt].into_iter().chain(steps).flat_map(|node| SQL_OPTIONS.iter().filter_map(|key| node.get(key)));
+    options.flat_map(Node::one_or_many).filter_map(Node::as_text).collect()
+}
+
 /// The most bytes that substitution may add to a document.
 const MAX_EXPANSION: usize = 4 << 20;
 
@@ -70,15 +80,23 @@ impl Params {
             match section.key.as_str() {
                 "params" | "test" => {}
                 "bolt" => {
-                    for option in section.node.entries_mut().iter_mut().flat_map(|bolt| bolt.node.entries_mut()) {
-                        if option.key == "sql" {
-                            self.refuse_in_sql(&option.node, problems);
-                        } else {
-                            self.visit(&mut option.node, &mut budget, problems);
-                        }
+                    for bolt in section.node.entries_mut() {
+                        self.visit_bolt(&mut bolt.node, &mut budget, problems);
                     }
                 }
                 _ => self.visit(&mut section.node, &mut budget, problems),
+            }
+        }
+    }
+
+    fn visit_bolt(&self, bolt: &mut Node, budget: &mut usize, problems: &mut Problems) {
+        for option in bolt.entries_mut() {
+            match (option.key.as_str(), &mut option.node.item) {
+                ("steps", Item::Array(steps)) => steps.iter_mut().for_each(|it| self.visit_bolt(it, budget, problems)),
+                (key, _) if SQL_OPTIONS.contains(&key) => {
+                    option.node.one_or_many().iter().for_each(|sql| self.refuse_in_sql(sql, problems));
+                }
+                _ => self.visit(&mut option.node, budget, problems),
             }
         }
     }

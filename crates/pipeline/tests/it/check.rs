@@ -92,7 +92,7 @@ fn invalid_options_are_refused() {
 
 #[test]
 fn missing_features_are_refused_by_name() {
-    for rest in ["[view.v]\ntype = 'line'", "[checkpoints]", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
+    for rest in ["[view.v]\ntype = 'line'", "[checkpoints]"] {
         assert_only(&with_query("SELECT n FROM s", rest), "not supported yet");
     }
 }

@@ -1,5 +1,6 @@
-//! Commands for topology files: `run`, `check`, `test` and `schema`, and the file side of `submit`.
+//! Commands for topology files: `run`, `check`, `test`, `backtest` and `schema`, and the file side of `submit`.
 
+mod backtest;
 mod deploy;
 mod progress;
 mod run;
@@ -12,6 +13,7 @@ use std::process::ExitCode;
 
 use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
 
+pub use backtest::{BacktestArgs, backtest};
 pub use deploy::{Prepared, is_topology_file, prepare};
 pub use run::{RunArgs, run};
 pub use test::test;

@@ -1,0 +1,271 @@
+//! The sink for Prometheus Alertmanager's API, version 2.
+//!
+//! Alertmanager keeps alerts in memory, and resolves one whose end time passes. The sink therefore gives a firing alert
+//! a distant end, which outlasts a restart of the sink, and sends it again periodically, which outlasts one of
+//! Alertmanager.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use reqwest::Method;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::json;
+use squall::{
+    Batching, BoltContext, BoltDeclarer, Column, CommitId, DataType, HealthReporter, OnError, Rejects, Rows, Secret,
+    Sink, SinkError, Timestamp, TopologyBuilder, Value,
+};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use super::endpoint::{Answer, Endpoint, EndpointOptions, Request};
+use super::template::text;
+use crate::columns::{check_fields, find_column};
+use crate::registry::{OptionError, SinkConnector};
+
+/// The time after which Alertmanager resolves an alert that it no longer hears of.
+const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
+const DEFAULT_RESEND: Duration = Duration::from_secs(60);
+/// The most alerts in one request.
+const BATCH: usize = 256;
+
+/// Sends the rows of `alert` bolts to Alertmanager.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AlertmanagerOptions {
+    /// Alertmanager's address.
+    #[serde(flatten)]
+    pub endpoint: EndpointOptions,
+    /// The interval at which firing alerts are sent again. Defaults to `"1m"`.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub resend_every: Option<Duration>,
+}
+
+impl AlertmanagerOptions {
+    /// Creates options for the Alertmanager at `url`, such as `http://localhost:9093`.
+    pub fn new(url: Secret) -> Self {
+        Self { endpoint: EndpointOptions::new(url), resend_every: None }
+    }
+}
+
+impl SinkConnector for AlertmanagerOptions {
+    const TYPE: &'static str = "alertmanager";
+
+    fn check(&self, input: &[Column]) -> Vec<OptionError> {
+        let is_too_short = self.resend_every.is_some_and(|every| every < Duration::from_secs(1));
+        let interval = is_too_short.then(|| OptionError::new("resend_every", "`resend_every` must be at least 1s"));
+        self.endpoint.check().into_iter().chain(interval).chain(Layout::of(input).err()).collect()
+    }
+
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+
+    /// An episode's rows must reach the same task, also after their bolt has been rebalanced.
+    fn is_single_task(&self) -> bool {
+        true
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        let (options, layout) = (self.clone(), Layout::of(input)?);
+        Ok(topology.sink(id, on_error, move || AlertmanagerSink {
+            options: options.clone(),
+            layout: layout.clone(),
+            health: None,
+            shared: None,
+            resender: JoinSet::new(),
+            queue: VecDeque::new(),
+            refused: Vec::new(),
+        }))
+    }
+}
+
+/// The positions of an alert's columns.
+#[derive(Clone)]
+struct Layout {
+    input: Vec<Column>,
+    known: [usize; 8],
+}
+
+type Labels = BTreeMap<String, String>;
+
+#[derive(Clone)]
+struct Alert {
+    labels: Labels,
+    annotations: serde_json::Value,
+    starts_at: Timestamp,
+    /// `None` while the alert fires.
+    ends_at: Option<Timestamp>,
+}
+
+/// Replaces the characters that Alertmanager refuses in a label name.
+fn label_name(name: &str) -> String {
+    let prefix = if name.starts_with(|it: char| it.is_ascii_digit()) || name.is_empty() { "_" } else { "" };
+    prefix.chars().chain(name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '_' })).collect()
+}
+
+impl Layout {
+    fn of(input: &[Column]) -> Result<Self, OptionError> {
+        let mut known = [0; 8];
+        let names = ["rule", "state", "started_at", "at", "alert_id", "reason", "message", "labels"];
+        for (position, name) in known.iter_mut().zip(names) {
+            let types: &[_] = if name.ends_with("at") { &[DataType::Timestamp] } else { &[] };
+            *position = find_column("input", name, input, types).map_err(|error| {
+                OptionError::new("input", format!("this sink needs the columns of an `alert` bolt: {error}"))
+            })?;
+        }
+        Ok(Self { input: input.to_vec(), known })
+    }
+
+    fn alert(&self, row: &[Value], now: Timestamp) -> Result<Alert, &'static str> {
+        let [rule, state, started_at, at, id, reason, message, constant] = self.known.map(|column| &row[column]);
+        let mut labels = Labels::new();
+        if let Value::Map(constant) = constant {
+            labels.extend(constant.iter().map(|(name, value)| (label_name(name), text(value))));
+        }
+        let key = (0..row.len()).filter(|column| !self.known.contains(column));
+        labels.extend(key.map(|column| (label_name(&self.input[column].name), text(&row[column]))));
+        labels.extend([("alertname".to_owned(), text(rule)), ("reason".to_owned(), text(reason))]);
+        labels.retain(|_, value| !value.is_empty());
+        let starts_at = started_at.as_timestamp().ok_or("`started_at` is NULL")?.min(now);
+        let ends_at = match state.as_str() {
+            Some("firing") => None,
+            // Alertmanager ignores an end time that is older than its last news of the alert, unless the times overlap.
+            Some("resolved") => {
+                Some(at.as_timestamp().ok_or("`at` is NULL")?.min(now).max(starts_at + Duration::from_millis(1)))
+            }
+            _ => return Err("`state` must be firing or resolved"),
+        };
+        Ok(Alert { labels, annotations: json!({ "summary": text(message), "alert_id": text(id) }), starts_at, ends_at })
+    }
+}
+
+fn now() -> Timestamp {
+    Timestamp::from_micros(0) + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// The state that commits share with the periodic resend. The lock keeps a resend from overtaking a `resolved` row.
+struct Shared {
+    endpoint: Endpoint,
+    firing: BTreeMap<Labels, Alert>,
+}
+
+async fn post(endpoint: &mut Endpoint, alerts: &[&Alert]) -> Result<Answer, SinkError> {
+    let encode = |alert: &&Alert| {
+        let (starts_at, ends_at) = (alert.starts_at, alert.ends_at.unwrap_or_else(|| now() + LIFETIME));
+        json!({
+            "labels": alert.labels, "annotations": alert.annotations,
+            "startsAt": starts_at.to_string(), "endsAt": ends_at.to_string(),
+        })
+    };
+    let body = serde_json::Value::from_iter(alerts.iter().map(encode)).to_string().into();
+    endpoint.send(Request { method: Method::POST, content_type: "application/json", idempotency_key: None, body }).await
+}
+
+async fn resend(shared: Arc<Mutex<Shared>>, every: Duration, health: HealthReporter) {
+    let mut has_failed = false;
+    loop {
+        tokio::time::sleep(every).await;
+        let Shared { endpoint, firing } = &mut *shared.lock().await;
+        let mut problem = None;
+        for alerts in Vec::from_iter(firing.values()).chunks(BATCH) {
+            problem = match post(endpoint, alerts).await {
+                Ok(Answer::Accepted) => continue,
+                Ok(Answer::Refused(reason)) => Some(reason),
+                Err(error) => Some(error.to_string()),
+            };
+            break;
+        }
+        match &problem {
+            Some(problem) => health.problem(problem),
+            None if has_failed => health.clear(),
+            None => {}
+        }
+        has_failed = problem.is_some();
+    }
+}
+
+struct AlertmanagerSink {
+    options: AlertmanagerOptions,
+    layout: Layout,
+    health: Option<HealthReporter>,
+    shared: Option<Arc<Mutex<Shared>>>,
+    /// Owns the resend task, which ends when the sink is dropped.
+    resender: JoinSet<()>,
+    queue: VecDeque<(Box<[Value]>, Alert)>,
+    refused: Vec<(Box<[Value]>, String)>,
+}
+
+impl Sink for AlertmanagerSink {
+    type Staged = ();
+
+    fn batching(&self) -> Batching {
+        Batching::new(BATCH, 1 << 20, Duration::from_millis(100))
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
+        self.health = Some(context.health());
+        Ok(())
+    }
+
+    async fn open(&mut self) -> Result<(), SinkError> {
+        let mut endpoint = self.options.endpoint.open()?;
+        let base = endpoint.url.path().trim_end_matches('/').trim_end_matches("/api/v2/alerts").to_owned();
+        endpoint.url.set_path(&format!("{base}/api/v2/alerts"));
+        let shared = Arc::new(Mutex::new(Shared { endpoint, firing: BTreeMap::new() }));
+        let (every, health) = (self.options.resend_every.unwrap_or(DEFAULT_RESEND), self.health.clone());
+        self.resender.spawn(resend(Arc::clone(&shared), every, health.expect("the sink is prepared")));
+        self.shared = Some(shared);
+        Ok(())
+    }
+
+    async fn write(&mut self, rows: Rows<'_>, rejects: &mut Rejects) -> Result<(), SinkError> {
+        check_fields(&rows, &self.layout.input)?;
+        let now = now();
+        for row in rows.iter() {
+            match self.layout.alert(row, now) {
+                Ok(alert) => self.queue.push_back((row.into(), alert)),
+                Err(reason) => rejects.push(row, reason),
+            }
+        }
+        Ok(())
+    }
+
+    async fn stage(&mut self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn commit(&mut self, _: Option<CommitId>, (): &(), rejects: &mut Rejects) -> Result<(), SinkError> {
+        let Shared { endpoint, firing } = &mut *self.shared.as_ref().expect("the sink is open").lock().await;
+        let mut limit = BATCH;
+        while !self.queue.is_empty() {
+            // Alertmanager cannot order two versions of one alert in the same request.
+            let mut alerts: Vec<&Alert> = Vec::new();
+            for (_, alert) in self.queue.iter().take(limit) {
+                if alerts.iter().any(|it| it.labels == alert.labels) {
+                    break;
+                }
+                alerts.push(alert);
+            }
+            let count = alerts.len();
+            match post(endpoint, &alerts).await? {
+                Answer::Accepted => self.queue.drain(..count).for_each(|(_, alert)| match alert.ends_at {
+                    None => drop(firing.insert(alert.labels.clone(), alert)),
+                    Some(_) => drop(firing.remove(&alert.labels)),
+                }),
+                Answer::Refused(_) if count > 1 => limit = 1,
+                Answer::Refused(reason) => self.refused.extend(self.queue.pop_front().map(|(row, _)| (row, reason))),
+            }
+        }
+        self.refused.drain(..).for_each(|(row, reason)| rejects.push(&row, reason));
+        Ok(())
+    }
+}

@@ -1,0 +1,189 @@
+//! An HTTP endpoint: its options, its client and the meaning of its responses.
+//!
+//! A URL can be a credential, as Slack's are, so messages name only its host.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use reqwest::{Certificate, Client, Method, StatusCode, Url, redirect};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{Secret, SinkError};
+use tokio::time::Instant;
+
+use crate::registry::OptionError;
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest wait that `Retry-After` can cause.
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
+/// The most characters of a response that appear in a message.
+const EXCERPT: usize = 200;
+
+/// The address and credentials of an HTTP endpoint.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct EndpointOptions {
+    /// An `http` or `https` URL. A user and password in it are sent with basic authentication.
+    pub url: Secret,
+    /// More request headers, such as `{ Authorization = { env = "SQUALL_SECRET_TOKEN" } }`.
+    #[serde(default)]
+    pub headers: BTreeMap<String, Secret>,
+    /// A PEM file with the certificate authorities to trust. Defaults to the system's.
+    pub ca_file: Option<PathBuf>,
+    /// The time limit of one request. Defaults to `"30s"`.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub timeout: Option<Duration>,
+}
+
+impl EndpointOptions {
+    /// Creates options with the default settings.
+    pub fn new(url: Secret) -> Self {
+        Self { url, headers: BTreeMap::new(), ca_file: None, timeout: None }
+    }
+
+    /// Checks all but the values that are read from a variable or file.
+    pub(super) fn check(&self) -> Vec<OptionError> {
+        let mut errors = Vec::from_iter(self.url.is_literal().then(|| self.parse_url().err()).flatten());
+        for (name, value) in &self.headers {
+            let value = if value.is_literal() { value.clone() } else { Secret::literal("") };
+            errors.extend(header(name, &value).err());
+        }
+        if self.timeout.is_some_and(|timeout| timeout.is_zero() || timeout > MAX_WAIT) {
+            errors.push(OptionError::new("timeout", "`timeout` must be above 0s and at most 1h"));
+        }
+        errors
+    }
+
+    fn parse_url(&self) -> Result<Url, OptionError> {
+        let text = self.url.resolve().map_err(|error| OptionError::new("url", error))?;
+        let url = Url::parse(text.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        url.ok_or_else(|| OptionError::new("url", "invalid URL; write one such as https://example.org/hook"))
+    }
+
+    /// Creates the client. It does not connect yet.
+    pub(super) fn open(&self) -> Result<Endpoint, SinkError> {
+        let url = self.parse_url().map_err(SinkError::fatal)?;
+        let headers: Result<HeaderMap, _> = self.headers.iter().map(|(name, value)| header(name, value)).collect();
+        // This fails only if the process has already chosen a provider.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = Client::builder()
+            .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
+            .default_headers(headers.map_err(SinkError::fatal)?)
+            .timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
+            // A redirect would send the headers elsewhere, and can turn a POST into a GET that reports success.
+            .redirect(redirect::Policy::none());
+        if let Some(path) = &self.ca_file {
+            let invalid = |cause: String| SinkError::fatal(format!("cannot read ca_file {}: {cause}", path.display()));
+            let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+            let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+            builder = builder.tls_certs_only(authorities.ok_or_else(|| invalid("it has no PEM certificate".into()))?);
+        } else if url.scheme() == "http" {
+            // Plain HTTP must work on a system without certificates.
+            builder = builder.tls_certs_only([]);
+        }
+        if matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
+            builder = builder.no_proxy();
+        }
+        Ok(Endpoint { client: builder.build().map_err(SinkError::fatal)?, url, not_before: None })
+    }
+}
+
+fn header(name: &str, value: &Secret) -> Result<(HeaderName, HeaderValue), OptionError> {
+    let error = |message: String| OptionError::new(format!("headers.{name}"), message);
+    let parsed = HeaderName::try_from(name).map_err(|_| error(format!("invalid header name {name:?}")))?;
+    let text = value.resolve().map_err(|cause| error(cause.to_string()))?;
+    let mut value = HeaderValue::try_from(text.trim())
+        .map_err(|_| error(format!("the value of header {name} contains a line break or a control character")))?;
+    value.set_sensitive(true);
+    Ok((parsed, value))
+}
+
+/// One request.
+pub(super) struct Request<'a> {
+    pub method: Method,
+    pub content_type: &'a str,
+    pub idempotency_key: Option<&'a str>,
+    pub body: Bytes,
+}
+
+/// The final answer to a request.
+pub(super) enum Answer {
+    Accepted,
+    /// The server refuses the content, with this reason.
+    Refused(String),
+}
+
+/// A client for one URL.
+pub(super) struct Endpoint {
+    client: Client,
+    pub url: Url,
+    /// The end of the wait that the server has asked for.
+    not_before: Option<Instant>,
+}
+
+impl Endpoint {
+    /// Sends a request. An error means that it must be sent again.
+    pub async fn send(&mut self, request: Request<'_>) -> Result<Answer, SinkError> {
+        if let Some(time) = self.not_before {
+            tokio::time::sleep_until(time).await;
+        }
+        let host =
+            format!("{}:{}", self.url.host_str().unwrap_or_default(), self.url.port_or_known_default().unwrap_or(0));
+        let mut builder =
+            self.client.request(request.method, self.url.clone()).header(CONTENT_TYPE, request.content_type);
+        if let Some(key) = request.idempotency_key {
+            builder = builder.header("Idempotency-Key", key);
+        }
+        let failed = |error: reqwest::Error| {
+            let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
+            let cause = causes.last().map_or_else(|| "the request failed".to_owned(), ToString::to_string);
+            SinkError::retry(format!("cannot send to {host}: {cause}"))
+        };
+        let mut response = builder.body(request.body).send().await.map_err(failed)?;
+        let status = response.status();
+        let wait = response.headers().get(RETRY_AFTER).and_then(|it| retry_after(it.to_str().ok()?, SystemTime::now()));
+        self.not_before = wait.filter(|_| !status.is_success()).map(|wait| Instant::now() + wait);
+        // Reading a short body to its end lets the connection be reused.
+        let mut body = Vec::new();
+        while let (true, Ok(Some(chunk))) = (body.len() < 64 << 10, response.chunk().await) {
+            body.extend_from_slice(&chunk);
+        }
+        let excerpt: String = String::from_utf8_lossy(&body).trim().chars().take(EXCERPT).collect();
+        match status.as_u16() {
+            200..300 => Ok(Answer::Accepted),
+            _ if blames_content(status) => Ok(Answer::Refused(format!("{host} answered {status}: {excerpt:?}"))),
+            408 | 425 | 429 | 500.. => Err(SinkError::retry(format!("{host} answered {status}"))),
+            // Such a body often repeats the URL's path.
+            _ => Err(SinkError::retry(format!(
+                "{host} answered {status}; check the sink's url, headers and content type"
+            ))),
+        }
+    }
+}
+
+/// Returns `true` if the status is about the rows. Other client errors are about the sink's setup, and drop no row.
+fn blames_content(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 400 | 409 | 413 | 422)
+}
+
+/// Parses `Retry-After`, which is a number of seconds or a date.
+fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
+    let until = || httpdate::parse_http_date(value).ok()?.duration_since(now).ok();
+    value.trim().parse().ok().map(Duration::from_secs).or_else(until).map(|wait| wait.min(MAX_WAIT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_and_has_a_limit() {
+        let wait = |value| retry_after(value, SystemTime::UNIX_EPOCH).map(|wait| wait.as_secs());
+        let values = ["7", "Thu, 01 Jan 1970 00:01:00 GMT", "18446744073709551615", "soon", "-1"];
+        assert_eq!(values.map(wait), [Some(7), Some(60), Some(3_600), None, None]);
+    }
+}

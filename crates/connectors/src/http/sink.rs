@@ -1,0 +1,281 @@
+//! The HTTP sink.
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use reqwest::Method;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{
+    Batching, BoltDeclarer, Column, CommitId, OnError, Rejects, Rows, Secret, Sink, SinkError, TopologyBuilder, Value,
+};
+use squall_formats::{EncodeOptions, Encoder, write_json};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::endpoint::{Answer, Endpoint, EndpointOptions, Request};
+use super::template::Template;
+use crate::columns::{check_fields, find_column};
+use crate::file::option_error;
+use crate::registry::{OptionError, SinkConnector};
+
+const DEFAULT_BATCH: usize = 500;
+const MAX_BATCH: usize = 100_000;
+/// A batch ends at this size.
+const MAX_BODY: usize = 1 << 20;
+/// The columns that identify a row of an `alert` bolt.
+const ALERT_KEY: [&str; 2] = ["alert_id", "state"];
+
+/// Sends rows to an HTTP endpoint, such as a webhook.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct HttpSinkOptions {
+    /// The endpoint.
+    #[serde(flatten)]
+    pub endpoint: EndpointOptions,
+    /// The request method. Defaults to `POST`.
+    #[serde(default)]
+    pub method: HttpMethod,
+    /// A template for the body of one request per row, in which `{{ NAME }}` is a column.
+    pub body: Option<String>,
+    /// The `Content-Type` header, which also selects the escaping in `body`. Defaults to JSON, or to JSON lines.
+    pub content_type: Option<String>,
+    /// Whether `&`, `<` and `>` in the values of `body` become entities. Slack needs this to show them as text.
+    #[serde(default)]
+    pub escape_markup: bool,
+    /// Without `body`: the form of a batch of rows. Defaults to `array`.
+    pub format: Option<BatchFormat>,
+    /// Without `body` and `idempotency_key`: the most rows in one request. Defaults to 500.
+    pub batch_size: Option<usize>,
+    /// The columns from which the `Idempotency-Key` header is derived. Each row then gets its own request.
+    pub idempotency_key: Option<Vec<String>>,
+}
+
+/// The method of a sink's requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+#[non_exhaustive]
+pub enum HttpMethod {
+    /// `POST`.
+    #[default]
+    Post,
+    /// `PUT`.
+    Put,
+}
+
+/// The form of a request body that holds several rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum BatchFormat {
+    /// A JSON array of objects.
+    Array,
+    /// A JSON object on each line.
+    Lines,
+}
+
+impl HttpSinkOptions {
+    /// Creates options that post batches of rows as JSON arrays.
+    pub fn new(url: Secret) -> Self {
+        Self {
+            endpoint: EndpointOptions::new(url),
+            method: HttpMethod::Post,
+            body: None,
+            content_type: None,
+            escape_markup: false,
+            format: None,
+            batch_size: None,
+            idempotency_key: None,
+        }
+    }
+
+    fn plan(&self, input: &[Column]) -> Result<Plan, OptionError> {
+        let require =
+            |holds: bool, key: &str, message: &str| if holds { Ok(()) } else { Err(OptionError::new(key, message)) };
+        require(self.body.is_none() || self.format.is_none(), "format", "`format` has no effect with `body`")?;
+        require(self.body.is_some() || !self.escape_markup, "escape_markup", "`escape_markup` needs `body`")?;
+        let columns = |names: &[String]| -> Result<Vec<_>, _> {
+            names.iter().map(|name| find_column("idempotency_key", name, input, &[])).collect()
+        };
+        let key = match &self.idempotency_key {
+            Some(names) => columns(names)?,
+            None if self.batch_size.is_some() => Vec::new(),
+            None => columns(&ALERT_KEY.map(String::from)).unwrap_or_default(),
+        };
+        let is_single = self.body.is_some() || !key.is_empty();
+        let message = "with `body` or `idempotency_key`, each request has one row; remove `batch_size`";
+        require(!is_single || self.batch_size.is_none_or(|size| size == 1), "batch_size", message)?;
+        let batch_size = self.batch_size.unwrap_or(if is_single { 1 } else { DEFAULT_BATCH });
+        require((1..=MAX_BATCH).contains(&batch_size), "batch_size", "`batch_size` must be from 1 to 100000")?;
+        let format = self.format.unwrap_or(BatchFormat::Array);
+        let usual = if format == BatchFormat::Lines { "application/x-ndjson" } else { "application/json" };
+        let content_type = self.content_type.clone().unwrap_or_else(|| usual.to_owned());
+        require(reqwest::header::HeaderValue::try_from(&content_type).is_ok(), "content_type", "invalid content type")?;
+        let body = match &self.body {
+            Some(body) => Body::Template(Template::new(body, &content_type, self.escape_markup, input)?),
+            None => Body::Rows(Encoder::new(&EncodeOptions::default(), input).map_err(option_error)?, format),
+        };
+        let method = if self.method == HttpMethod::Put { Method::PUT } else { Method::POST };
+        Ok(Plan { endpoint: self.endpoint.clone(), input: input.to_vec(), method, content_type, body, batch_size, key })
+    }
+}
+
+impl SinkConnector for HttpSinkOptions {
+    const TYPE: &'static str = "http";
+
+    fn check(&self, input: &[Column]) -> Vec<OptionError> {
+        self.endpoint.check().into_iter().chain(self.plan(input).err()).collect()
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        let plan = self.plan(input)?;
+        Ok(topology.sink(id, on_error, move || HttpSink {
+            plan: plan.clone(),
+            endpoint: None,
+            random: RandomState::new(),
+            requests: 0,
+            queue: VecDeque::new(),
+            refused: Vec::new(),
+        }))
+    }
+}
+
+#[derive(Clone)]
+enum Body {
+    Template(Template),
+    Rows(Encoder, BatchFormat),
+}
+
+#[derive(Clone)]
+struct Plan {
+    endpoint: EndpointOptions,
+    input: Vec<Column>,
+    method: Method,
+    content_type: String,
+    body: Body,
+    batch_size: usize,
+    /// The columns of the idempotency key. If empty, each request gets a random key.
+    key: Vec<usize>,
+}
+
+/// A row and its encoding.
+type Encoded = (Box<[Value]>, Vec<u8>);
+
+/// A request that has not been answered finally.
+struct Batch {
+    rows: Vec<Encoded>,
+    bytes: usize,
+    idempotency_key: String,
+}
+
+struct HttpSink {
+    plan: Plan,
+    endpoint: Option<Endpoint>,
+    random: RandomState,
+    requests: u64,
+    /// The requests of the current commit. A repeated commit continues with the first that has no answer.
+    queue: VecDeque<Batch>,
+    /// The rows that the current commit has found to be refused.
+    refused: Vec<(Box<[Value]>, String)>,
+}
+
+impl HttpSink {
+    fn batch(&mut self, rows: Vec<Encoded>) -> Batch {
+        self.requests += 1;
+        let key = if self.plan.key.is_empty() {
+            u128::from(self.random.hash_one(())) << 64 | u128::from(self.requests)
+        } else {
+            let mut json = Vec::new();
+            write_json(
+                &Value::List(self.plan.key.iter().map(|column| rows[0].0[*column].clone()).collect()),
+                &mut json,
+            );
+            xxh3_128(&json)
+        };
+        Batch { bytes: rows.iter().map(|(_, bytes)| bytes.len()).sum(), rows, idempotency_key: format!("{key:032x}") }
+    }
+}
+
+impl Plan {
+    fn request<'a>(&'a self, batch: &'a Batch) -> Request<'a> {
+        let rows: Vec<_> = batch.rows.iter().map(|(_, bytes)| bytes.as_slice()).collect();
+        let body = match self.body {
+            Body::Template(_) => rows.concat(),
+            Body::Rows(_, BatchFormat::Array) => [b"[", &rows.join(&b',')[..], b"]"].concat(),
+            Body::Rows(_, BatchFormat::Lines) => [&rows.join(&b'\n')[..], b"\n"].concat(),
+        };
+        let (method, idempotency_key) = (self.method.clone(), Some(batch.idempotency_key.as_str()));
+        Request { method, content_type: &self.content_type, idempotency_key, body: body.into() }
+    }
+}
+
+impl Sink for HttpSink {
+    type Staged = ();
+
+    fn batching(&self) -> Batching {
+        Batching::new(self.plan.batch_size.max(64), MAX_BODY, Duration::from_millis(100))
+    }
+
+    async fn open(&mut self) -> Result<(), SinkError> {
+        self.endpoint = Some(self.plan.endpoint.open()?);
+        Ok(())
+    }
+
+    async fn write(&mut self, rows: Rows<'_>, rejects: &mut Rejects) -> Result<(), SinkError> {
+        check_fields(&rows, &self.plan.input)?;
+        for row in rows.iter() {
+            let mut bytes = Vec::new();
+            match &self.plan.body {
+                Body::Template(template) => template.render(row, &mut bytes),
+                Body::Rows(encoder, _) => {
+                    if let Err(reason) = encoder.row(row, &mut bytes) {
+                        rejects.push(row, reason);
+                        continue;
+                    }
+                }
+            }
+            let has_room =
+                |batch: &&mut Batch| batch.rows.len() < self.plan.batch_size && batch.bytes + bytes.len() <= MAX_BODY;
+            if let Some(batch) = self.queue.back_mut().filter(has_room) {
+                batch.bytes += bytes.len();
+                batch.rows.push((row.into(), bytes));
+            } else {
+                let batch = self.batch(vec![(row.into(), bytes)]);
+                self.queue.push_back(batch);
+            }
+        }
+        Ok(())
+    }
+
+    async fn stage(&mut self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    async fn commit(&mut self, _: Option<CommitId>, (): &(), rejects: &mut Rejects) -> Result<(), SinkError> {
+        while let Some(batch) = self.queue.front() {
+            let endpoint = self.endpoint.as_mut().expect("the sink is open");
+            let answer = endpoint.send(self.plan.request(batch)).await?;
+            let (Some(Batch { mut rows, .. }), Answer::Refused(reason)) = (self.queue.pop_front(), answer) else {
+                continue;
+            };
+            if rows.len() == 1 {
+                self.refused.push((rows.remove(0).0, reason));
+                continue;
+            }
+            // Halving finds the rows at fault, and also helps if the request was too large.
+            let second = rows.split_off(rows.len() / 2);
+            for half in [second, rows] {
+                let batch = self.batch(half);
+                self.queue.push_front(batch);
+            }
+        }
+        self.refused.drain(..).for_each(|(row, reason)| rejects.push(&row, reason));
+        Ok(())
+    }
+}

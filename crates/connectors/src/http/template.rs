@@ -1,0 +1,157 @@
+//! Request bodies with `{{ column }}` placeholders. A value is escaped for its place, so it cannot change the structure.
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use squall::{Column, Value};
+use squall_formats::write_json;
+
+use crate::columns::find_column;
+use crate::registry::OptionError;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Escape {
+    /// A whole JSON value.
+    Json,
+    /// Part of a JSON string.
+    JsonString,
+    Form,
+    Markup,
+    Plain,
+}
+
+/// A compiled body.
+#[derive(Clone, Debug)]
+pub(super) struct Template {
+    /// Each placeholder, with the text before it.
+    pieces: Vec<(String, usize, Escape)>,
+    end: String,
+    escape_markup: bool,
+}
+
+impl Template {
+    pub fn new(text: &str, content_type: &str, escape_markup: bool, input: &[Column]) -> Result<Self, OptionError> {
+        let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+        let escape = match media_type.as_str() {
+            "application/x-www-form-urlencoded" => Escape::Form,
+            it if it.ends_with("json") => Escape::Json,
+            it if it.ends_with("xml") || it.ends_with("html") => Escape::Markup,
+            _ => Escape::Plain,
+        };
+        let (mut pieces, mut rest, mut in_string) = (Vec::new(), text, false);
+        while let Some((before, after)) = rest.split_once("{{") {
+            let (name, next) =
+                after.split_once("}}").ok_or_else(|| OptionError::new("body", "`{{` has no closing `}}`"))?;
+            let mut is_escaped = false;
+            for byte in before.bytes() {
+                in_string ^= byte == b'"' && !is_escaped;
+                is_escaped = byte == b'\\' && !is_escaped;
+            }
+            let escape = if escape == Escape::Json && in_string { Escape::JsonString } else { escape };
+            pieces.push((before.to_owned(), find_column("body", name.trim(), input, &[])?, escape));
+            rest = next;
+        }
+        let template = Self { pieces, end: rest.to_owned(), escape_markup };
+        if escape == Escape::Json {
+            // No escape sequence starts with `!`, so this also finds a backslash before a placeholder.
+            let mut sample = Vec::new();
+            template.render(&vec!["!".into(); input.len()], &mut sample);
+            serde_json::from_slice::<serde::de::IgnoredAny>(&sample).map_err(|error| {
+                OptionError::new("body", format!("the body is not valid JSON ({error}); fix it or set `content_type`"))
+            })?;
+        }
+        Ok(template)
+    }
+
+    pub fn render(&self, row: &[Value], out: &mut Vec<u8>) {
+        for (before, column, escape) in &self.pieces {
+            out.extend_from_slice(before.as_bytes());
+            let value = &row[*column];
+            let mut text = text(value);
+            if self.escape_markup || *escape == Escape::Markup {
+                text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            }
+            match escape {
+                Escape::Json if value.as_str().is_none() => write_json(value, out),
+                Escape::Json => write_json(&text.as_str().into(), out),
+                Escape::JsonString => {
+                    let start = out.len();
+                    write_json(&text.as_str().into(), out);
+                    out.remove(start);
+                    out.pop();
+                }
+                Escape::Form => out.extend(utf8_percent_encode(&text, NON_ALPHANUMERIC).flat_map(str::bytes)),
+                Escape::Markup => out.extend(text.replace('"', "&quot;").replace('\'', "&#39;").bytes()),
+                Escape::Plain => out.extend(text.bytes()),
+            }
+        }
+        out.extend_from_slice(self.end.as_bytes());
+    }
+}
+
+/// Returns a value as text. NULL is empty, and lists and maps are JSON.
+pub(super) fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Bytes(_) | Value::List(_) | Value::Map(_) => {
+            let mut json = Vec::new();
+            write_json(value, &mut json);
+            String::from_utf8_lossy(&json).trim_matches('"').to_owned()
+        }
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use squall::DataType;
+
+    use super::*;
+
+    fn render(body: &str, content_type: &str, escape_markup: bool, value: &str) -> Result<String, String> {
+        let input = [Column::new("a", DataType::Text), Column::new("n", DataType::Int)];
+        let template = Template::new(body, content_type, escape_markup, &input).map_err(|error| error.message)?;
+        let mut out = Vec::new();
+        template.render(&[value.into(), 7.into()], &mut out);
+        Ok(String::from_utf8(out).unwrap())
+    }
+
+    #[test]
+    fn values_are_escaped_for_the_content_type() {
+        for (body, content_type, escape_markup, expected) in [
+            ("t={{a}}&n={{ n }}", "application/x-www-form-urlencoded", false, "t=%3C%21x%3E%26%22&n=7"),
+            ("<b t='{{a}}'/>", "text/xml; charset=utf-8", false, "<b t='&lt;!x&gt;&amp;&quot;'/>"),
+            ("{{a}}", "text/plain", false, "<!x>&\""),
+            (r#"{"text":"<b> {{a}}"}"#, "application/json", true, r#"{"text":"<b> &lt;!x&gt;&amp;\""}"#),
+        ] {
+            assert_eq!(render(body, content_type, escape_markup, "<!x>&\"").unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn invalid_bodies_are_refused() {
+        for (body, cause) in
+            [("{{ b }}", "no column `b`"), ("{{ a", "no closing"), ("a {{a}}", "JSON"), (r#""\{{a}}""#, "JSON")]
+        {
+            assert!(render(body, "application/json", false, "").unwrap_err().contains(cause), "{body}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn any_text_stays_text_in_json(value in r#"(?s)["\\{}]{0,3}.{0,20}"#) {
+            let body = r#"{"in": "\"{{ a }}\\", "whole": {{a}}, "more": {"n": {{n}}}}"#;
+            let json: serde_json::Value = serde_json::from_str(&render(body, "application/json", false, &value).unwrap()).unwrap();
+            prop_assert_eq!(json, serde_json::json!({ "in": format!("\"{value}\\"), "whole": value, "more": { "n": 7 } }));
+        }
+
+        #[test]
+        fn no_template_panics(body in r#"(\{\{|\}\}|["\\aé {}]){0,12}"#) {
+            if let Ok(text) = render(&body, "application/json", false, "\"") {
+                prop_assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok(), "{}", text);
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The HTTP sink.
+
+use std::future::IntoFuture as _;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, StatusCode};
+use serde_json::{Value, json};
+use squall_test_servers::Port;
+
+use crate::job::{Job, id_lines, ids, with};
+
+struct Received {
+    at: Instant,
+    headers: HeaderMap,
+    body: String,
+    status: u16,
+}
+
+/// A server that answers with `status(number of earlier requests, body)`. Status 429 asks for a wait of one second.
+struct Server {
+    received: Arc<Mutex<Vec<Received>>>,
+    _runtime: tokio::runtime::Runtime,
+}
+
+impl Server {
+    fn start(port: &Port, status: fn(usize, &str) -> u16) -> Self {
+        let received = Arc::<Mutex<Vec<Received>>>::default();
+        let log = Arc::clone(&received);
+        let handler = move |headers: HeaderMap, body: String| async move {
+            let mut log = log.lock().unwrap();
+            let status = status(log.len(), &body);
+            log.push(Received { at: Instant::now(), headers, body, status });
+            (StatusCode::from_u16(status).unwrap(), [("retry-after", if status == 429 { "1" } else { "0" })], "reply")
+        };
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(tokio::net::TcpListener::bind(port.address())).unwrap();
+        runtime.spawn(axum::serve(listener, axum::Router::new().fallback(handler)).into_future());
+        Self { received, _runtime: runtime }
+    }
+
+    fn accepted_ids(&self) -> Vec<i64> {
+        let received = self.received.lock().unwrap();
+        let batches =
+            received.iter().filter(|it| it.status == 200).map(|it| serde_json::from_str::<Vec<Value>>(&it.body));
+        ids(&batches.flat_map(Result::unwrap).collect::<Vec<_>>())
+    }
+}
+
+fn job(port: &Port, fields: Value, options: Value) -> Job {
+    Job::writing(fields, with(json!({ "type": "http", "url": format!("http://{}/hunter2", port.address()) }), options))
+}
+
+#[test]
+fn rows_wait_for_a_dead_server_and_are_retried_with_the_same_key() {
+    let port = Port::reserve();
+    let mut job = job(&port, json!({ "id": "int" }), json!({ "batch_size": 40, "headers": { "X-Token": "t" } }));
+    job.feed(&id_lines(0..100));
+    job.start();
+    job.wait_until("the outage to be reported", |job| {
+        job.problem("sink").is_some_and(|it| it.contains("cannot send to"))
+    });
+    let server = Server::start(&port, |earlier, _| [200, 503, 401, 429].get(earlier).copied().unwrap_or(200));
+    job.wait().unwrap();
+
+    assert_eq!(server.accepted_ids(), Vec::from_iter(0..100));
+    assert!(!job.log().contains("hunter2"), "{}", job.log());
+    let received = server.received.lock().unwrap();
+    let key = |index: usize| &received[index].headers["idempotency-key"];
+    assert!(key(0) != key(1) && (2..=4).all(|index| key(index) == key(1)));
+    assert!(received[4].at - received[3].at >= Duration::from_secs(1), "Retry-After is a lower bound");
+    assert!(received.iter().all(|it| it.headers["x-token"] == "t" && it.body.matches("id").count() <= 40));
+}
+
+#[test]
+fn only_the_rows_that_the_server_refuses_are_rejected() {
+    let port = Port::reserve();
+    let server = Server::start(&port, |earlier, body| match body.contains(":13}") {
+        _ if earlier == 5 => 500,
+        true => 400,
+        false => 200,
+    });
+    let mut job = job(&port, json!({ "id": "int" }), json!({}));
+    job.feed(&id_lines(0..16));
+    job.run().unwrap();
+    assert_eq!(server.accepted_ids(), Vec::from_iter((0..16).filter(|id| *id != 13)));
+    let rejected = job.rejected();
+    assert!(rejected.len() == 1 && rejected[0]["reason"].as_str().unwrap().contains("400 Bad Request"), "{rejected:?}");
+}
+
+#[test]
+fn an_alert_fills_a_template_and_keeps_its_key_in_a_new_process() {
+    let port = Port::reserve();
+    let server = Server::start(&port, |_, _| 200);
+    let fields = json!({ "alert_id": "text", "state": "text", "message": "text" });
+    let mut job =
+        job(&port, fields, json!({ "body": r#"{"text": "{{ state }}: {{ message }}"}"#, "escape_markup": true }));
+    for state in ["firing", "resolved"] {
+        job.feed(&format!("{}\n", json!({ "alert_id": "a", "state": state, "message": "\"x\"\n<!here>" })));
+    }
+    job.run().unwrap();
+    job.run().unwrap();
+    let received = server.received.lock().unwrap();
+    assert_eq!(
+        serde_json::from_str::<Value>(&received[0].body).unwrap(),
+        json!({ "text": "firing: \"x\"\n&lt;!here&gt;" })
+    );
+    let keys: Vec<_> = received.iter().map(|it| &it.headers["idempotency-key"]).collect();
+    assert!(keys[0] != keys[1] && keys[..2] == keys[2..], "{keys:?}");
+}

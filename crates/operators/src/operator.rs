@@ -1,0 +1,182 @@
+//! The interface of operators that read one stream and keep state by key.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use squall::{Bolt, BoltDeclarer, Collector, Declarer, OnError, Result, TopologyBuilder, Tuple, Value};
+use squall_sql::{Environment, StreamSchema};
+
+use crate::topology::{check_fields, size};
+use crate::{Added, Pinned, QueryOptions};
+
+/// The field that [`ConstantKey`] appends.
+const CONSTANT_KEY: &str = "squall.key";
+
+/// The options of an operator that reads one stream.
+pub trait OperatorOptions: DeserializeOwned + JsonSchema {
+    /// The value of `type` in a topology file.
+    const TYPE: &'static str;
+
+    /// Checks the options against the input, and compiles them.
+    ///
+    /// # Errors
+    /// Fails if an option is invalid or does not fit the input.
+    fn plan(&self, input: &OperatorInput<'_>) -> Result<Operator, OperatorError>;
+}
+
+/// The stream that an operator reads.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct OperatorInput<'a> {
+    /// The stream's columns and event time.
+    pub schema: &'a StreamSchema,
+    /// The parameters and functions that expressions can use.
+    pub env: &'a Environment,
+    /// Whether rows arrive as they happen. Otherwise they are recorded data, and the wall clock is meaningless.
+    pub is_live: bool,
+}
+
+impl<'a> OperatorInput<'a> {
+    /// Describes a live stream.
+    pub fn live(schema: &'a StreamSchema, env: &'a Environment) -> Self {
+        Self { schema, env, is_live: true }
+    }
+
+    /// Describes recorded data, such as a file.
+    pub fn recorded(schema: &'a StreamSchema, env: &'a Environment) -> Self {
+        Self { schema, env, is_live: false }
+    }
+
+    /// Returns the positions of the key columns.
+    pub(crate) fn key(&self, names: &[String]) -> Result<Vec<usize>, OperatorError> {
+        if self.schema.update_key.is_some() {
+            let message = "this bolt cannot read the updates of a GROUP BY without a window; add a window";
+            return Err(OperatorError::new("input", message));
+        }
+        let (columns, mut key) = (|| self.schema.columns.iter().map(|column| column.name.as_str()), Vec::new());
+        for name in names {
+            let message = match (columns().position(|column| column == name), squall_types::nearest(name, columns())) {
+                (Some(position), _) if !key.contains(&position) => {
+                    key.push(position);
+                    continue;
+                }
+                (Some(_), _) => format!("key lists {name:?} twice"),
+                (None, Some(meant)) => format!("unknown column {name:?}; did you mean {meant:?}?"),
+                (None, None) => {
+                    format!("unknown column {name:?}; the columns are {}", Vec::from_iter(columns()).join(", "))
+                }
+            };
+            return Err(OperatorError::new("key", message));
+        }
+        Ok(key)
+    }
+}
+
+/// An invalid option of an operator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct OperatorError {
+    /// The path of the option at fault, such as `when` or `steps.0.when`.
+    pub option: String,
+    /// The problem and its fix.
+    pub message: String,
+    /// The bytes at fault, if the option is an expression.
+    pub range: Option<Range<usize>>,
+}
+
+impl OperatorError {
+    pub(crate) fn new(option: impl Into<String>, message: impl Into<String>) -> Self {
+        Self { option: option.into(), message: message.into(), range: None }
+    }
+
+    /// Returns an error unless `holds`.
+    pub(crate) fn require(holds: bool, option: &str, message: &str) -> Result<(), Self> {
+        if holds { Ok(()) } else { Err(Self::new(option, message)) }
+    }
+}
+
+type AddBolt = dyn for<'a> Fn(&'a mut TopologyBuilder, &str, OnError) -> BoltDeclarer<'a> + Send + Sync;
+
+/// A compiled operator. [`add_operator`] adds it to a topology.
+#[derive(Clone)]
+pub struct Operator {
+    pub(crate) input: Vec<String>,
+    pub(crate) key: Vec<usize>,
+    pub(crate) output: StreamSchema,
+    pub(crate) is_single_task: bool,
+    pub(crate) state_version: u32,
+    pub(crate) add_bolt: Arc<AddBolt>,
+}
+
+impl Operator {
+    /// Returns the columns of the operator's output.
+    pub fn output(&self) -> &StreamSchema {
+        &self.output
+    }
+
+    /// Returns `true` if the operator runs as one task, for example because it has no key.
+    pub fn is_single_task(&self) -> bool {
+        self.is_single_task
+    }
+}
+
+impl fmt::Debug for Operator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Operator").field("output", &self.output.columns).finish_non_exhaustive()
+    }
+}
+
+/// Adds an operator that reads the stream named `input`. It uses the parallelism, tasks, error policy and inputs of
+/// `settings`.
+///
+/// # Errors
+/// Fails if the input's fields differ from the schema that the operator was planned for.
+pub fn add_operator(
+    builder: &mut TopologyBuilder,
+    id: &str,
+    input: &str,
+    operator: &Operator,
+    settings: &QueryOptions,
+) -> Result<Added, OperatorError> {
+    let mut inputs = settings.resolve(input);
+    check_fields(builder, &inputs, &operator.input).map_err(|message| OperatorError::new("input", message))?;
+    let (parallelism, tasks) = if operator.is_single_task { (1, 1) } else { size(builder, &inputs, Some(settings)) };
+    let mut key: Vec<_> = operator.key.iter().map(|column| operator.input[*column].as_str()).collect();
+    let mut components = Vec::new();
+    if key.is_empty() {
+        let (name, fields, on_error) = (format!("{id}.key"), operator.input.clone(), settings.on_error);
+        let bolt = builder.bolt(&name, move || ConstantKey { fields: fields.clone(), on_error, row: Vec::new() });
+        inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.custom((from.as_str(), stream.as_str()), Pinned::default));
+        (inputs, key) = (vec![(name.clone(), "default".to_owned())], vec![CONSTANT_KEY]);
+        components.push(name);
+    }
+    let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
+    let bolt = bolt.state_version(operator.state_version, operator.state_version);
+    inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.fields((from.as_str(), stream.as_str()), &key));
+    components.push(id.to_owned());
+    Ok(Added::new(components))
+}
+
+/// Appends a constant field, because keyed state needs a field to group by.
+struct ConstantKey {
+    fields: Vec<String>,
+    on_error: OnError,
+    row: Vec<Value>,
+}
+
+impl Bolt for ConstantKey {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", self.fields.iter().map(String::as_str).chain([CONSTANT_KEY])).rejected(self.on_error);
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        self.row.clear();
+        self.row.extend(tuple.values().iter().cloned().chain([Value::Null]));
+        out.emit(self.row.as_slice());
+        Ok(())
+    }
+}

@@ -1,0 +1,362 @@
+//! A bolt that gives each key's rows to a [`Logic`] in time order, and expires the key's deadlines between them.
+//!
+//! With event time, rows wait in keyed state until the watermark has passed them, so the results do not depend on when
+//! rows or watermarks arrive. Without it, a row's time is its arrival.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use squall::metrics::Counter;
+use squall::{
+    Bolt, BoltContext, BoltDeclarer, Collector, Declarer, OnError, Result, StateHandle, TimeDomain, Timer, TimerHandle,
+    Timestamp, TopologyBuilder, Tuple, Value,
+};
+use squall_sql::StreamSchema;
+use squall_sql::stage::layout_version;
+
+use crate::keyed::watermark;
+use crate::operator::{Operator, OperatorInput};
+use crate::transform::event_time;
+
+/// The decisions of an operator. All times are in microseconds.
+pub(crate) trait Logic: Send + Sync + 'static {
+    /// The state of one key.
+    type State: Default + Serialize + DeserializeOwned + Send + 'static;
+
+    /// The name of the counter that [`Step::count`] adds to.
+    const COUNTER: &'static str;
+
+    /// Processes a row. An error rejects the row, and must leave the state unchanged.
+    fn row(&self, state: &mut Self::State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String>;
+
+    /// Returns `true` if the state can be removed.
+    fn is_empty(&self, state: &Self::State) -> bool;
+
+    /// Returns the time after which [`expire`](Self::expire) is due.
+    fn deadline(&self, state: &Self::State) -> Option<i64>;
+
+    /// Handles the deadline `at`. The next deadline must be later.
+    fn expire(&self, state: &mut Self::State, at: i64, step: &mut Step<'_>);
+
+    /// Describes deadlines that measure silence. Other deadlines use the rows' clock, and expire at the end of input.
+    fn silence(&self) -> Option<Silence> {
+        None
+    }
+
+    /// Records that a row was heard at `time`, on the clock of the deadlines. Called only with [`Silence`].
+    fn heard(&self, state: &mut Self::State, time: i64, step: &mut Step<'_>) {
+        let _ = (state, time, step);
+    }
+}
+
+/// The rules for deadlines that measure silence. The end of input is not silence, so they stop at the newest row.
+#[derive(Clone, Copy)]
+pub(crate) struct Silence {
+    /// Whether the deadlines use the wall clock even if rows have an event time.
+    pub is_live: bool,
+    /// The time after a task starts in which no wall-clock deadline expires, because Squall was not listening before.
+    pub grace: Duration,
+}
+
+/// The context and results of one call of a [`Logic`].
+pub(crate) struct Step<'a> {
+    /// The component's name.
+    pub name: &'a str,
+    pub key: &'a [Value],
+    /// The values of the emitted rows, one row after the other.
+    pub output: &'a mut Vec<Value>,
+    /// A buffer for the logic's own use.
+    pub scratch: &'a mut Vec<Value>,
+    pub count: &'a mut u64,
+}
+
+/// Compiles a logic. `layout` describes the meaning of its state: an update that changes it is refused.
+pub(crate) fn operator<L: Logic>(
+    logic: L,
+    input: &OperatorInput<'_>,
+    key: Vec<usize>,
+    output: StreamSchema,
+    layout: &str,
+) -> Operator {
+    let names = |schema: &StreamSchema| schema.columns.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
+    let (time, silence) = (input.schema.event_time, logic.silence());
+    let wall_clock = time.is_none() || silence.is_some_and(|it| it.is_live);
+    let columns: Vec<_> = input.schema.columns.iter().map(|it| format!("{}:{}", it.name, it.data_type)).collect();
+    let state_version = layout_version(&format!("{layout} of {} by {key:?} at {time:?}", columns.join(", ")));
+    // Silence in recorded data ends at the newest row of any key, which only a single task knows.
+    let is_single_task = key.is_empty() || (silence.is_some() && !wall_clock);
+    let plan = Plan { logic, input: names(input.schema), output: names(&output), key, time, silence, wall_clock };
+    let plan = Arc::new(plan);
+    Operator {
+        input: plan.input.clone(),
+        key: plan.key.clone(),
+        output,
+        is_single_task,
+        state_version,
+        add_bolt: Arc::new(move |builder, id, on_error| add_bolt(builder, id, on_error, Arc::clone(&plan))),
+    }
+}
+
+fn add_bolt<'a, L: Logic>(
+    builder: &'a mut TopologyBuilder,
+    id: &str,
+    on_error: OnError,
+    plan: Arc<Plan<L>>,
+) -> BoltDeclarer<'a> {
+    builder.bolt(id, move || OrderedBolt {
+        plan: Arc::clone(&plan),
+        on_error,
+        handles: None,
+        task: Task::default(),
+        key: Vec::new(),
+    })
+}
+
+struct Plan<L> {
+    logic: L,
+    input: Vec<String>,
+    output: Vec<String>,
+    key: Vec<usize>,
+    /// The event time column.
+    time: Option<usize>,
+    silence: Option<Silence>,
+    /// Whether deadlines use the wall clock.
+    wall_clock: bool,
+}
+
+type Key = Box<[Value]>;
+
+/// The indexes of the two kinds of timers.
+const EVENT: usize = 0;
+const WALL: usize = 1;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Entry<S> {
+    /// The times of the waiting rows, in ascending order.
+    times: Vec<i64>,
+    /// The values of the waiting rows, one row after the other.
+    rows: Vec<Value>,
+    /// The time of the last processed row.
+    last: Option<i64>,
+    /// The times of the key's timers.
+    timers: [Option<i64>; 2],
+    state: S,
+}
+
+struct Handles<S> {
+    state: StateHandle<Key, Entry<S>>,
+    timers: [TimerHandle<Key>; 2],
+}
+
+/// The parts of a task that are not saved.
+#[derive(Default)]
+struct Task {
+    name: String,
+    counter: Counter,
+    /// The earliest time at which a wall-clock deadline can expire.
+    not_before: i64,
+    /// The time of the first call since the last flush, which saves a clock read per row.
+    now: Option<i64>,
+    /// The newest event time of any key. Set at the end of input.
+    end: Option<i64>,
+    output: Vec<Value>,
+    scratch: Vec<Value>,
+    count: u64,
+    rejected: Vec<(Vec<Value>, String)>,
+}
+
+impl Task {
+    fn step<'a>(&'a mut self, key: &'a [Value]) -> Step<'a> {
+        Step { name: &self.name, key, output: &mut self.output, scratch: &mut self.scratch, count: &mut self.count }
+    }
+}
+
+struct OrderedBolt<L: Logic> {
+    plan: Arc<Plan<L>>,
+    on_error: OnError,
+    handles: Option<Handles<L::State>>,
+    task: Task,
+    key: Vec<Value>,
+}
+
+impl<L: Logic> Plan<L> {
+    /// Expires the deadlines before `time`.
+    fn expire(&self, state: &mut L::State, time: i64, step: &mut Step<'_>) {
+        while let Some(at) = self.logic.deadline(state).filter(|at| *at < time) {
+            self.logic.expire(state, at, step);
+        }
+    }
+
+    fn expire_by_wall_clock(&self, state: &mut L::State, key: &[Value], now: i64, task: &mut Task) {
+        if now >= task.not_before {
+            self.expire(state, now, &mut task.step(key));
+        }
+    }
+
+    /// Accepts a row at `time`, which is its event time if it has one.
+    fn arrive(&self, entry: &mut Entry<L::State>, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
+        if self.time.is_some() && entry.last.is_some_and(|last| time < last) {
+            task.rejected.push((row.to_vec(), "the row is late: a newer row of its key has been processed".to_owned()));
+            return;
+        }
+        if let Some(now) = task.now.filter(|_| self.wall_clock) {
+            self.expire_by_wall_clock(&mut entry.state, key, now, task);
+            if self.silence.is_some() {
+                self.logic.heard(&mut entry.state, now, &mut task.step(key));
+            }
+        }
+        if self.time.is_none() {
+            // The wall clock can step back.
+            let time = entry.last.map_or(time, |last| last.max(time));
+            entry.last = Some(time);
+            return self.process(&mut entry.state, key, row, time, task);
+        }
+        if entry.times.last().is_none_or(|last| *last <= time) {
+            entry.times.push(time);
+            entry.rows.extend_from_slice(row);
+        } else {
+            let index = entry.times.partition_point(|at| *at <= time);
+            entry.times.insert(index, time);
+            entry.rows.splice(index * row.len()..index * row.len(), row.iter().cloned());
+        }
+    }
+
+    fn process(&self, state: &mut L::State, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
+        if let Err(reason) = self.logic.row(state, row, time, &mut task.step(key)) {
+            task.rejected.push((row.to_vec(), reason));
+        }
+    }
+
+    /// Processes the waiting rows before the watermark. A row at the watermark waits, because more can follow.
+    fn advance(&self, entry: &mut Entry<L::State>, key: &[Value], watermark: i64, task: &mut Task) {
+        let (due, width) = (entry.times.partition_point(|at| *at < watermark), self.input.len());
+        for (time, row) in entry.times.drain(..due).zip(entry.rows.chunks_exact(width)) {
+            if !self.wall_clock {
+                self.expire(&mut entry.state, time, &mut task.step(key));
+                if self.silence.is_some() {
+                    self.logic.heard(&mut entry.state, time, &mut task.step(key));
+                }
+            }
+            self.process(&mut entry.state, key, row, time, task);
+            entry.last = Some(time);
+        }
+        entry.rows.drain(..due * width);
+        if !self.wall_clock {
+            let until = task.end.unwrap_or(watermark);
+            self.expire(&mut entry.state, until, &mut task.step(key));
+        }
+    }
+
+    /// Returns the times at which the key next needs attention.
+    fn timers(&self, entry: &Entry<L::State>, task: &Task) -> [Option<i64>; 2] {
+        let deadline = self.logic.deadline(&entry.state).map(|at| at.saturating_add(1));
+        let row = entry.times.first().map(|at| at + 1);
+        if self.wall_clock {
+            [row, deadline.map(|at| at.max(task.not_before))]
+        } else {
+            [row.into_iter().chain(deadline.filter(|_| task.end.is_none())).min(), None]
+        }
+    }
+}
+
+impl<L: Logic> OrderedBolt<L> {
+    /// Changes the entry of `self.key`, then updates its timers and emits the results.
+    fn update(
+        &mut self,
+        out: &mut Collector<'_>,
+        change: impl FnOnce(&Plan<L>, &mut Entry<L::State>, &[Value], &mut Task),
+    ) {
+        let (plan, task, key) = (&*self.plan, &mut self.task, self.key.as_slice());
+        let handles = self.handles.as_ref().expect("the bolt is prepared");
+        let state = out.state(&handles.state);
+        let entry = state.get_or_default(key);
+        change(plan, entry, key, task);
+        let (before, wanted) = (entry.timers, plan.timers(entry, task));
+        // A timer that is too early stays, and sets the next one when it fires. Most rows then change no timer.
+        let mut after = [EVENT, WALL].map(|clock| before[clock].into_iter().chain(wanted[clock]).min());
+        if entry.times.is_empty() && plan.logic.is_empty(&entry.state) {
+            after = [None; 2];
+            state.remove(key);
+        } else {
+            entry.timers = after;
+        }
+        for clock in [EVENT, WALL].into_iter().filter(|clock| before[*clock] != after[*clock]) {
+            if let Some(at) = before[clock] {
+                out.cancel_timer(&handles.timers[clock], key, Timestamp::from_micros(at));
+            }
+            if let Some(at) = after[clock] {
+                out.set_timer(&handles.timers[clock], key, Timestamp::from_micros(at));
+            }
+        }
+        task.output.chunks_exact(plan.output.len()).for_each(|row| out.emit(row));
+        task.output.clear();
+        task.rejected.drain(..).for_each(|(row, reason)| out.reject_row(&plan.input, &row, reason));
+    }
+}
+
+impl<L: Logic> Bolt for OrderedBolt<L> {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", &self.plan.output).rejected(self.on_error);
+        streams.keyed_state::<Key, Entry<L::State>>("state");
+        streams.timers::<Key>("order", TimeDomain::Event).timers::<Key>("clock", TimeDomain::Processing);
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let timers = [context.timers("order")?, context.timers("clock")?];
+        self.handles = Some(Handles { state: context.keyed_state("state")?, timers });
+        self.task.name = context.component().to_string();
+        self.task.counter = context.counter(L::COUNTER);
+        self.task.not_before = self.plan.silence.map_or(i64::MIN, |it| (context.now() + it.grace).micros());
+        Ok(())
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let row = &tuple.values()[..self.plan.input.len()];
+        let now = *self.task.now.get_or_insert_with(|| out.now().micros());
+        match self.plan.time.map_or(Ok(now), |column| event_time(&row[column])) {
+            Ok(time) => {
+                self.key.clear();
+                self.key.extend(self.plan.key.iter().map(|column| row[*column].clone()));
+                self.update(out, |plan, entry, key, task| plan.arrive(entry, key, row, time, task));
+            }
+            Err(reason) => out.reject(reason),
+        }
+        Ok(())
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let handles = self.handles.as_ref().expect("the bolt is prepared");
+        let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timer.key(&handles.timers[clock])?)));
+        let (clock, key) = fired.ok_or("unknown timer")?;
+        self.key.clear();
+        self.key.extend_from_slice(key);
+        let watermark = watermark(out);
+        if watermark == i64::MAX && self.plan.silence.is_some() && !self.plan.wall_clock && self.task.end.is_none() {
+            let newest = |entry: &Entry<L::State>| entry.times.last().copied().or(entry.last);
+            let groups = out.state_groups(&handles.state);
+            self.task.end = groups.filter_map(|group| group.iter().filter_map(|(_, it)| newest(it)).max()).max();
+        }
+        let now = if clock == WALL { out.now().max(timer.at()).micros() } else { watermark };
+        self.update(out, |plan, entry, key, task| {
+            entry.timers[clock] = None;
+            if clock == WALL {
+                plan.expire_by_wall_clock(&mut entry.state, key, now, task);
+            } else {
+                plan.advance(entry, key, watermark, task);
+            }
+        });
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.flush(out)
+    }
+
+    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+        self.task.now = None;
+        self.task.counter.add(std::mem::take(&mut self.task.count));
+        Ok(())
+    }
+}
