@@ -40,6 +40,12 @@ pub(crate) trait Logic: Send + Sync + 'static {
     /// Handles the deadline `at`. The next deadline must be later.
     fn expire(&self, state: &mut Self::State, at: i64, step: &mut Step<'_>);
 
+    /// Returns `true` if the next deadline forgets the key. On the wall clock, waiting rows postpone it.
+    fn forgets_next(&self, state: &Self::State) -> bool {
+        let _ = state;
+        false
+    }
+
     /// Describes deadlines that measure silence. Other deadlines use the rows' clock, and expire at the end of input.
     fn silence(&self) -> Option<Silence> {
         None
@@ -189,9 +195,15 @@ impl<L: Logic> Plan<L> {
         }
     }
 
-    fn expire_by_wall_clock(&self, state: &mut L::State, key: &[Value], now: i64, task: &mut Task) {
-        if now >= task.not_before {
-            self.expire(state, now, &mut task.step(key));
+    /// Returns the next deadline on the wall clock. A key is not forgotten while it has waiting rows, because they
+    /// would create a state that has no deadline.
+    fn wall_deadline(&self, entry: &Entry<L::State>) -> Option<i64> {
+        self.logic.deadline(&entry.state).filter(|_| entry.times.is_empty() || !self.logic.forgets_next(&entry.state))
+    }
+
+    fn expire_by_wall_clock(&self, entry: &mut Entry<L::State>, key: &[Value], now: i64, task: &mut Task) {
+        while let Some(at) = self.wall_deadline(entry).filter(|at| *at < now && now >= task.not_before) {
+            self.logic.expire(&mut entry.state, at, &mut task.step(key));
         }
     }
 
@@ -202,7 +214,7 @@ impl<L: Logic> Plan<L> {
             return;
         }
         if let Some(now) = task.now.filter(|_| self.wall_clock) {
-            self.expire_by_wall_clock(&mut entry.state, key, now, task);
+            self.expire_by_wall_clock(entry, key, now, task);
             if self.silence.is_some() {
                 self.logic.heard(&mut entry.state, now, &mut task.step(key));
             }
@@ -251,7 +263,8 @@ impl<L: Logic> Plan<L> {
 
     /// Returns the times at which the key next needs attention.
     fn timers(&self, entry: &Entry<L::State>, task: &Task) -> [Option<i64>; 2] {
-        let deadline = self.logic.deadline(&entry.state).map(|at| at.saturating_add(1));
+        let deadline = if self.wall_clock { self.wall_deadline(entry) } else { self.logic.deadline(&entry.state) };
+        let deadline = deadline.map(|at| at.saturating_add(1));
         let row = entry.times.first().map(|at| at + 1);
         if self.wall_clock {
             [row, deadline.map(|at| at.max(task.not_before))]
@@ -342,7 +355,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         self.update(out, |plan, entry, key, task| {
             entry.timers[clock] = None;
             if clock == WALL {
-                plan.expire_by_wall_clock(&mut entry.state, key, now, task);
+                plan.expire_by_wall_clock(entry, key, now, task);
             } else {
                 plan.advance(entry, key, watermark, task);
             }

@@ -21,6 +21,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_WAIT: Duration = Duration::from_secs(3_600);
 /// The most characters of a response that appear in a message.
 const EXCERPT: usize = 200;
+/// Shorter parts of the URL and headers stay visible in a response, because they also occur in ordinary text.
+const MIN_SECRET: usize = 8;
 
 /// The address and credentials of an HTTP endpoint.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -68,11 +70,13 @@ impl EndpointOptions {
     pub(super) fn open(&self) -> Result<Endpoint, SinkError> {
         let url = self.parse_url().map_err(SinkError::fatal)?;
         let headers: Result<HeaderMap, _> = self.headers.iter().map(|(name, value)| header(name, value)).collect();
+        let headers = headers.map_err(SinkError::fatal)?;
+        let secrets = secrets(&url, &headers);
         // This fails only if the process has already chosen a provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
-            .default_headers(headers.map_err(SinkError::fatal)?)
+            .default_headers(headers)
             .timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
             // A redirect would send the headers elsewhere, and can turn a POST into a GET that reports success.
             .redirect(redirect::Policy::none());
@@ -88,7 +92,7 @@ impl EndpointOptions {
         if matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
             builder = builder.no_proxy();
         }
-        Ok(Endpoint { client: builder.build().map_err(SinkError::fatal)?, url, not_before: None })
+        Ok(Endpoint { client: builder.build().map_err(SinkError::fatal)?, url, secrets, not_before: None })
     }
 }
 
@@ -100,6 +104,23 @@ fn header(name: &str, value: &Secret) -> Result<(HeaderName, HeaderValue), Optio
         .map_err(|_| error(format!("the value of header {name} contains a line break or a control character")))?;
     value.set_sensitive(true);
     Ok((parsed, value))
+}
+
+/// Returns the parts of a request that can be credentials, longest first.
+fn secrets(url: &Url, headers: &HeaderMap) -> Vec<String> {
+    let query = url.query().unwrap_or_default().split(['&', '=']);
+    let words = headers.values().filter_map(|value| value.to_str().ok()).flat_map(str::split_whitespace);
+    let parts = url.path().split('/').chain(query).chain(url.password()).chain(words);
+    let mut secrets: Vec<_> = parts.filter(|part| part.len() >= MIN_SECRET).map(str::to_owned).collect();
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    secrets
+}
+
+/// Returns the start of a response, without the credentials that it repeats.
+fn excerpt(body: &[u8], secrets: &[String]) -> String {
+    let text = String::from_utf8_lossy(body).into_owned();
+    let text = secrets.iter().fold(text, |text, secret| text.replace(secret.as_str(), "***"));
+    text.trim().chars().take(EXCERPT).collect()
 }
 
 /// One request.
@@ -121,6 +142,7 @@ pub(super) enum Answer {
 pub(super) struct Endpoint {
     client: Client,
     pub url: Url,
+    secrets: Vec<String>,
     /// The end of the wait that the server has asked for.
     not_before: Option<Instant>,
 }
@@ -152,10 +174,11 @@ impl Endpoint {
         while let (true, Ok(Some(chunk))) = (body.len() < 64 << 10, response.chunk().await) {
             body.extend_from_slice(&chunk);
         }
-        let excerpt: String = String::from_utf8_lossy(&body).trim().chars().take(EXCERPT).collect();
         match status.as_u16() {
             200..300 => Ok(Answer::Accepted),
-            _ if blames_content(status) => Ok(Answer::Refused(format!("{host} answered {status}: {excerpt:?}"))),
+            _ if blames_content(status) => {
+                Ok(Answer::Refused(format!("{host} answered {status}: {:?}", excerpt(&body, &self.secrets))))
+            }
             408 | 425 | 429 | 500.. => Err(SinkError::retry(format!("{host} answered {status}"))),
             // Such a body often repeats the URL's path.
             _ => Err(SinkError::retry(format!(
@@ -179,6 +202,15 @@ fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_response_does_not_reveal_the_url_or_headers() {
+        let url = Url::parse("http://127.0.0.1/hook/path-secret?key=query-secret").unwrap();
+        let headers =
+            HeaderMap::from_iter([header("Authorization", &Secret::literal("Bearer header-secret")).unwrap()]);
+        let body = b"bad POST /hook/path-secret?key=query-secret with header-secret\n";
+        assert_eq!(excerpt(body, &secrets(&url, &headers)), "bad POST /hook/***?key=*** with ***");
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date_and_has_a_limit() {

@@ -1,4 +1,4 @@
-//! Request bodies with `{{ column }}` placeholders. A value is escaped for its place, so it cannot change the structure.
+//! Request bodies with `{{ column }}` placeholders. Values are escaped, so they cannot change the structure.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use squall::{Column, Value};
@@ -70,6 +70,7 @@ impl Template {
                 text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
             }
             match escape {
+                Escape::Json if matches!(value, Value::List(_) | Value::Map(_)) => out.extend(text.bytes()),
                 Escape::Json if value.as_str().is_none() => write_json(value, out),
                 Escape::Json => write_json(&text.as_str().into(), out),
                 Escape::JsonString => {
@@ -129,6 +130,15 @@ mod tests {
     }
 
     #[test]
+    fn markup_is_escaped_inside_lists() {
+        let input = [Column::new("a", DataType::TextList)];
+        let list = Value::List([Value::from("<!here>")].into_iter().collect());
+        let mut out = Vec::new();
+        Template::new("{{a}}", "application/json", true, &input).unwrap().render(&[list], &mut out);
+        assert_eq!(String::from_utf8(out).unwrap(), r#"["&lt;!here&gt;"]"#);
+    }
+
+    #[test]
     fn invalid_bodies_are_refused() {
         for (body, cause) in
             [("{{ b }}", "no column `b`"), ("{{ a", "no closing"), ("a {{a}}", "JSON"), (r#""\{{a}}""#, "JSON")]
@@ -143,8 +153,9 @@ mod tests {
         #[test]
         fn any_text_stays_text_in_json(value in r#"(?s)["\\{}]{0,3}.{0,20}"#) {
             let body = r#"{"in": "\"{{ a }}\\", "whole": {{a}}, "more": {"n": {{n}}}}"#;
-            let json: serde_json::Value = serde_json::from_str(&render(body, "application/json", false, &value).unwrap()).unwrap();
-            prop_assert_eq!(json, serde_json::json!({ "in": format!("\"{value}\\"), "whole": value, "more": { "n": 7 } }));
+            let text = render(body, "application/json", false, &value).unwrap();
+            let expected = serde_json::json!({ "in": format!("\"{value}\\"), "whole": value, "more": { "n": 7 } });
+            prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap(), expected);
         }
 
         #[test]

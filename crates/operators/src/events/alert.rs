@@ -293,6 +293,10 @@ impl Logic for Alert {
         }
     }
 
+    fn forgets_next(&self, state: &State) -> bool {
+        self.no_data.is_none() || state.silent.is_some()
+    }
+
     fn silence(&self) -> Option<Silence> {
         self.silence
     }

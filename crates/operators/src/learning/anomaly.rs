@@ -24,7 +24,7 @@ pub struct AnomalyOptions {
     pub features: Vec<String>,
     /// The number of earlier rows that a row is compared with, from 2 to 100,000. Defaults to 250.
     pub window: Option<usize>,
-    /// For `zscore`: the number of earlier rows below which the score is NULL. Defaults to 30, or to a smaller `window`.
+    /// For `zscore`: the number of earlier rows below which the score is NULL. Defaults to 30, or a smaller `window`.
     pub min_rows: Option<usize>,
     /// For `half_space_trees`, required: the usual lowest and highest value of each feature, such as `[[0, 500]]`.
     pub ranges: Option<Vec<Vec<f64>>>,

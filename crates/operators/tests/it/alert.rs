@@ -101,6 +101,13 @@ fn live_silence_fires_although_no_watermark_comes() {
 }
 
 #[test]
+fn ttl_resolves_an_episode_whose_row_waited_for_longer_than_the_ttl() {
+    let input = readings(&[1]).wait(Duration::from_secs(60)).watermark(second(10)).wait(Duration::from_secs(5));
+    let rows = rows(&run(json!({ "key": ["k"], "when": "n = 1", "ttl": "30s" }), true, input), "q");
+    assert_eq!(rows.iter().map(|row| row[2].to_string()).collect::<Vec<_>>(), ["firing", "resolved"]);
+}
+
+#[test]
 fn without_key_and_event_time_rows_count_in_arrival_order() {
     let pipeline = Pipeline::new(1, 1).query("plain", "SELECT n FROM a");
     let pipeline = pipeline.operator("plain", &options::<AlertOptions>(json!({ "when": "n = 1" })), true);

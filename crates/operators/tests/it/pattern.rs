@@ -148,7 +148,9 @@ proptest! {
         let last = specs.last_mut().expect("a step");
         last.extra *= usize::from(last.forbidden.is_some());
         // Rows arrive up to three seconds out of order, and some have equal times.
-        let input: Vec<_> = input.into_iter().zip(0..).map(|((x, n, delay), at)| (if x { "x" } else { "y" }, n, at / 2 + delay)).collect();
+        let input: Vec<_> = input.into_iter().zip(0_i64..)
+            .map(|((x, n, delay), at)| (if x { "x" } else { "y" }, n, at / 2 + delay))
+            .collect();
         let mock = input.iter().zip(0..).fold(Mock::new(), |mock, ((k, n, at), index)| {
             let mock = mock.row(event(k, *n, *at));
             if index % 7 == 0 { mock.watermark(second(index / 2)).wait(Duration::from_millis(200)) } else { mock }

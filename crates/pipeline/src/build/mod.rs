@@ -132,7 +132,10 @@ impl Builder<'_> {
 
     /// Returns `true` if no source delivers rows as they happen. Standard input ends, but can be a live pipe.
     fn reads_recorded_data(&self) -> bool {
-        let is_live = |it: &Component| matches!(&it.kind, Kind::Source { connector, .. } if !(connector.is_bounded() && connector.is_replayable()));
+        let is_live = |it: &Component| match &it.kind {
+            Kind::Source { connector, .. } => !(connector.is_bounded() && connector.is_replayable()),
+            _ => false,
+        };
         matches!(self.target, Target::Test(_) | Target::Backtest) || !self.pipeline.components.iter().any(is_live)
     }
 
