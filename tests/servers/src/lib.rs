@@ -5,6 +5,7 @@
 //! in `~/.cache/squall-tools`. If a server cannot be installed or started, the test panics with the cause; it is never
 //! skipped.
 
+mod alertmanager;
 mod certificates;
 mod helm;
 mod install;
@@ -18,6 +19,7 @@ mod unpack;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+pub use alertmanager::Alertmanager;
 pub use certificates::Certificates;
 pub use helm::helm_template;
 pub use kafka::Kafka;

@@ -106,7 +106,7 @@ fn views_are_checked_against_their_input() {
 
 #[test]
 fn missing_features_are_refused_by_name() {
-    for rest in ["[checkpoints]", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
+    for rest in ["[checkpoints]"] {
         assert_only(&with_query("SELECT n FROM s", rest), "not supported yet");
     }
 }
