@@ -35,6 +35,10 @@ impl Redaction {
             return;
         }
         description.get_mut("config").into_iter().for_each(|config| self.config(config));
+        for key in ["secret_access_key", "session_token"] {
+            let secret = description.pointer_mut(&format!("/checkpoints/store/s3/{key}"));
+            secret.filter(|it| it.is_string()).into_iter().for_each(|literal| *literal = GONE.into());
+        }
         let components = description.get_mut("components").and_then(Value::as_array_mut).into_iter().flatten();
         components.filter_map(|component| component.get_mut("config")).for_each(|config| self.config(config));
     }
@@ -158,6 +162,14 @@ mod tests {
             assert_eq!(Redaction::LikelySecrets.setting(name, value), value);
             assert_eq!(Redaction::AllValues.setting(name, value), GONE);
         }
+    }
+
+    #[test]
+    fn a_checkpoint_store_keeps_its_address_and_loses_its_literal_secret() {
+        let store = |secret: &str| json!({ "checkpoints": { "store": { "s3": { "url": "s3://b/a", "session_token": secret } } } });
+        let mut description = store("hunter2");
+        Redaction::AllValues.description(&mut description);
+        assert_eq!(description, store(GONE));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::errors::ErrorLog;
 use super::graph::Declared;
 use super::history::{Point, Recorder};
 use super::sample::Sample;
-use crate::types::{Assignment, Cluster, TopologyDetail, TopologyOverview};
+use crate::types::{Assignment, Checkpoints, Cluster, TopologyDetail, TopologyOverview};
 
 /// The state that all viewers share.
 pub(crate) struct Snapshot {
@@ -56,7 +56,7 @@ impl Snapshot {
                 moving: topology.moving,
                 upgrade: topology.beside.as_ref().map(Upgrade::from),
                 stops_at: optional_utc(topology.stops_at_ms),
-                checkpoints: None,
+                checkpoints: checkpoints(&sample.slots, &summary.name),
                 views,
                 stale: topology.stale,
             };
@@ -72,6 +72,21 @@ impl Snapshot {
         };
         Self { cluster, topologies }
     }
+}
+
+/// Returns the checkpoints of a topology's newest generation. During an upgrade, both versions report one.
+fn checkpoints(slots: &[v1::SlotStats], topology: &str) -> Option<Checkpoints> {
+    let reports = slots.iter().filter(|slot| slot.topology == topology).filter_map(|slot| slot.checkpoints.as_ref());
+    reports.max_by_key(|it| it.generation).map(|it| Checkpoints {
+        number: it.number,
+        age_ms: it.age_ms,
+        bytes: it.bytes,
+        duration_ms: it.duration_ms,
+        pause_ms: it.pause_ms,
+        generation: it.generation,
+        rollbacks: it.rollbacks,
+        late_task: Some(it.late.clone()).filter(|late| !late.is_empty()),
+    })
 }
 
 /// Returns the slots of a topology, including those of a standby version.

@@ -8,6 +8,7 @@ mod learning;
 mod oracle;
 mod pattern;
 mod planning;
+mod recovery;
 mod state;
 mod tables;
 mod wiring;

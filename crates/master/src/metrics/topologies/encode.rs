@@ -81,6 +81,7 @@ impl Collector for Exported {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         let topologies = self.lock();
         topologies.encode_health(&mut out)?;
+        topologies.encode_checkpoints(&mut out)?;
         topologies.encode_components(&mut out)?;
         topologies.encode_user_metrics(&mut out)
     }
@@ -109,6 +110,20 @@ impl Topologies {
         family(out, "cluster_issues", "Health issues, by error code and severity.", issues)?;
         let topologies = self.health.iter().map(|(name, health)| (vec![("topology", name.as_str())], level(*health)));
         family(out, "topology_health", "The topology's worst issue: 0 is green, 1 amber and 2 red.", topologies)
+    }
+
+    fn encode_checkpoints(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let all = || self.checkpoints.iter().map(|(name, it)| (vec![("topology", name.as_str())], it));
+        let rollbacks = all().map(|(labels, it)| (labels, Sample::Counter(it.rollbacks as f64)));
+        family(out, "checkpoint_rollbacks", "Rollbacks to a checkpoint after a failure.", rollbacks)?;
+        let mut write = |name, help, read: fn(&v1::CheckpointStats) -> f64| {
+            let committed = all().filter(|(_, it)| it.number > 0);
+            family(out, name, help, committed.map(|(labels, it)| (labels, Sample::Gauge(read(it)))))
+        };
+        write("checkpoint_age_seconds", "Time since the latest checkpoint.", |it| it.age_ms as f64 / 1e3)?;
+        write("checkpoint_size_bytes", "Size of the latest checkpoint.", |it| it.bytes as f64)?;
+        write("checkpoint_duration_seconds", "Time from its barrier to its commit.", |it| it.duration_ms as f64 / 1e3)?;
+        write("checkpoint_pause_seconds", "Longest time that it paused a lane.", |it| it.pause_ms as f64 / 1e3)
     }
 
     fn labelled(&self) -> impl Iterator<Item = (Labels<'_>, &Component)> {

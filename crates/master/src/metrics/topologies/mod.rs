@@ -91,6 +91,8 @@ pub(crate) struct Topologies {
     previous: BTreeMap<(String, u32), v1::SlotStats>,
     /// The number of components and user metrics that the last round left out.
     omitted: u64,
+    /// The checkpoints of each topology's newest generation.
+    checkpoints: BTreeMap<String, v1::CheckpointStats>,
     cluster_health: Option<v1::Health>,
     health: BTreeMap<String, v1::Health>,
     /// The number of health issues, by error code and severity.
@@ -118,7 +120,13 @@ impl Topologies {
         self.previous.extend(silent.iter().filter_map(|it| previous.remove_entry(&id(&it.slot))));
         self.components.values_mut().for_each(|it| it.current = Current::default());
         self.omitted = 0;
+        self.checkpoints.clear();
         for sample in samples {
+            if let Some(report) = &sample.checkpoints
+                && self.checkpoints.get(&sample.topology).is_none_or(|known| known.generation < report.generation)
+            {
+                self.checkpoints.insert(sample.topology.clone(), report.clone());
+            }
             let same_process =
                 |it: &v1::SlotStats| (it.incarnation, &it.topology) == (sample.incarnation, &sample.topology);
             let before = previous.remove(&id(&sample.slot)).filter(|it| same_process(it) && it.at_ns <= sample.at_ns);

@@ -109,3 +109,15 @@ fn health_is_the_worst_issue() {
     ];
     assert_eq!(series.map(|it| value(&metrics, it).unwrap()), [2.0, 2.0, 0.0, 2.0]);
 }
+
+#[test]
+fn checkpoints_are_those_of_the_newest_generation() {
+    let metrics = Metrics::new("1");
+    let report = |worker, generation, age_ms| {
+        let checkpoints = v1::CheckpointStats { number: 9, generation, age_ms, bytes: 70, ..Default::default() };
+        v1::SlotStats { checkpoints: Some(checkpoints), ..emitted(worker, 1, 0) }
+    };
+    metrics.by_topology.lock().add(vec![report("a", 3, 1_500), report("b", 2, 60_000)], &[], LEADING);
+    let series = ["squall_checkpoint_age_seconds{topology=\"t\"}", "squall_checkpoint_size_bytes"];
+    assert_eq!(series.map(|it| value(&metrics, it)), [Some(1.5), Some(70.0)]);
+}

@@ -1,0 +1,56 @@
+//! The state of alerts, patterns and models across crashes and updates.
+
+use std::time::Duration;
+
+use serde_json::json;
+use squall::testing::{CompleteOptions, Mock, complete_topology};
+use squall::{Checkpoints, Value};
+use squall_operators::{AlertOptions, AnomalyOptions, LearnOptions, OperatorOptions, PatternOptions};
+
+use crate::common::{Pipeline, event, options, rows, second};
+
+/// Runs an operator over 12 s of input, and returns its sorted rows.
+fn run(operator: &impl OperatorOptions, crashes: &[u64]) -> Vec<Vec<Value>> {
+    let mut builder = Pipeline::new(1, 1).operator("a", operator, false).builder;
+    builder.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+    let input = (0..120).fold(Mock::new(), |mock, at| {
+        let row = event(["x", "y", "z"][at as usize % 3], at * at / 7 % 10, at);
+        mock.row(row).watermark(second(at - 5)).wait(Duration::from_millis(100))
+    });
+    let settings = CompleteOptions::new().mock("a", input).mock("b", Mock::new());
+    let settings = crashes.iter().fold(settings, |it, at| it.crash_at(Duration::from_millis(*at)));
+    let done = complete_topology(builder, settings).expect("it runs");
+    assert_eq!(done.rollbacks() as usize, crashes.len());
+    let mut rows = rows(&done, "q");
+    rows.sort();
+    rows
+}
+
+fn assert_survives_crashes<T: OperatorOptions>(settings: serde_json::Value) {
+    let operator = options::<T>(settings);
+    let expected = run(&operator, &[]);
+    assert!(expected.len() > 5, "{expected:?}");
+    assert_eq!(run(&operator, &[450, 2_750, 6_050, 9_550]), expected);
+}
+
+#[test]
+fn crashes_change_no_result() {
+    let steps = json!([{ "name": "low", "when": "n < 4", "times": 2 }, { "name": "high", "when": "n > low.n + 3" }]);
+    assert_survives_crashes::<AlertOptions>(json!({ "key": ["k"], "when": "n > previous.n", "for": "3s" }));
+    assert_survives_crashes::<AlertOptions>(json!({ "key": ["k", "n"], "no_data": "20s" }));
+    assert_survives_crashes::<PatternOptions>(json!({ "key": ["k"], "steps": steps, "within": "30s" }));
+    assert_survives_crashes::<AnomalyOptions>(json!({ "key": ["k"], "features": ["n"], "window": 5 }));
+    assert_survives_crashes::<LearnOptions>(json!({ "model": "linear", "features": ["n"], "label": "2 * n" }));
+}
+
+#[test]
+fn an_edited_rule_keeps_its_state_unless_its_key_changes() {
+    let state = |rule: serde_json::Value| {
+        let builder = Pipeline::new(1, 1).operator("a", &options::<AlertOptions>(rule), true).builder;
+        let bolt = builder.topology().components.last().expect("the bolt").clone();
+        (bolt.state, bolt.keeps)
+    };
+    let before = state(json!({ "key": ["k"], "when": "n > 90" }));
+    assert_eq!(state(json!({ "key": ["k"], "when": "x > previous.x", "for": "1m", "no_data": "1h" })), before);
+    assert_ne!(state(json!({ "key": ["id"], "when": "n > 90" })), before);
+}
