@@ -39,7 +39,13 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     if new.shape().checked().topology().config.get(SETTING).and_then(serde_json::Value::as_bool) == Some(false) {
         return Verdict::Passed;
     }
-    let Some((before, after)) = view.progress_of(standby.other()).zip(view.progress_of(new)) else {
+    let old = standby.other();
+    let is_down = |slot| view.reported.of_version(slot, old).is_some_and(|it| it.state() != v1::SlotState::Running);
+    // A version that does not run sends no metrics, and is no better than any other.
+    if old.slots().all(is_down) {
+        return Verdict::Passed;
+    }
+    let Some((before, after)) = view.progress_of(old).zip(view.progress_of(new)) else {
         return Verdict::Unknown;
     };
     if let Some(reason) = worse(before, after).or_else(|| blocked(new, after)) {
@@ -123,7 +129,9 @@ mod tests {
         history.done(Command::Advance { name: name.clone(), parent, to: Advance::Finish });
         let (topology, state) = ("words".to_owned(), v1::SlotState::Running.into());
         let report = v1::SlotReport { number: 1, topology, topology_version: 2, state, ..Default::default() };
-        view.reported.take(&worker("w"), &[report]);
+        let state = if old.is_empty() { v1::SlotState::Waiting } else { v1::SlotState::Running }.into();
+        let standby = v1::SlotReport { number: 0, topology_version: 1, state, ..report.clone() };
+        view.reported.take(&worker("w"), &[standby, report]);
         view.progress.insert(("words".to_owned(), 1), VersionProgress::replay(&slot("w", 0), old));
         view.progress.insert(("words".to_owned(), 2), VersionProgress::replay(&slot("w", 1), new));
         judge(&history.state, &view, &name, history.now.plus(Duration::from_secs(new.len() as u64)))
@@ -135,6 +143,7 @@ mod tests {
         let worse = |reason: &str| Verdict::Worse(reason.to_owned());
         for (case, old, new, expected) in [
             ("as good", &good, good.clone(), Verdict::Passed),
+            ("replaces a crash loop", &Vec::new(), broken.clone(), Verdict::Passed),
             ("idle", &good, vec![(0, 0, 0); 9], Verdict::Passed),
             ("as flaky", &flaky, vec![(68, 32, 5); 9], Verdict::Passed),
             ("the same outage", &[good.clone(), vec![(0, 100, 5)]].concat(), broken.clone(), Verdict::Passed),

@@ -69,11 +69,12 @@ impl Descriptions {
 ///
 /// # Errors
 /// Something in it can't be what it should be.
+#[cfg(any(test, feature = "planted"))]
 pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) -> Result<Desired, Unreadable> {
     desired_with(cluster, own, state, &mut Descriptions::default())
 }
 
-/// Like [`desired`], but parses only the descriptions that are not in `known`.
+/// Converts a desired state, and parses only the descriptions that are not in `known`.
 pub(crate) fn desired_with(
     cluster: ClusterId,
     own: &WorkerName,

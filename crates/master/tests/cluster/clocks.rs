@@ -167,7 +167,8 @@ async fn a_workers_wrong_clock_is_reported_and_does_not_lock_its_name() {
         let hello = tokio_stream::once(said(v1::worker_message::Kind::Hello(started(now().get()))));
         let mut link = v1::worker_link_client::WorkerLinkClient::new(master.channel());
         let answer = link.link(hello).await.unwrap().into_inner().message().await.ok().flatten();
-        matches!(answer.and_then(|it| it.kind), Some(v1::master_message::Kind::Welcome(it)) if it.next_incarnation == ahead + 1)
+        let Some(v1::master_message::Kind::Welcome(welcome)) = answer.and_then(|it| it.kind) else { return false };
+        welcome.next_incarnation == ahead + 1
     })
     .await;
     assert!(Worker::attach(&master, v1::Hello { incarnation: ahead + 1, ..started(now().get()) }).await.is_ok());
