@@ -95,6 +95,15 @@ pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync +
     ) -> Result<SpoutDeclarer<'a>, OptionError>;
 }
 
+/// The behaviour of a sink in a topology with checkpoints. Each text is part of the printed guarantee.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Commits {
+    /// The sink commits exactly once, after each checkpoint. The text says when and for whom the rows are visible.
+    AfterCheckpoints(&'static str),
+    /// The sink commits at once, so a rollback repeats rows. The text is the reason.
+    Immediately(&'static str),
+}
+
 /// The options of a sink. No method does I/O.
 pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + 'static {
     /// The value of `type` in a topology file.
@@ -111,6 +120,11 @@ pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + '
     /// Returns `true` if writing a row twice has the same effect as writing it once.
     fn is_idempotent(&self) -> bool {
         false
+    }
+
+    /// Returns the way in which the sink commits a checkpoint's rows exactly once, or else the reason why it cannot.
+    fn commits(&self) -> Commits {
+        Commits::Immediately("the sink has no transactions")
     }
 
     /// Returns `true` if the sink must have exactly one task.

@@ -28,6 +28,25 @@ pub(super) struct FolderSettings {
     pub roll_interval: Duration,
 }
 
+impl FolderSettings {
+    /// Creates the folder and finishes the files that crashed writers without checkpoints have left.
+    pub fn recover(&self, logger: &Logger) -> io::Result<()> {
+        fs::create_dir_all(&self.path)?;
+        sync_parent(&self.path)?;
+        fs::read_dir(&self.path)?.try_for_each(|entry| recover(&entry?.path(), logger))
+    }
+
+    /// Returns the path of a new unfinished file. `last` is the time in the writer's last name.
+    pub fn next_path(&self, last: &mut i64, writer: &str) -> PathBuf {
+        let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64);
+        *last = now.max(*last + 1);
+        let second = Timestamp::from_micros(*last).truncate(Duration::from_secs(1));
+        let (time, micros) = (second.to_string().replace(['-', ':', 'Z'], ""), *last % 1_000_000);
+        let extension = EXTENSIONS.iter().find(|(format, _)| *format == self.format).map_or("bin", |it| it.1);
+        self.path.join(format!(".part-{time}.{micros:06}Z-{writer}.{extension}"))
+    }
+}
+
 /// A folder, with a thread that rolls the current file when no row arrives.
 pub(super) struct Folder {
     state: Arc<Mutex<State>>,
@@ -49,11 +68,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 impl Folder {
     /// Creates the folder and finishes the files that crashed writers left.
     pub fn open(settings: FolderSettings, task: u32, logger: Logger) -> io::Result<Self> {
-        fs::create_dir_all(&settings.path)?;
-        sync_parent(&settings.path)?;
-        for entry in fs::read_dir(&settings.path)? {
-            recover(&entry?.path(), &logger)?;
-        }
+        settings.recover(&logger)?;
         let state = Arc::new(Mutex::new(State { settings, task, current: None, last_name: 0 }));
         let (stop, stopped) = crossbeam_channel::bounded(0);
         let shared = state.clone();
@@ -100,13 +115,7 @@ impl Drop for Folder {
 
 impl State {
     fn create(&mut self) -> io::Result<(PathBuf, Output, Instant)> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64);
-        self.last_name = now.max(self.last_name + 1);
-        let second = Timestamp::from_micros(self.last_name).truncate(Duration::from_secs(1));
-        let time = second.to_string().replace(['-', ':', 'Z'], "");
-        let (micros, task, process) = (self.last_name % 1_000_000, self.task, std::process::id());
-        let extension = EXTENSIONS.iter().find(|(format, _)| *format == self.settings.format).map_or("bin", |it| it.1);
-        let path = self.settings.path.join(format!(".part-{time}.{micros:06}Z-{task}-{process}.{extension}"));
+        let path = self.settings.next_path(&mut self.last_name, &format!("{}-{}", self.task, std::process::id()));
         fs::create_dir_all(&self.settings.path)?;
         let output = Output::new(File::options().read(true).append(true).create_new(true).open(&path)?)?;
         // Another task's recovery may have removed the empty file before it was locked.
@@ -127,10 +136,14 @@ impl State {
     }
 }
 
+/// Returns the name that a hidden file has when it is finished.
+pub(super) fn finished_path(path: &Path) -> PathBuf {
+    path.with_file_name(path.file_name().unwrap_or_default().to_string_lossy().trim_start_matches('.'))
+}
+
 /// Removes the dot from a file's name, or removes an empty file. A failed call can be repeated.
 fn finish(path: &Path, output: &Output) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let finished = path.with_file_name(name.trim_start_matches('.'));
+    let finished = finished_path(path);
     match (path.try_exists()?, finished.try_exists()?) {
         (true, _) if output.length == 0 => fs::remove_file(path)?,
         (true, false) => fs::rename(path, finished)?,

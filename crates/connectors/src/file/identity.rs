@@ -39,6 +39,11 @@ impl Position {
         Self { inode: Some(inode(metadata)), head: (0, xxh3_64(&[])), ..Self::default() }
     }
 
+    /// Returns this position in another file, which [`verify`](Self::verify) accepts if it is a copy of the original.
+    pub fn in_copy(self, metadata: &Metadata) -> Self {
+        Self { inode: Some(inode(metadata)), ..self }
+    }
+
     /// Returns `true` if the file still holds the bytes that were read, and extends the hash if the file has grown.
     pub fn verify(&mut self, file: &File, metadata: &Metadata) -> io::Result<bool> {
         let mut head = [0; HEAD];

@@ -67,6 +67,11 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
+    /// Returns a handle that can write at any offset, which one in append mode cannot.
+    pub fn for_patches(self, path: &Path) -> io::Result<File> {
+        if self.output.is_regular { File::options().read(true).write(true).open(path) } else { Ok(self.output.file) }
+    }
+
     /// Appends and syncs `bytes`. A failed call keeps the lock, because its repetition removes the partial write.
     pub fn append(&mut self, header: &[u8], bytes: &[u8]) -> io::Result<()> {
         let output = &mut self.output;
@@ -89,6 +94,8 @@ pub(super) struct SingleFile<'a> {
     pub if_exists: IfExists,
     /// Whether [`IfExists::Overwrite`] may empty the file now.
     pub may_truncate: bool,
+    /// Whether an incomplete last record stays, because the repeated commit of a checkpoint completes it.
+    pub keeps_tail: bool,
     pub is_csv: bool,
     /// The header line with its line feed, or nothing.
     pub header: &'a [u8],
@@ -111,7 +118,7 @@ impl SingleFile<'_> {
             let (inode, created) = (metadata.ino(), metadata.created().ok());
             if let Some(own) = claim.filter(|it| it.path == path && it.inode == inode && it.created == created) {
                 start = own.start.min(output.length);
-                let torn = output.cut_torn_tail(start, self.is_csv).map_err(io)?;
+                let torn = if self.keeps_tail { 0 } else { output.cut_torn_tail(start, self.is_csv).map_err(io)? };
                 if torn > 0 {
                     logger.warn(&format!("removed {torn} bytes of an incomplete record from {}", path.display()));
                 }

@@ -1,5 +1,6 @@
 //! The file sink and its options.
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,8 +14,10 @@ use squall_formats::{EncodeOptions, Encoder, Format, Size};
 
 use super::folder::{Folder, FolderSettings};
 use super::option_error;
+use super::patch::Patch;
+use super::segments::Segments;
 use super::single::{Claims, OpenFile, SingleFile};
-use crate::registry::{OptionError, SinkConnector};
+use crate::registry::{Commits, OptionError, SinkConnector};
 
 const ROLL_SIZE: Size = Size(128 << 20);
 const ROLL_INTERVAL: Duration = Duration::from_secs(300);
@@ -91,6 +94,16 @@ impl SinkConnector for FileSinkOptions {
         errors.chain(self.encoder(input).err()).collect()
     }
 
+    fn commits(&self) -> Commits {
+        if self.is_folder() {
+            Commits::AfterCheckpoints("a file appears when it is rolled")
+        } else if self.path.starts_with("/dev") && !self.path.starts_with("/dev/shm") {
+            Commits::Immediately("a device cannot tell which rows it has received")
+        } else {
+            Commits::AfterCheckpoints("rows are appended after each checkpoint")
+        }
+    }
+
     fn is_single_task(&self) -> bool {
         !self.is_folder()
     }
@@ -117,6 +130,7 @@ impl SinkConnector for FileSinkOptions {
             header: header.clone(),
             claims: claims.clone(),
             task: None,
+            uses_patches: false,
             buffer: Vec::new(),
             target: None,
         }))
@@ -131,7 +145,7 @@ pub(super) fn io_error(path: &Path, error: &io::Error) -> SinkError {
         ErrorKind::NotADirectory | ErrorKind::AlreadyExists | ErrorKind::InvalidFilename | ErrorKind::InvalidInput => {
             ("; change `path`", true)
         }
-        ErrorKind::BrokenPipe => ("", true),
+        ErrorKind::BrokenPipe | ErrorKind::InvalidData => ("", true),
         _ => ("", false),
     };
     let error = io::Error::other(format!("cannot write {}: {error}{help}", path.display()));
@@ -143,6 +157,10 @@ enum Target {
     /// A file that keeps its old content until there is a result to replace it with.
     Deferred,
     Folder(Folder),
+    /// A file that is written after each checkpoint.
+    Patched(File),
+    /// A folder that is written after each checkpoint.
+    Segments(Segments),
 }
 
 struct FileSink {
@@ -151,7 +169,9 @@ struct FileSink {
     header: Vec<u8>,
     claims: Claims,
     task: Option<(u32, Logger)>,
-    /// The encoded rows since the last commit.
+    /// Whether the sink commits after checkpoints.
+    uses_patches: bool,
+    /// The encoded rows that are neither committed nor in a patch.
     buffer: Vec<u8>,
     target: Option<Target>,
 }
@@ -161,8 +181,15 @@ impl FileSink {
         let (_, logger) = self.task()?;
         let (path, if_exists) = (&self.options.path, self.options.if_exists);
         let is_csv = self.encoder.format() == Format::Csv;
-        let file = SingleFile { path, if_exists, may_truncate, is_csv, header: &self.header };
-        self.target = Some(file.open(&self.claims, &logger).await?.map_or(Target::Deferred, Target::File));
+        let file =
+            SingleFile { path, if_exists, may_truncate, keeps_tail: self.uses_patches, is_csv, header: &self.header };
+        self.target = Some(match file.open(&self.claims, &logger).await? {
+            None => Target::Deferred,
+            Some(file) if self.uses_patches => {
+                Target::Patched(file.for_patches(path).map_err(|it| io_error(path, &it))?)
+            }
+            Some(file) => Target::File(file),
+        });
         Ok(())
     }
 
@@ -171,13 +198,30 @@ impl FileSink {
         if matches!(self.target, Some(Target::Deferred)) { self.open_file(true).await } else { Ok(()) }
     }
 
+    /// Applies a patch, which may come from an earlier generation or version.
+    fn apply(&mut self, patch: &Patch) -> Result<(), SinkError> {
+        let (_, logger) = self.task()?;
+        let warn = |message: &str| logger.warn(message);
+        match &mut self.target {
+            Some(Target::Patched(file)) if patch.path == self.options.path => patch.apply(file, &warn),
+            Some(Target::Segments(segments)) if patch.is_segment => segments.commit(patch, &warn),
+            // An update has changed `path`, or another program has replaced the file.
+            _ => patch.apply_elsewhere(&warn),
+        }
+    }
+
     fn task(&self) -> Result<(u32, Logger), SinkError> {
         self.task.clone().ok_or_else(|| SinkError::fatal(io::Error::other("the sink was not prepared")))
     }
 }
 
 impl Sink for FileSink {
-    type Staged = ();
+    /// `None` without checkpoints, and while there is no file to write.
+    type Staged = Option<Patch>;
+
+    fn is_transactional(&self) -> bool {
+        matches!(self.options.commits(), Commits::AfterCheckpoints(_))
+    }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         if context.tasks() > 1 && !self.options.is_folder() {
@@ -186,6 +230,7 @@ impl Sink for FileSink {
             );
         }
         self.claims.stored = context.store().map(|store| (store, format!("file/{}", context.component())));
+        self.uses_patches = self.is_transactional() && context.has_checkpoints();
         self.task = Some((context.task_index() as u32, context.logger()));
         Ok(())
     }
@@ -203,8 +248,12 @@ impl Sink for FileSink {
             roll_size: options.roll_size.unwrap_or(ROLL_SIZE).0,
             roll_interval: options.roll_interval.unwrap_or(ROLL_INTERVAL),
         };
-        let folder = Folder::open(settings, task, logger).map_err(|error| io_error(&options.path, &error))?;
-        self.target = Some(Target::Folder(folder));
+        let target = if self.uses_patches {
+            settings.recover(&logger).map(|()| Target::Segments(Segments::new(settings, task)))
+        } else {
+            Folder::open(settings, task, logger).map(Target::Folder)
+        };
+        self.target = Some(target.map_err(|error| io_error(&options.path, &error))?);
         Ok(())
     }
 
@@ -217,19 +266,33 @@ impl Sink for FileSink {
         Ok(())
     }
 
-    async fn stage(&mut self) -> Result<(), SinkError> {
-        Ok(())
+    async fn stage(&mut self) -> Result<Option<Patch>, SinkError> {
+        if self.uses_patches && !self.buffer.is_empty() {
+            self.overwrite().await?;
+        }
+        let patch = match &mut self.target {
+            Some(Target::Patched(file)) => Patch::new(&self.options.path, file, &self.header, &self.buffer).map(Some),
+            Some(Target::Segments(segments)) => segments.stage(&self.header, &self.buffer),
+            _ => return Ok(None),
+        };
+        let patch = patch.map_err(|error| io_error(&self.options.path, &error))?;
+        self.buffer.clear();
+        Ok(patch)
     }
 
-    async fn commit(&mut self, _: Option<CommitId>, (): &(), _: &mut Rejects) -> Result<(), SinkError> {
-        if self.buffer.is_empty() {
+    async fn commit(&mut self, _: Option<CommitId>, patch: &Option<Patch>, _: &mut Rejects) -> Result<(), SinkError> {
+        if let Some(patch) = patch {
+            return self.apply(patch);
+        }
+        // With checkpoints, the buffer holds the rows of the next one.
+        if self.uses_patches || self.buffer.is_empty() {
             return Ok(());
         }
         self.overwrite().await?;
         let written = match &mut self.target {
             Some(Target::File(output)) => output.append(&self.header, &self.buffer),
             Some(Target::Folder(folder)) => folder.append(&self.header, &self.buffer),
-            Some(Target::Deferred) | None => Err(io::Error::other("the sink is not open")),
+            _ => Err(io::Error::other("the sink is not open")),
         };
         written.map_err(|error| io_error(&self.options.path, &error))?;
         self.buffer.clear();
@@ -237,13 +300,19 @@ impl Sink for FileSink {
     }
 
     async fn finish(&mut self) -> Result<(), SinkError> {
+        if let Some(Target::Segments(segments)) = &mut self.target {
+            segments.close().map_err(|error| io_error(&self.options.path, &error))?;
+        }
         self.overwrite().await
     }
 
     async fn close(&mut self) -> Result<(), SinkError> {
-        if let Some(Target::Folder(folder)) = &self.target {
-            folder.close().map_err(|error| io_error(&self.options.path, &error))?;
-        }
+        let closed = match &mut self.target {
+            Some(Target::Folder(folder)) => folder.close(),
+            Some(Target::Segments(segments)) => segments.close(),
+            _ => Ok(()),
+        };
+        closed.map_err(|error| io_error(&self.options.path, &error))?;
         self.target = None;
         Ok(())
     }

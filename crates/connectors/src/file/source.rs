@@ -146,7 +146,13 @@ impl Source for FileSource {
         let (decoder, logger) = (self.decoder.clone(), context.logger());
         let reading = Reading {
             path: self.path.clone(),
-            shared: Shared { decoder, logger, follow: self.follow, drained: VecDeque::new() },
+            shared: Shared {
+                decoder,
+                logger,
+                follow: self.follow,
+                accepts_copies: context.has_checkpoints(),
+                drained: VecDeque::new(),
+            },
             watcher: self.follow.then(Watcher::start).transpose()?,
             sender,
             commands: receiver,

@@ -23,6 +23,9 @@ pub(super) struct Shared {
     pub decoder: Decoder,
     pub logger: Logger,
     pub follow: bool,
+    /// Whether a position is valid in a copy of its file. A checkpoint may be restored on a machine where the same
+    /// file has another device or inode, and reading it from the start would count its rows twice.
+    pub accepts_copies: bool,
     /// The ends of rotated files. A pattern may match them again under their new names.
     pub drained: VecDeque<Position>,
 }
@@ -139,6 +142,13 @@ impl Tail {
             let file = File::open(&found)?;
             if self.position.verify(&file, &file.metadata()?)? {
                 return Ok(self.begin(Arc::new(file), self.position, shared));
+            }
+        }
+        if shared.accepts_copies && Path::new(&self.path).is_file() {
+            let file = File::open(&self.path)?;
+            let mut position = self.position.in_copy(&file.metadata()?);
+            if position.verify(&file, &file.metadata()?)? {
+                return Ok(self.begin(Arc::new(file), position, shared));
             }
         }
         let path = &self.path;

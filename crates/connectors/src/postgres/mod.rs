@@ -4,6 +4,7 @@
 
 mod connection;
 mod encode;
+mod markers;
 mod names;
 mod sink;
 mod table;

@@ -10,12 +10,14 @@ use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 
 use super::connection::{Connection, describe, is_setup};
+use super::markers::Markers;
 use super::target::{self, Target};
-use super::write::Writer;
+use super::write::{BEGIN, Refused, Writer};
 use super::{check_url, encode, names};
 use crate::columns::find_column;
+use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_if_slow, report_open};
-use crate::registry::{OptionError, SinkConnector};
+use crate::registry::{Commits, OptionError, SinkConnector};
 
 /// Appends rows to a PostgreSQL table, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -33,12 +35,16 @@ pub struct PostgresSinkOptions {
     /// Replaces the character NUL in text with U+FFFD, instead of rejecting the row.
     #[serde(default)]
     pub replace_nul: bool,
+    /// With checkpoints, commits rows after each checkpoint, exactly once. With `false`, rows are committed at once,
+    /// and a rollback writes them again.
+    #[serde(default = "crate::marker::enabled")]
+    pub exactly_once: bool,
 }
 
 impl PostgresSinkOptions {
     /// Creates options that append to `table`.
     pub fn new(url: Secret, table: impl Into<String>) -> Self {
-        Self { url, password: None, table: table.into(), key: Vec::new(), replace_nul: false }
+        Self { url, password: None, table: table.into(), key: Vec::new(), replace_nul: false, exactly_once: true }
     }
 }
 
@@ -70,6 +76,14 @@ impl SinkConnector for PostgresSinkOptions {
         !self.key.is_empty()
     }
 
+    fn commits(&self) -> Commits {
+        if self.exactly_once {
+            Commits::AfterCheckpoints("rows are committed after each checkpoint")
+        } else {
+            Commits::Immediately("`exactly_once` is off")
+        }
+    }
+
     fn add<'a>(
         &self,
         topology: &'a mut TopologyBuilder,
@@ -85,6 +99,8 @@ impl SinkConnector for PostgresSinkOptions {
             input: input.clone(),
             key: key.clone(),
             health: None,
+            markers: None,
+            checked: None,
             session: None,
             rows: Vec::new(),
         }))
@@ -97,6 +113,10 @@ struct PostgresSink {
     /// The indexes of the key columns.
     key: Vec<usize>,
     health: Option<HealthReporter>,
+    /// `None` unless the sink commits after checkpoints.
+    markers: Option<Markers>,
+    /// The writer whose marker was read last.
+    checked: Option<String>,
     session: Option<Session>,
     /// The values of the rows written since the last `stage`.
     rows: Vec<Value>,
@@ -122,7 +142,42 @@ impl PostgresSink {
         let statement = client.prepare(&statement).await.map_err(fault)?;
         let writer = Writer { statement, formats, key: self.key.clone() };
         writer.probe(client).await.map_err(fault)?;
+        if let Some(markers) = &self.markers {
+            markers.create(client).await.map_err(|error| match fault(error) {
+                Fault { message, is_setup: true } => Fault::setup(format!("{message}; {}", markers.help())),
+                outage => outage,
+            })?;
+        }
         Ok(Session { connection, writer })
+    }
+
+    /// Writes rows in one transaction, unless the marker shows that they are written. Returns the refused rows.
+    ///
+    /// After an error the connection must be closed. Either no row was written, or all were and the answer was lost.
+    async fn transact(
+        &self,
+        Session { connection, writer }: &Session,
+        marker: Option<&Marker>,
+        rows: &[&[Value]],
+    ) -> Result<Refused, SinkError> {
+        let (client, fail) = (&connection.client, |error| SinkError::retry(self.failure(connection, &error)));
+        let marker = self.markers.as_ref().zip(marker);
+        if let Some((markers, marker)) = marker {
+            let (stored, refused) = markers.begin(client, marker).await.map_err(fail)?.unzip();
+            if marker.is_committed(stored, &format!("PostgreSQL at {}", connection.address))? || rows.is_empty() {
+                client.batch_execute("ROLLBACK").await.map_err(fail)?;
+                // Rejected rows belong to the next checkpoint, so a repeated commit must reject them again.
+                return Ok(refused.unwrap_or_default());
+            }
+        } else {
+            client.batch_execute(BEGIN).await.map_err(fail)?;
+        }
+        let refused = writer.write(client, rows).await.map_err(fail)?;
+        if let Some((markers, marker)) = marker {
+            markers.set(client, marker, &refused).await.map_err(fail)?;
+        }
+        client.batch_execute("COMMIT").await.map_err(fail)?;
+        Ok(refused)
     }
 
     fn failure(&self, connection: &Connection, error: &Error) -> String {
@@ -157,10 +212,16 @@ impl PostgresSink {
 }
 
 impl Sink for PostgresSink {
-    type Staged = Vec<Value>;
+    type Staged = StagedRows;
+
+    fn is_transactional(&self) -> bool {
+        self.options.exactly_once
+    }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         self.health = Some(context.health());
+        let uses_markers = self.options.exactly_once && context.has_checkpoints();
+        self.markers = uses_markers.then(|| Markers::beside(&self.options.table));
         Ok(())
     }
 
@@ -183,36 +244,37 @@ impl Sink for PostgresSink {
         Ok(())
     }
 
-    async fn stage(&mut self) -> Result<Vec<Value>, SinkError> {
-        Ok(std::mem::take(&mut self.rows))
+    async fn stage(&mut self) -> Result<StagedRows, SinkError> {
+        Ok(StagedRows::new(&self.input, std::mem::take(&mut self.rows)))
     }
 
     async fn commit(
         &mut self,
-        _: Option<CommitId>,
-        staged: &Vec<Value>,
+        id: Option<CommitId>,
+        staged: &StagedRows,
         rejects: &mut Rejects,
     ) -> Result<(), SinkError> {
-        if staged.is_empty() {
+        let (values, marker) = (staged.values(&self.input), id.as_ref().map(Marker::new));
+        // The first commit of a writer reads the marker even without rows, to find out if it is ahead.
+        let writer = marker.as_ref().map(|marker| marker.writer.clone());
+        if values.is_empty() && writer == self.checked {
             return Ok(());
         }
         // The session is put back only after a success, so a retry starts with a new connection and a fresh schema.
         let session = self.session.take().filter(|session| !session.connection.client.is_closed());
-        let rows: Vec<_> = staged.chunks(self.input.len()).collect();
+        let rows: Vec<_> = values.chunks(self.input.len()).collect();
         let write = async {
             let session = match session {
                 Some(session) => session,
-                None => self.connect().await.map_err(|fault| fault.message)?,
+                None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
             };
-            let refused = session.writer.commit(&session.connection.client, &rows).await;
-            let refused = refused.map_err(|error| self.failure(&session.connection, &error))?;
-            Ok::<_, String>((session, refused))
+            let refused = self.transact(&session, marker.as_ref(), &rows).await?;
+            Ok::<_, SinkError>((session, refused))
         };
-        let written = report_if_slow(self.health.as_ref(), || self.slow(), Box::pin(write)).await;
-        let (session, refused) = written.map_err(SinkError::retry)?;
-        self.session = Some(session);
-        for (row, reason) in refused {
-            rejects.push(row, reason);
+        let (session, refused) = report_if_slow(self.health.as_ref(), || self.slow(), Box::pin(write)).await?;
+        (self.session, self.checked) = (Some(session), writer);
+        for (index, reason) in refused {
+            rows.get(index).into_iter().for_each(|row| rejects.push(row, &reason));
         }
         Ok(())
     }

@@ -13,9 +13,12 @@ use super::connection::describe;
 use super::encode::{self, Format};
 
 /// Deferred constraints are checked after each statement, so that their errors can be traced to a row.
-const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
+pub(super) const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
 /// The server parses one chunk of a `COPY` while the next is encoded.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// The index and the server's message of each row that the server refused.
+pub(super) type Refused = Vec<(usize, String)>;
 
 /// A prepared `COPY` or upsert.
 pub(super) struct Writer {
@@ -34,19 +37,15 @@ impl Writer {
         client.batch_execute("ROLLBACK").await
     }
 
-    /// Commits the rows that the server accepts, and returns the others with the reasons.
+    /// Writes the rows that the server accepts in the open transaction, and returns the others.
     ///
-    /// After an error the connection must be closed. Either no row was written, or all were and the answer was lost.
-    pub(super) async fn commit<'a>(
-        &self,
-        client: &Client,
-        rows: &[&'a [Value]],
-    ) -> Result<Vec<(&'a [Value], String)>, Error> {
+    /// After an error the connection must be closed.
+    pub(super) async fn write(&self, client: &Client, rows: &[&[Value]]) -> Result<Refused, Error> {
         let mut refused = Vec::new();
         // The next part is the last one, which keeps the rows in order.
-        let mut parts = vec![rows];
-        client.batch_execute(&format!("{BEGIN}; SAVEPOINT part")).await?;
-        while let Some(part) = parts.pop() {
+        let mut parts = vec![(0, rows)];
+        client.batch_execute("SAVEPOINT part").await?;
+        while let Some((start, part)) = parts.pop() {
             match self.send(client, part).await {
                 Ok(()) if parts.is_empty() => {}
                 Ok(()) => client.batch_execute("RELEASE part; SAVEPOINT part").await?,
@@ -54,15 +53,14 @@ impl Writer {
                     client.batch_execute("ROLLBACK TO part").await?;
                     if part.len() > 1 {
                         let (first, second) = part.split_at(part.len() / 2);
-                        parts.extend([second, first]);
+                        parts.extend([(start + first.len(), second), (start, first)]);
                     } else {
-                        refused.extend(part.iter().map(|row| (*row, describe(&error))));
+                        refused.push((start, describe(&error)));
                     }
                 }
                 Err(error) => return Err(error),
             }
         }
-        client.batch_execute("COMMIT").await?;
         Ok(refused)
     }
 

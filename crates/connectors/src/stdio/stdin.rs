@@ -7,8 +7,8 @@ use std::{io, thread};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
-    Column, Discovery, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
-    TopologyBuilder,
+    Column, Discovery, Next, Rewind, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
+    SpoutDeclarer, TopologyBuilder,
 };
 use squall_formats::{DecodeOptions, Decoder, Pushdown, Reader, Step};
 
@@ -82,7 +82,7 @@ impl SourceConnector for StdinOptions {
         settings: SourceSettings,
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
-        Ok(topology.source(id, settings, self.factory(pushdown)?))
+        Ok(topology.source(id, settings.rewind(Rewind::Never), self.factory(pushdown)?))
     }
 }
 

@@ -29,6 +29,7 @@ pub struct Spec {
     pub event_time: Option<String>,
     /// Whether positions are saved across runs.
     pub durable: bool,
+    pub checkpoints: bool,
     /// Whether a bolt before the sink fails every row until [`Job::open_gate`].
     pub gated: bool,
 }
@@ -254,6 +255,9 @@ impl Bolt for Gate {
 
 fn build(spec: &Spec) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("job");
+    if spec.checkpoints {
+        topology.checkpoints(squall::Checkpoints::new(Duration::from_millis(50)));
+    }
     let mut settings = SourceSettings::default();
     settings.rate = spec.rate;
     settings.event_time = spec.event_time.as_ref().map(|field| EventTime::new(field, Duration::ZERO));

@@ -2,6 +2,7 @@
 
 mod message;
 mod task;
+mod transaction;
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use squall_formats::EncodeOptions;
 
 use self::message::Layout;
 use super::ClientOptions;
-use crate::registry::{OptionError, SinkConnector};
+use crate::registry::{Commits, OptionError, SinkConnector};
 
 /// Writes each row as one message to a Kafka topic.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -41,6 +42,10 @@ pub struct KafkaSinkOptions {
     /// The compression of message batches.
     #[serde(default)]
     pub compression: Compression,
+    /// With checkpoints, commits rows in one transaction after each checkpoint. With `false`, rows are sent at once,
+    /// and a rollback sends them again.
+    #[serde(default = "crate::marker::enabled")]
+    pub exactly_once: bool,
 }
 
 /// A compression codec.
@@ -74,6 +79,7 @@ impl KafkaSinkOptions {
             partition_column: None,
             tombstone_column: None,
             compression: Compression::default(),
+            exactly_once: true,
         }
     }
 }
@@ -89,6 +95,14 @@ impl SinkConnector for KafkaSinkOptions {
 
     fn key(&self) -> &[String] {
         &self.key
+    }
+
+    fn commits(&self) -> Commits {
+        if self.exactly_once {
+            Commits::AfterCheckpoints("consumers with isolation.level = read_committed see rows after each checkpoint")
+        } else {
+            Commits::Immediately("`exactly_once` is off")
+        }
     }
 
     fn add<'a>(

@@ -9,8 +9,10 @@ use rdkafka::producer::{Producer, ThreadedProducer};
 use squall::{BoltContext, CommitId, HealthReporter, Rejects, Rows, Sink, SinkError, Value};
 
 use super::message::{Buffers, Layout};
+use super::transaction::Transactor;
 use super::{Compression, KafkaSinkOptions};
 use crate::kafka::link::Link;
+use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, report_if_slow, report_open};
 
 const SETTINGS: &[(&str, &str)] = &[
@@ -18,43 +20,99 @@ const SETTINGS: &[(&str, &str)] = &[
     ("enable.idempotence", "true"),
     // A key goes to the same partition as from the Java client.
     ("partitioner", "murmur2_random"),
-    // A message that timed out may still have been written, so the producer retries without a limit. The next batch
-    // waits, which is the back-pressure.
-    ("message.timeout.ms", "0"),
     ("queue.buffering.max.kbytes", "32768"),
 ];
-const QUEUE_FULL_DELAY: Duration = Duration::from_millis(5);
+/// A message that timed out may still have been written, so a producer without transactions retries without a limit.
+/// The next batch waits, which is the back-pressure.
+const RETRY_FOREVER: (&str, &str) = ("message.timeout.ms", "0");
+pub(super) const QUEUE_FULL_DELAY: Duration = Duration::from_millis(5);
+/// librdkafka's default for `message.max.bytes`.
+const MAX_MESSAGE_BYTES: usize = 1_000_000;
+
+/// Creates a producer with one more setting, and checks that the topic exists. Blocks.
+pub(super) fn create_producer(
+    options: &KafkaSinkOptions,
+    setting: (&str, &str),
+) -> Result<ThreadedProducer<Link>, Fault> {
+    let codec = match options.compression {
+        Compression::None => "none",
+        Compression::Gzip => "gzip",
+        Compression::Snappy => "snappy",
+        Compression::Lz4 => "lz4",
+        Compression::Zstd => "zstd",
+    };
+    let settings = [SETTINGS, &[("compression.codec", codec), setting]].concat();
+    let link = Link::new(&options.client.brokers, drop);
+    let producer: ThreadedProducer<Link> = options.client.create(&settings, link.clone())?;
+    link.count_partitions(producer.client(), &options.client.topic).map(|_| producer)
+}
 
 pub(super) struct KafkaSink {
     options: Arc<KafkaSinkOptions>,
     layout: Arc<Layout>,
     health: Option<HealthReporter>,
     producer: Option<ThreadedProducer<Link>>,
+    /// Whether the sink commits after checkpoints.
+    uses_transactions: bool,
+    /// The transactor of the last commit, and its writer's name. After a restore, a task also commits for others.
+    transactor: Option<(String, Transactor)>,
     /// The values of the rows written since the last `stage`.
     rows: Vec<Value>,
 }
 
 impl KafkaSink {
     pub(super) fn new(options: Arc<KafkaSinkOptions>, layout: Arc<Layout>) -> Self {
-        Self { options, layout, health: None, producer: None, rows: Vec::new() }
+        Self {
+            options,
+            layout,
+            health: None,
+            producer: None,
+            uses_transactions: false,
+            transactor: None,
+            rows: Vec::new(),
+        }
     }
 
-    /// Creates a producer, and checks that the topic exists.
     async fn connect(&self) -> Result<ThreadedProducer<Link>, Fault> {
-        let codec = match self.options.compression {
-            Compression::None => "none",
-            Compression::Gzip => "gzip",
-            Compression::Snappy => "snappy",
-            Compression::Lz4 => "lz4",
-            Compression::Zstd => "zstd",
-        };
-        let (options, settings) = (self.options.clone(), [SETTINGS, &[("compression.codec", codec)]].concat());
-        let connect = move || {
-            let link = Link::new(&options.client.brokers, drop);
-            let producer: ThreadedProducer<Link> = options.client.create(&settings, link.clone())?;
-            link.count_partitions(producer.client(), &options.client.topic).map(|_| producer)
-        };
+        let options = self.options.clone();
+        let connect = move || create_producer(&options, RETRY_FOREVER);
         tokio::task::spawn_blocking(connect).await.map_err(|error| Fault::outage(error.to_string()))?
+    }
+
+    /// Commits rows in a transaction. A commit without rows only reads the marker, and only the first time.
+    async fn transact(&mut self, marker: Marker, values: &[Value], rejects: &mut Rejects) -> Result<(), SinkError> {
+        let (options, layout, owned) = (self.options.clone(), self.layout.clone(), values.to_vec());
+        // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
+        let last = self.transactor.take();
+        let commit = tokio::task::spawn_blocking(move || {
+            let mut transactor = match last.filter(|(writer, _)| *writer == marker.writer) {
+                Some((_, transactor)) => transactor,
+                None => Transactor::open(&options, &marker.writer)?,
+            };
+            let refused = transactor.commit(&marker, &layout, &owned)?;
+            Ok::<_, SinkError>(((marker.writer, transactor), refused))
+        });
+        let brokers = &self.options.client.brokers;
+        let problem =
+            || format!("Kafka at {brokers} has not answered a transaction; check the brokers and the network");
+        let committed = report_if_slow(self.health.as_ref(), problem, commit).await;
+        let (transactor, refused) = committed.map_err(SinkError::fatal)??;
+        self.transactor = Some(transactor);
+        let width = self.layout.input.len();
+        refused.into_iter().for_each(|(index, reason)| rejects.push(&values[index * width..][..width], reason));
+        Ok(())
+    }
+
+    /// Returns the reason why a row cannot be sent, if that is known without the brokers.
+    fn refusal(&self, row: &[Value], buffers: &mut Buffers) -> Option<String> {
+        let message = match self.layout.message(row, 0, buffers) {
+            Ok(message) => message,
+            Err(reason) => return Some(reason),
+        };
+        let size: usize = [message.key, message.payload].iter().flatten().map(|bytes| bytes.len()).sum();
+        let is_too_large =
+            size > MAX_MESSAGE_BYTES && !self.options.client.properties.contains_key("message.max.bytes");
+        is_too_large.then(|| format!("the message is too large: {size} bytes; raise the property `message.max.bytes`"))
     }
 
     /// Delivers every row or rejects it.
@@ -100,10 +158,7 @@ impl KafkaSink {
         rejects: &mut Rejects,
     ) -> Result<BTreeMap<usize, Outcome>, Fault> {
         let (link, topic) = (producer.context(), &self.options.client.topic);
-        let is_bad_row = |code, row: &[Value]| match code {
-            RDKafkaErrorCode::UnknownPartition => self.layout.partition(row).is_some(),
-            code => is_bad_message(code),
-        };
+        let is_bad_row = |code, row: &[Value]| is_bad_row(&self.layout, code, row);
         let (mut outcomes, mut buffers) = (BTreeMap::new(), Buffers::default());
         for (number, row) in rows.iter().enumerate() {
             let reason = loop {
@@ -142,14 +197,16 @@ enum Outcome {
     Refused(RDKafkaErrorCode),
 }
 
-fn is_bad_message(code: RDKafkaErrorCode) -> bool {
-    matches!(
-        code,
+/// Returns `true` if an error is caused by the row's message.
+pub(super) fn is_bad_row(layout: &Layout, code: RDKafkaErrorCode, row: &[Value]) -> bool {
+    match code {
+        RDKafkaErrorCode::UnknownPartition => layout.partition(row).is_some(),
         RDKafkaErrorCode::MessageSizeTooLarge
-            | RDKafkaErrorCode::MessageBatchTooLarge
-            | RDKafkaErrorCode::InvalidRecord
-            | RDKafkaErrorCode::InvalidTimestamp
-    )
+        | RDKafkaErrorCode::MessageBatchTooLarge
+        | RDKafkaErrorCode::InvalidRecord
+        | RDKafkaErrorCode::InvalidTimestamp => true,
+        _ => false,
+    }
 }
 
 fn failure(producer: &ThreadedProducer<Link>, topic: &str, code: Option<RDKafkaErrorCode>) -> Fault {
@@ -160,40 +217,57 @@ fn failure(producer: &ThreadedProducer<Link>, topic: &str, code: Option<RDKafkaE
 }
 
 impl Sink for KafkaSink {
-    type Staged = Vec<Value>;
+    type Staged = StagedRows;
+
+    fn is_transactional(&self) -> bool {
+        self.options.exactly_once
+    }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         self.health = Some(context.health());
+        self.uses_transactions = self.options.exactly_once && context.has_checkpoints();
         Ok(())
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
-        let producer = self.connect().await;
-        report_open(self.health.as_ref(), producer.map(|producer| self.producer = Some(producer)))
+        // A transactional producer would fence the running version during an update, so the first commit creates it.
+        let producer = self.connect().await.map(|producer| (!self.uses_transactions).then_some(producer));
+        report_open(self.health.as_ref(), producer.map(|producer| self.producer = producer))
     }
 
-    async fn write(&mut self, rows: Rows<'_>, _: &mut Rejects) -> Result<(), SinkError> {
+    async fn write(&mut self, rows: Rows<'_>, rejects: &mut Rejects) -> Result<(), SinkError> {
         crate::columns::check_fields(&rows, &self.layout.input)?;
-        rows.iter().for_each(|row| self.rows.extend_from_slice(row));
+        let mut buffers = Buffers::default();
+        for row in rows.iter() {
+            // A bad row is kept out of the checkpoint.
+            match self.uses_transactions.then(|| self.refusal(row, &mut buffers)).flatten() {
+                Some(reason) => rejects.push(row, reason),
+                None => self.rows.extend_from_slice(row),
+            }
+        }
         Ok(())
     }
 
-    async fn stage(&mut self) -> Result<Vec<Value>, SinkError> {
-        Ok(std::mem::take(&mut self.rows))
+    async fn stage(&mut self) -> Result<StagedRows, SinkError> {
+        Ok(StagedRows::new(&self.layout.input, std::mem::take(&mut self.rows)))
     }
 
     async fn commit(
         &mut self,
-        _: Option<CommitId>,
-        staged: &Vec<Value>,
+        id: Option<CommitId>,
+        staged: &StagedRows,
         rejects: &mut Rejects,
     ) -> Result<(), SinkError> {
+        let values = staged.values(&self.layout.input);
+        if let Some(id) = id {
+            return self.transact(Marker::new(&id), &values, rejects).await;
+        }
         // The producer is put back only after a success, so a retry sees no reports of this attempt.
         let producer = match self.producer.take() {
             Some(producer) => producer,
             None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
         };
-        let delivery = self.deliver(&producer, staged.chunks(self.layout.input.len()).collect(), rejects);
+        let delivery = self.deliver(&producer, values.chunks(self.layout.input.len()).collect(), rejects);
         let problem = || producer.context().unreachable().message;
         report_if_slow(self.health.as_ref(), problem, delivery).await.map_err(|it| SinkError::retry(it.message))?;
         self.producer = Some(producer);

@@ -3,6 +3,7 @@
 //! A [`Subject`] is one connector in a job whose other end is a file. To cover a new connector, implement the trait and
 //! pass it to [`check`]. Subjects that share a server go through each case together, since restarts are slow.
 
+mod checkpoints;
 mod subjects;
 
 use std::collections::BTreeSet;
@@ -30,14 +31,19 @@ trait Subject {
         job.feed(lines);
     }
 
-    /// Returns the ids in the job's output.
-    fn received(&self, job: &Job) -> BTreeSet<i64> {
-        crate::job::ids(&job.rows()).into_iter().collect()
+    /// Returns the ids in the job's output, with any repeats.
+    fn received(&self, job: &Job) -> Vec<i64> {
+        crate::job::ids(&job.rows())
     }
 
     /// Returns a line that the connector must reject, and part of the reason.
     fn bad_record(&self) -> (String, &'static str) {
         ("{\"id\": \"seven\"}\n".to_owned(), "`id`")
+    }
+
+    /// Returns a line that only the server refuses, so that a sink cannot reject it before the commit.
+    fn refused_record(&self) -> String {
+        self.bad_record().0
     }
 
     /// Returns the options that log in with a password, if the connector has a server.
@@ -100,7 +106,9 @@ impl<'a> Jobs<'a> {
     /// Waits until the output has exactly these ids, in any order and with any repeats.
     fn receive(&mut self, ids: Range<i64>) -> &mut Self {
         let expected: BTreeSet<_> = ids.collect();
-        self.each(|subject, job| job.wait_until("all records", |job| subject.received(job) == expected))
+        self.each(|subject, job| {
+            job.wait_until("all records", |job| BTreeSet::from_iter(subject.received(job)) == expected);
+        })
     }
 
     /// Waits until each subject is unhealthy and has reported all `causes` in one message, which may not be its last.
@@ -134,6 +142,7 @@ impl<'a> Jobs<'a> {
 fn check(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
     bad_record(subjects);
     slot_killed(server, subjects);
+    checkpoints::check(server, subjects);
     back_pressure(server, subjects);
     if let Some(server) = server {
         wrong_password(server, subjects);

@@ -1,7 +1,5 @@
 //! The connectors that run the conformance cases.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
 use super::{Subject, check, fields};
@@ -14,7 +12,7 @@ fn following(sink: Value) -> Job {
     job
 }
 
-fn parse_ids(lines: &str) -> BTreeSet<i64> {
+fn parse_ids(lines: &str) -> Vec<i64> {
     lines.lines().map(|line| line.parse().unwrap()).collect()
 }
 
@@ -77,7 +75,9 @@ mod kafka {
 
     impl Broker {
         fn options(&self, topic: &str) -> Value {
-            self.0.borrow().create_topic(topic, 3);
+            // Only the broker knows this limit, which is below the client's.
+            let limit = if topic.starts_with("checkpoints_repeated") { "2000" } else { "1048588" };
+            self.0.borrow().create_topic_with(topic, 3, &[("max.message.bytes", limit)]);
             json!({ "type": "kafka", "brokers": self.address(), "topic": topic })
         }
 
@@ -117,7 +117,7 @@ mod kafka {
             following(crate::job::with(self.0.options(name), json!({ "key": ["id"] })))
         }
 
-        fn received(&self, job: &Job) -> BTreeSet<i64> {
+        fn received(&self, job: &Job) -> Vec<i64> {
             let topic = job.spec.sink["topic"].as_str().unwrap();
             parse_ids(
                 &self.0.0.borrow().kcat(&["-C", "-e", "-X", "fetch.wait.max.ms=10", "-f", "%k\n", "-t", topic], ""),
@@ -126,6 +126,10 @@ mod kafka {
 
         fn bad_record(&self) -> (String, &'static str) {
             (super::super::lines(-1..0, &"x".repeat(2 << 20)), "too large")
+        }
+
+        fn refused_record(&self) -> String {
+            super::super::lines(-1..0, &"x".repeat(3_000))
         }
 
         fn login(&self, password: &str) -> Option<Value> {
@@ -192,7 +196,7 @@ mod postgres {
             following(json!({ "type": "postgres", "url": server.url(), "table": table, "key": key }))
         }
 
-        fn received(&self, job: &Job) -> BTreeSet<i64> {
+        fn received(&self, job: &Job) -> Vec<i64> {
             parse_ids(&self.0.0.borrow().psql(&format!("SELECT id FROM {}", job.spec.sink["table"].as_str().unwrap())))
         }
 

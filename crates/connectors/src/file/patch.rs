@@ -1,0 +1,148 @@
+//! Writes the bytes of a checkpoint to a file exactly once.
+//!
+//! A checkpoint holds the bytes and the offset at which they belong. They reach the file only after the checkpoint is
+//! committed, so writing them again, even from a replaced process, changes nothing. This needs no lock, and a reader
+//! never sees rows that are rolled back.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use squall::SinkError;
+
+use super::folder::finished_path;
+use super::segments::finish;
+use super::sink::io_error;
+use crate::OUTPUT_AHEAD;
+
+/// Logs a warning.
+pub(super) type Warn<'a> = &'a dyn Fn(&str);
+
+/// Bytes that continue a file.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Patch {
+    pub path: PathBuf,
+    inode: u64,
+    offset: u64,
+    bytes: Vec<u8>,
+    /// Whether the file is in a folder of rolled files.
+    pub is_segment: bool,
+    /// Whether the bytes complete a file in a folder.
+    pub is_last: bool,
+}
+
+impl Patch {
+    /// Creates the patch that appends `rows` to a file whose earlier patches are all applied. A device or a pipe has no
+    /// length, so it gets no header.
+    pub fn new(path: &Path, file: &File, header: &[u8], rows: &[u8]) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        let offset = metadata.len();
+        let prefix = match offset {
+            _ if !metadata.is_file() => &[],
+            0 => header,
+            _ if rows.is_empty() || has_at(file, offset - 1, b"\n")? => &[],
+            _ => &b"\n"[..],
+        };
+        let bytes = [prefix, rows].concat();
+        Ok(Self { path: path.to_owned(), inode: metadata.ino(), offset, bytes, is_segment: false, is_last: false })
+    }
+
+    /// Returns the file's length after the patch.
+    pub fn end(&self) -> u64 {
+        self.offset + self.bytes.len() as u64
+    }
+
+    /// Applies the patch to a file that the sink does not have open, and finishes it if it is a segment.
+    ///
+    /// A file that is missing or has been replaced is left alone: it was moved away after it was written.
+    pub fn apply_elsewhere(&self, warn: Warn<'_>) -> Result<(), SinkError> {
+        let io = |error| io_error(&self.path, &error);
+        let finished = self.is_segment.then(|| finished_path(&self.path));
+        for path in [&self.path].into_iter().chain(&finished) {
+            let file = match File::options().read(true).write(true).open(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                opened => opened.map_err(io)?,
+            };
+            if self.is_segment || file.metadata().map_err(io)?.ino() == self.inode {
+                self.apply(&file, warn)?;
+            }
+            return if self.is_segment { finish(&self.path).map_err(io) } else { Ok(()) };
+        }
+        Ok(())
+    }
+
+    /// Writes and syncs the bytes that `file` lacks. It must not be in append mode.
+    pub fn apply(&self, mut file: &File, warn: Warn<'_>) -> Result<(), SinkError> {
+        let io = |error| io_error(&self.path, &error);
+        let metadata = file.metadata().map_err(io)?;
+        if !metadata.is_file() {
+            return io::Write::write_all(&mut file, &self.bytes).map_err(io);
+        }
+        let (length, size) = (metadata.len(), self.bytes.len() as u64);
+        let present = length.saturating_sub(self.offset).min(size) as usize;
+        let (head, rest) = self.bytes.split_at(present);
+        if length >= self.offset && has_at(file, self.offset, head).map_err(io)? {
+            if length > self.end() && metadata.ino() == self.inode {
+                return Err(SinkError::fatal(format!(
+                    "{} has {length} bytes, but the checkpoint ends at byte {}, so rows could be written twice; see \
+                     `squall explain {OUTPUT_AHEAD}`",
+                    self.path.display(),
+                    self.end()
+                )));
+            }
+            file.write_all_at(rest, self.offset + present as u64).map_err(io)?;
+        } else if length < size || !has_at(file, length - size, &self.bytes).map_err(io)? {
+            let path = self.path.display();
+            warn(&format!("{path} was truncated or replaced; appending the rows of the last checkpoint"));
+            file.write_all_at(&self.bytes, length).map_err(io)?;
+        }
+        if size > 0 { file.sync_data().map_err(io) } else { Ok(()) }
+    }
+}
+
+/// Returns `true` if the file holds `expected` at `offset`.
+fn has_at(file: &File, offset: u64, expected: &[u8]) -> io::Result<bool> {
+    let mut found = vec![0; expected.len()];
+    file.read_exact_at(&mut found, offset)?;
+    Ok(found == expected)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_patch_gives_the_same_file_from_any_point_of_a_crash() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "head\nold").unwrap();
+        let patch = Patch::new(file.path(), file.as_file(), b"head\n", b"a\nb\n").unwrap();
+        let whole = "head\nold\na\nb\n";
+        for written in "head\nold".len()..=whole.len() {
+            fs::write(file.path(), &whole[..written]).unwrap();
+            patch.apply(file.as_file(), &|warning| panic!("{warning}")).unwrap();
+            assert_eq!(fs::read_to_string(file.path()).unwrap(), whole);
+        }
+
+        fs::write(file.path(), format!("{whole}later\n")).unwrap();
+        let error = patch.apply(file.as_file(), &|_| {}).unwrap_err();
+        assert!(error.is_fatal() && error.to_string().contains("SQ9011"), "{error}");
+        assert!(fs::read_to_string(file.path()).unwrap().ends_with("later\n"));
+    }
+
+    #[test]
+    fn a_truncated_file_gets_the_rows_once_and_no_hole() {
+        let (file, warnings) = (tempfile::NamedTempFile::new().unwrap(), Cell::new(0));
+        fs::write(file.path(), "a long old line\n").unwrap();
+        let patch = Patch::new(file.path(), file.as_file(), b"", b"a\n").unwrap();
+        fs::write(file.path(), "").unwrap();
+        for _ in 0..2 {
+            patch.apply(file.as_file(), &|_| warnings.set(warnings.get() + 1)).unwrap();
+        }
+        assert_eq!((fs::read_to_string(file.path()).unwrap().as_str(), warnings.get()), ("a\n", 1));
+    }
+}

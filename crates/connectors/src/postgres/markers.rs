@@ -1,0 +1,103 @@
+//! The table in which each sink task records the last checkpoint that it has committed.
+
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Error};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::names::quote_table;
+use super::write::{BEGIN, Refused};
+use crate::marker::Marker;
+
+const TABLE: &str = "squall_commits";
+/// A session that holds a task's lock for longer is taken to belong to a frozen or partitioned process.
+const LOCK_TIMEOUT: &str = "3s";
+
+/// The marker table in the schema of a sink's table.
+pub(super) struct Markers {
+    table: String,
+}
+
+/// Returns the two keys of the advisory lock for `name`.
+fn lock_keys(name: &str) -> (u64, u64) {
+    let hash = xxh3_64(name.as_bytes());
+    (hash >> 33, hash & 0x7fff_ffff)
+}
+
+impl Markers {
+    pub(super) fn beside(table: &str) -> Self {
+        let table = table.split_once('.').map_or(TABLE.to_owned(), |(schema, _)| format!("{schema}.{TABLE}"));
+        Self { table: quote_table(&table) }
+    }
+
+    fn definition(&self) -> String {
+        format!(
+            "{} (writer text PRIMARY KEY, checkpoint bigint NOT NULL, rejected text NOT NULL, committed_at \
+             timestamptz NOT NULL)",
+            self.table
+        )
+    }
+
+    /// Returns the advice for a role that cannot create or write the table.
+    pub(super) fn help(&self) -> String {
+        format!(
+            "exactly-once output needs the table {0}; set `exactly_once = false`, or run: CREATE TABLE IF NOT EXISTS \
+             {1}; GRANT SELECT, INSERT, UPDATE ON {0} TO ROLE_NAME;",
+            self.table,
+            self.definition()
+        )
+    }
+
+    /// Creates the table if it is missing, and checks that it can be written.
+    pub(super) async fn create(&self, client: &Client) -> Result<(), Error> {
+        // Even `IF NOT EXISTS` needs the privilege to create tables.
+        let found = client.query_one("SELECT pg_catalog.to_regclass($1::text) IS NOT NULL", &[&self.table]).await?;
+        if !found.try_get::<_, bool>(0)? {
+            // Without the lock, concurrent statements collide in the catalog.
+            let ((high, low), definition) = (lock_keys(TABLE), self.definition());
+            let lock = format!("SELECT pg_catalog.pg_advisory_xact_lock({high}, {low})");
+            client.batch_execute(&format!("BEGIN; {lock}; CREATE TABLE IF NOT EXISTS {definition}; COMMIT")).await?;
+        }
+        client.batch_execute(&self.upsert("SELECT '', 0, '', now() WHERE false")).await
+    }
+
+    fn upsert(&self, rows: &str) -> String {
+        format!(
+            "INSERT INTO {} (writer, checkpoint, rejected, committed_at) {rows} ON CONFLICT (writer) DO UPDATE SET \
+             checkpoint = EXCLUDED.checkpoint, rejected = EXCLUDED.rejected, committed_at = EXCLUDED.committed_at",
+            self.table
+        )
+    }
+
+    /// Begins a transaction that excludes all other instances of the task. Returns the last checkpoint that the task
+    /// has committed, and the rows that were refused in it.
+    pub(super) async fn begin(&self, client: &Client, marker: &Marker) -> Result<Option<(i64, Refused)>, Error> {
+        let (high, low) = lock_keys(&marker.writer);
+        let begin = format!(
+            "{BEGIN}; SET LOCAL lock_timeout = '{LOCK_TIMEOUT}'; \
+             SELECT pg_catalog.pg_advisory_xact_lock({high}, {low}); SET LOCAL lock_timeout TO DEFAULT"
+        );
+        match client.batch_execute(&begin).await {
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                // The holder's transaction would block this one until TCP gives up on its client.
+                let terminate = format!(
+                    "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_locks WHERE locktype = 'advisory' \
+                     AND granted AND classid = {high} AND objid = {low} AND objsubid = 2"
+                );
+                client.batch_execute("ROLLBACK").await?;
+                client.batch_execute(&terminate).await?;
+                client.batch_execute(&begin).await?;
+            }
+            result => result?,
+        }
+        let select = format!("SELECT checkpoint, rejected FROM {} WHERE writer = $1", self.table);
+        let Some(row) = client.query_opt(&select, &[&marker.writer]).await? else { return Ok(None) };
+        // An operator who resets a marker may also clear this column.
+        Ok(Some((row.try_get(0)?, serde_json::from_str(row.try_get(1)?).unwrap_or_default())))
+    }
+
+    /// Sets the marker in the open transaction.
+    pub(super) async fn set(&self, client: &Client, marker: &Marker, refused: &Refused) -> Result<(), Error> {
+        let (upsert, refused) = (self.upsert("VALUES ($1, $2, $3, now())"), serde_json::json!(refused).to_string());
+        client.execute(&upsert, &[&marker.writer, &marker.checkpoint, &refused]).await.map(drop)
+    }
+}
