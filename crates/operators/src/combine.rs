@@ -16,6 +16,8 @@ pub(crate) struct CombineBolt {
     transformer: Transformer,
     window: Window,
     partials: Partials,
+    /// Whether the task has had no row yet.
+    is_new: bool,
 }
 
 /// The rows with one key in one pane.
@@ -133,7 +135,7 @@ impl CombineBolt {
             accumulators: Vec::new(),
             bytes: 0,
         };
-        Self { transformer, window, partials }
+        Self { transformer, window, partials, is_new: true }
     }
 }
 
@@ -148,6 +150,12 @@ impl Bolt for CombineBolt {
 
     #[inline]
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        // A restored task has a watermark without having received one.
+        if std::mem::take(&mut self.is_new)
+            && let Some(watermark) = out.current_watermark()
+        {
+            self.watermark(watermark, out)?;
+        }
         // All rows from one input row have its event time, so `add` fails on the first or not at all.
         match self.transformer.run(tuple.values(), |row| self.partials.add(row)) {
             Err(reason) => out.reject(reason),

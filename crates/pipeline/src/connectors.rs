@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
-use squall_connectors::registry::{self, OptionError, SinkConnector, SourceConnector, TableConnector, Visitor};
+use squall_connectors::registry::{
+    self, Commits, OptionError, SinkConnector, SourceConnector, TableConnector, Visitor,
+};
 use squall_formats::Pushdown;
 
 use crate::document::Node;
@@ -32,6 +34,7 @@ pub(crate) trait AnySink: Send + Sync {
     fn check(&self, input: &[Column]) -> Vec<OptionError>;
     fn key(&self) -> &[String];
     fn is_idempotent(&self) -> bool;
+    fn commits(&self) -> Commits;
     fn is_single_task(&self) -> bool;
     fn local_path(&self) -> Option<&Path>;
     fn add<'a>(
@@ -95,6 +98,10 @@ impl<T: SinkConnector> AnySink for Erased<T> {
 
     fn is_idempotent(&self) -> bool {
         self.0.is_idempotent()
+    }
+
+    fn commits(&self) -> Commits {
+        self.0.commits()
     }
 
     fn is_single_task(&self) -> bool {

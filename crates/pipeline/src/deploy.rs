@@ -195,6 +195,12 @@ impl Writer<'_> {
         for entry in root.entries().iter().filter(|entry| !matches!(entry.node.item, Item::Table(_))) {
             file += &format!("{} = {}\n", key(&entry.key), inline(&self.option("", entry).item));
         }
+        if root.get("checkpoints").is_some() {
+            file += "[checkpoints]\n";
+            for option in root.section("checkpoints") {
+                file += &format!("{} = {}\n", key(&option.key), inline(&self.option("", option).item));
+            }
+        }
         for section in ["table", "spout", "bolt", "sink"] {
             for component in root.section(section) {
                 file += &format!("[{section}.{}]\n", key(&component.key));

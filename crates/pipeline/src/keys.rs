@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::OnError;
+use squall::{OnError, S3Store};
 
 /// The highest parallelism and task count of a component.
 pub(crate) const MAX_TASKS: u32 = 1_024;
@@ -25,6 +25,17 @@ pub(crate) struct TopKeys {
     /// The default `parallelism` of all components. Defaults to the number of cores.
     #[schemars(range(min = 1, max = MAX_TASKS))]
     pub parallelism: Option<u32>,
+}
+
+/// Checkpoints, from which the topology recovers after a failure.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub(crate) struct CheckpointKeys {
+    /// With `false`, the topology uses acks, and a crash loses its state.
+    pub enabled: Option<bool>,
+    /// The time between checkpoints, which is also the delay of exactly-once output. Defaults to `"1s"`.
+    pub interval: Option<Period>,
+    /// Keeps a cluster's checkpoints in an S3 bucket instead of on the masters.
+    pub s3: Option<S3Store>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, serde::Serialize, JsonSchema)]

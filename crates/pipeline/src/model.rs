@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall::Column;
+use squall::{Checkpoints, Column};
 use squall_operators::DedupeOptions;
 use squall_sql::{Query, StreamSchema};
 
@@ -13,12 +13,14 @@ use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
 use crate::document::params::Params;
 use crate::fixtures::Fixture;
-use crate::keys::{CommonKeys, SpoutKeys, TableKeys, TopKeys};
+use crate::keys::{CheckpointKeys, CommonKeys, SpoutKeys, TableKeys, TopKeys};
 use crate::problem::{Quotable, Span};
 
 /// A topology file that has passed all checks that need no data or server.
 pub struct Pipeline {
     pub(crate) top: TopKeys,
+    /// The section `[checkpoints]`.
+    pub(crate) checkpoints: Option<CheckpointKeys>,
     /// The components, each after those that it reads.
     pub(crate) components: Vec<Component>,
     pub(crate) tables: Vec<Table>,
@@ -110,6 +112,20 @@ impl Pipeline {
     /// Returns the topology's name.
     pub fn name(&self) -> &str {
         &self.top.name
+    }
+
+    /// Returns `true` if the topology takes checkpoints on a cluster or with a state directory.
+    pub fn has_checkpoints(&self) -> bool {
+        match &self.checkpoints {
+            Some(keys) => keys.enabled != Some(false),
+            None => self.components.iter().any(Component::is_stateful),
+        }
+    }
+
+    /// Returns the checkpoint settings, with the default store.
+    pub(crate) fn checkpoints(&self) -> Option<Checkpoints> {
+        let interval = self.checkpoints.as_ref().and_then(|keys| keys.interval);
+        self.has_checkpoints().then(|| interval.map_or_else(Checkpoints::default, |it| Checkpoints::new(it.0)))
     }
 
     pub(crate) fn component(&self, id: &str) -> Option<&Component> {

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use squall::Column;
 
+use crate::guarantee::Guarantee;
 use crate::keys::ErrorPolicy;
 use crate::model::{Component, Kind, Pipeline, Table, owner};
 use crate::problem::printable;
@@ -18,6 +19,8 @@ pub struct Outline {
     pub name: String,
     /// Whether every source ends by itself.
     pub bounded: bool,
+    /// The interval between checkpoints, such as `1s`, if they are on.
+    pub checkpoint_interval: Option<String>,
     /// The tables, then the components, each after those that it reads.
     pub components: Vec<ComponentOutline>,
 }
@@ -66,22 +69,6 @@ pub struct ComponentOutline {
     pub guarantee: Option<Guarantee>,
 }
 
-/// The effect of a crash on a sink's output.
-#[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
-pub struct Guarantee {
-    /// `at least once` or `best effort`.
-    pub level: &'static str,
-    /// The reasons for the level.
-    pub reasons: Vec<String>,
-}
-
-impl fmt::Display for Guarantee {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.level, self.reasons.join("; "))
-    }
-}
-
 impl ComponentOutline {
     /// Returns `true` if the runtime's component `id` is this component or one of its helpers.
     pub fn includes(&self, id: &str) -> bool {
@@ -97,6 +84,7 @@ impl Pipeline {
         Outline {
             name: self.name().to_owned(),
             bounded: !self.components.iter().any(is_live),
+            checkpoint_interval: self.checkpoints().map(|it| squall::duration::format(it.interval)),
             components: self.tables.iter().map(table_outline).chain(components).collect(),
         }
     }
@@ -134,37 +122,6 @@ impl Pipeline {
             reads && matches!(component.kind, Kind::Sink { .. })
         })
     }
-
-    fn guarantee(&self, sink: &Component) -> Option<Guarantee> {
-        let Kind::Sink { connector, .. } = &sink.kind else { return None };
-        let mut upstream = BTreeSet::from([sink.id.as_str()]);
-        for component in self.components.iter().rev() {
-            if upstream.contains(component.id.as_str()) {
-                upstream.extend(component.inputs.iter().map(|input| owner(input)));
-            }
-        }
-        let weakness = |it: &Component| match &it.kind {
-            Kind::Source { connector, .. } if !connector.is_replayable() => {
-                Some(format!("`{}` cannot read its input again, so a crash loses the rows in flight", it.id))
-            }
-            _ if it.is_stateful() => Some(format!(
-                "`{}` keeps its state in memory, so after a crash its results can be missing, incomplete or duplicated",
-                it.id
-            )),
-            _ => None,
-        };
-        let upstream = self.components.iter().filter(|it| upstream.contains(it.id.as_str()));
-        let reasons: Vec<_> = upstream.filter_map(weakness).collect();
-        if !reasons.is_empty() {
-            return Some(Guarantee { level: "best effort", reasons });
-        }
-        let repeats = if connector.is_idempotent() {
-            "a row that is written again after a crash replaces itself"
-        } else {
-            "rows can be written twice after a crash"
-        };
-        Some(Guarantee { level: "at least once", reasons: vec![repeats.to_owned()] })
-    }
 }
 
 fn table_outline(table: &Table) -> ComponentOutline {
@@ -187,6 +144,12 @@ impl fmt::Display for Outline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ends = if self.bounded { "ends with its input" } else { "runs until it is stopped" };
         writeln!(f, "{}: valid; {ends}", self.name)?;
+        if let Some(interval) = &self.checkpoint_interval {
+            writeln!(
+                f,
+                "checkpoints every {interval}; the guarantees hold on a cluster, and with `squall run --state`"
+            )?;
+        }
         for it in &self.components {
             let role = format!("{:?}", it.role).to_lowercase();
             let inputs = if it.inputs.is_empty() { String::new() } else { format!(" <- {}", it.inputs.join(", ")) };

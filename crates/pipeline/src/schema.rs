@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use squall_operators::DedupeOptions;
 
 use crate::connectors::{ConnectorType, Registry};
-use crate::keys::{CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
+use crate::keys::{
+    CheckpointKeys, CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys,
+};
 use crate::options::schema_of;
 
 /// Returns the JSON Schema (draft 7) of a topology file.
@@ -46,6 +48,9 @@ pub fn schema() -> Value {
         "type": "object",
         "additionalProperties": { "type": ["string", "number", "boolean"] },
     });
+    properties["checkpoints"] = schema_of::<CheckpointKeys>();
+    properties["checkpoints"]["additionalProperties"] = json!(false);
+    accept_placeholders(&mut properties["checkpoints"]);
     properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
     properties["bolt"] = named("Queries and other operators.", vec![sql, dedupe]);
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
@@ -62,6 +67,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
     let Registry { sources, sinks, tables } = Registry::new();
     let own = [
         ("keys top", schema_of::<TopKeys>()),
+        ("keys checkpoints", schema_of::<CheckpointKeys>()),
         ("keys common", schema_of::<CommonKeys>()),
         ("keys spout", schema_of::<SpoutKeys>()),
         ("keys event_time", schema_of::<EventTimeKeys>()),

@@ -208,14 +208,50 @@ fn rejected_rows_fail_the_run_unless_they_are_written_or_skipped() {
 }
 
 #[test]
-fn a_stateless_run_resumes_and_a_stateful_one_is_refused() {
+fn a_stateless_run_resumes_and_a_stateful_one_needs_checkpoints() {
     let folder = Folder::with(&[("copy.toml", COPY), ("in.jsonl", &numbers(1..=3))]);
     folder.run("run copy.toml --state state", 0);
     folder.write("in.jsonl", &numbers(1..=5));
     folder.run("run copy.toml --state state", 0);
     assert_eq!(column(&folder.read("out.jsonl"), "n"), [1, 2, 3, 4, 5]);
-    folder.write("sum.toml", &COPY.replace("n, $scale / n", "sum(n)"));
+    folder.write("sum.toml", &(COPY.replace("n, $scale / n", "sum(n)") + "[checkpoints]\nenabled = false"));
     assert!(folder.run("run sum.toml --state other", 2).1.starts_with("error[SQ9003]: --state cannot resume"));
+}
+
+#[test]
+fn windows_survive_kills_and_ctrl_c_with_a_state_directory() {
+    let file = "name = 't'\n[params]\nrate = 2000\nout = 'out'\n[checkpoints]\ninterval = '50ms'\n\
+        [spout.s]\ntype = 'file'\npath = 'in.jsonl'\nrate = '${rate}'\nfields = { n = 'int', at = 'timestamp' }\n\
+        event_time = { field = 'at', max_delay = '0s' }\n\
+        [bolt.q]\nsql = \"SELECT sum(n) AS x FROM TUMBLE(s, at, INTERVAL '1 minute') GROUP BY n % 3, window_start\"\n\
+        [sink.one]\ntype = 'file'\ninput = 'q'\npath = '${out}.jsonl'\n\
+        [sink.many]\ntype = 'file'\ninput = 'q'\npath = '${out}/'";
+    let line = |n: i64| format!("{{\"n\": {n}, \"at\": \"{}\"}}\n", squall::Timestamp::from_millis(n * 700));
+    let folder = Folder::with(&[("t.toml", file), ("in.jsonl", &(0..60_000).map(line).collect::<String>())]);
+    for signal in [Signal::KILL, Signal::INT, Signal::KILL] {
+        let before = folder.read("out.jsonl").len();
+        let mut command = folder.command("run t.toml --state state");
+        let mut running = Running(command.stderr(Stdio::piped()).spawn().unwrap());
+        while folder.read("out.jsonl").len() < before + 200 && running.0.try_wait().unwrap().is_none() {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let _ = kill_process(Pid::from_child(&running.0), signal);
+        let stderr = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
+        assert!(!stderr.contains("error") && !stderr.contains("open window"), "{stderr}");
+    }
+    folder.run("run t.toml --state state --param rate=1000000000", 0);
+    folder.run("run t.toml --param rate=1000000000 --param out=expected", 0);
+
+    let sorted = |lines: &str| {
+        let mut sums = column(lines, "x");
+        sums.sort_unstable();
+        sums
+    };
+    let expected = sorted(&folder.read("expected.jsonl"));
+    assert_eq!((expected.len(), sorted(&folder.read("out.jsonl"))), (2_100, expected.clone()));
+    let names = std::fs::read_dir(folder.0.path().join("out")).unwrap().map(|it| it.unwrap().file_name());
+    let names = names.map(|name| name.into_string().unwrap()).filter(|name| !name.starts_with('.'));
+    assert_eq!(sorted(&names.map(|name| folder.read(&format!("out/{name}"))).collect::<String>()), expected);
 }
 
 #[test]

@@ -5,7 +5,7 @@ mod pushdown;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall::{BoltDeclarer, EventTime, SourceSettings, TopologyBuilder};
+use squall::{BoltDeclarer, Checkpoints, EventTime, SourceSettings, TopologyBuilder};
 use squall_connectors::registry::OptionError;
 use squall_operators::{Pinned, QueryOptions, add_dedupe, add_query};
 
@@ -23,6 +23,8 @@ const SPARE_TASKS: u32 = 4;
 #[derive(Clone, Copy)]
 pub(crate) enum Target<'a> {
     Local,
+    /// A local run with a state directory.
+    Resumable,
     Cluster,
     /// A test, in which the fixture replaces all sources, tables and sinks.
     Test(&'a Fixture),
@@ -31,25 +33,25 @@ pub(crate) enum Target<'a> {
 impl Pipeline {
     /// Builds the topology for a run in this process on `cores` cores.
     ///
-    /// `resumes` says whether the run saves and resumes its sources' positions.
+    /// `resumes` says whether the run has a state directory. Without one, it takes no checkpoints.
     ///
     /// # Errors
-    /// Fails if `resumes` is set and a bolt has state, because that state would not be saved.
+    /// Fails if `resumes` is set, a bolt has state and checkpoints are off, because that state would not be saved.
     pub fn local(&self, cores: usize, resumes: bool) -> Result<TopologyBuilder, InvalidFile> {
         let mut problems = Problems::default();
-        for bolt in self.components.iter().filter(|it| resumes && it.is_stateful()) {
+        for bolt in self.components.iter().filter(|it| resumes && it.is_stateful() && !self.has_checkpoints()) {
             let message = format!(
-                "--state cannot resume `{}`: it saves source positions but not the state of bolts, so a resumed run \
-                 would give wrong results, such as partial windows",
+                "--state cannot resume `{}`: without checkpoints, its state is not saved, so a resumed run would \
+                 give wrong results, such as partial windows",
                 bolt.id
             );
             let problem = problems.at(&bolt.span, message).code(codes::UNSUPPORTED_FEATURE);
-            problem.help("run without --state, which reads the input from its start");
+            problem.help("remove `enabled = false` from [checkpoints], or run without --state");
         }
         if !problems.is_empty() {
             return Err(problems.into_error(&self.quotable));
         }
-        self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), Target::Local)
+        self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), if resumes { Target::Resumable } else { Target::Local })
     }
 
     /// Applies the runtime's own validation, which also covers the names of fields.
@@ -75,6 +77,13 @@ impl Pipeline {
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
         };
+        if let Some(checkpoints) = self.checkpoints().filter(|_| matches!(target, Target::Resumable | Target::Cluster))
+        {
+            // A local run must not touch the bucket of the same file's topology on a cluster.
+            let s3 =
+                self.checkpoints.as_ref().and_then(|it| it.s3.clone()).filter(|_| matches!(target, Target::Cluster));
+            builder.topology.checkpoints(s3.into_iter().fold(checkpoints, Checkpoints::store));
+        }
         for component in &self.components {
             builder.add(component).map_err(|error| {
                 let mut problems = Problems::default();
@@ -160,7 +169,8 @@ impl Builder<'_> {
             settings = settings.event_time(time);
         }
         // A replayed row would be counted twice. A cluster accepts that in order to keep running.
-        if !matches!(self.target, Target::Cluster) && self.pipeline.components.iter().any(Component::is_stateful) {
+        let is_stateful = self.pipeline.components.iter().any(Component::is_stateful);
+        if is_stateful && matches!(self.target, Target::Local | Target::Test(_)) {
             settings = settings.replay(false);
         }
         if let Target::Test(fixture) = self.target {

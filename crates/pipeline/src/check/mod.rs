@@ -3,6 +3,7 @@
 //! A check continues after an error. A component whose input is invalid is checked as far as possible without the
 //! input's columns, so that one mistake is reported once.
 
+mod checkpoints;
 mod components;
 mod graph;
 mod paths;
@@ -30,12 +31,9 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 6] = ["params", "spout", "bolt", "sink", "table", "test"];
+const SECTIONS: [&str; 7] = ["params", "checkpoints", "spout", "bolt", "sink", "table", "test"];
 /// Top-level keys that are reserved for missing features, each with an alternative.
-const UNSUPPORTED: [(&str, &str); 2] = [
-    ("view", "remove the section, and write the rows to a sink"),
-    ("checkpoints", "remove the section; `squall check` shows each sink's guarantee without checkpoints"),
-];
+const UNSUPPORTED: [(&str, &str); 1] = [("view", "remove the section, and write the rows to a sink")];
 
 /// The state of one check.
 struct Checker<'a> {
@@ -66,6 +64,7 @@ impl Pipeline {
         let reader = Reader { problems, ..Reader::default() };
         let mut checker = Checker { text, registry: Registry::new(), reader, catalog };
         let top = checker.top_level(&root);
+        let checkpoints = checker.checkpoints(&root);
         let (components, tables, declared) = checker.components(&root);
         let Checker { mut reader, catalog, .. } = checker;
         let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
@@ -81,8 +80,19 @@ impl Pipeline {
         match top.filter(|_| problems.is_empty()) {
             Some(top) => {
                 let streams = catalog.streams;
-                let pipeline =
-                    Self { top, components, tables, streams, fixtures, root, params, secrets, coerced, quotable };
+                let pipeline = Self {
+                    top,
+                    checkpoints,
+                    components,
+                    tables,
+                    streams,
+                    fixtures,
+                    root,
+                    params,
+                    secrets,
+                    coerced,
+                    quotable,
+                };
                 pipeline.validate_topology()?;
                 Ok(pipeline)
             }
@@ -138,7 +148,8 @@ impl Checker<'_> {
                     .help(*help);
             } else if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
                 let problem = problems.at(span, format!("`{key}` must be a table, not {}", node.item.kind()));
-                problem.help(if key == "params" { "write [params]".to_owned() } else { format!("write [{key}.NAME]") });
+                let name = if matches!(key.as_str(), "params" | "checkpoints") { "" } else { ".NAME" };
+                problem.help(format!("write [{key}{name}]"));
             }
         }
         if let Some(name) = root.get("name").filter(|name| name.as_text().is_some_and(|name| !is_valid_name(name))) {

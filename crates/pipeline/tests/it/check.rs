@@ -6,6 +6,8 @@ use squall_pipeline::{InvalidFile, MAX_FILE_BYTES, Pipeline};
 
 use crate::{FRAME, invalid, parse, valid, with_query};
 
+const COUNT: &str = "SELECT k, count(*) AS n FROM s GROUP BY k";
+
 /// Returns each problem as `line:column message; help`.
 fn listed(invalid: &InvalidFile) -> Vec<String> {
     let line = |problem| {
@@ -92,7 +94,7 @@ fn invalid_options_are_refused() {
 
 #[test]
 fn missing_features_are_refused_by_name() {
-    for rest in ["[view.v]\ntype = 'line'", "[checkpoints]", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
+    for rest in ["[view.v]\ntype = 'line'", "[bolt.a]\ntype = 'alert'\ninput = 's'\nwhen = 'n > 1'"] {
         assert_only(&with_query("SELECT n FROM s", rest), "not supported yet");
     }
 }
@@ -135,21 +137,52 @@ fn messages_show_no_secrets_or_control_characters() {
 }
 
 #[test]
-fn the_guarantee_follows_from_everything_upstream() {
-    let levels = |text: &str| -> Vec<_> {
-        valid(text, &[]).outline().components.iter().filter_map(|it| Some(it.guarantee.as_ref()?.level)).collect()
+fn the_guarantee_follows_from_the_sink_and_everything_upstream() {
+    let guarantees = |text: &str| -> Vec<_> {
+        let outline = valid(text, &[]).outline();
+        outline.components.iter().filter_map(|it| Some(format!("{} {}", it.name, it.guarantee.as_ref()?))).collect()
     };
-    let raw = "[sink.raw]\ntype = 'stdout'\ninput = 's'";
-    assert_eq!(levels(&with_query("SELECT k, count(*) AS n FROM s GROUP BY k", raw)), ["best effort", "at least once"]);
-    let piped = with_query("SELECT n FROM s", "").replace("\"file\"\npath = \"in.jsonl\"", "\"stdin\"");
-    assert_eq!(levels(&piped), ["best effort"]);
+    let assert_has = |text: &str, start: &str, limit: &str| {
+        let found = guarantees(text);
+        assert!(found.iter().any(|it| it.starts_with(start) && it.contains(limit)), "{found:#?}");
+    };
+    let sinks = "[sink.raw]\ntype = 'file'\ninput = 's'\npath = 'raw/'\n\
+                 [sink.bus]\ntype = 'kafka'\ninput = 'q'\nbrokers = 'b:1'\ntopic = 't'\n";
+    let (stateless, stateful) = (with_query("SELECT n FROM s", sinks), with_query(COUNT, sinks));
+    assert_has(&stateful, "out at least once", "no transactions");
+    assert_has(&stateful, "raw exactly once", "rolled");
+    assert_has(&stateful, "bus exactly once", "read_committed");
+    assert_has(&format!("{stateful}exactly_once = false"), "bus at least once", "`exactly_once` is off");
+    assert_has(&stateless, "bus at least once", "enable [checkpoints]");
+    assert_has(&format!("{stateless}[checkpoints]"), "bus exactly once", "");
+    let off = format!("{stateful}[checkpoints]\nenabled = false");
+    assert_has(&off, "bus best effort", "`q` has state");
+    assert_has(&off, "raw at least once", "");
+    assert_has(&stateful.replace("\"file\"\npath = \"in.jsonl\"", "\"stdin\""), "bus best effort", "`s` cannot read");
 }
 
 #[test]
-fn only_stateless_files_can_resume() {
-    assert!(valid(&with_query("SELECT n FROM s", ""), &[]).local(2, true).is_ok());
-    let stateful = valid(&with_query("SELECT k, count(*) AS n FROM s GROUP BY k", ""), &[]);
-    assert!(stateful.local(2, true).err().unwrap().to_string().contains("--state cannot resume `q`"));
+fn a_local_run_takes_checkpoints_only_with_a_state_directory() {
+    let interval = |text: &str, resumes| {
+        let built = valid(text, &[]).local(2, resumes).unwrap();
+        built.topology().checkpoints.as_ref().map(|it| it.interval.as_millis())
+    };
+    assert_eq!(interval(&with_query("SELECT n FROM s", ""), true), None);
+    assert_eq!(interval(&with_query("SELECT n FROM s", "[checkpoints]\ninterval = '50ms'"), true), Some(50));
+    assert_eq!(interval(&with_query(COUNT, ""), true), Some(1_000));
+    assert_eq!(interval(&with_query(COUNT, ""), false), None);
+    let off = valid(&with_query(COUNT, "[checkpoints]\nenabled = false"), &[]);
+    assert!(off.local(2, true).err().unwrap().to_string().contains("--state cannot resume `q`"));
+}
+
+#[test]
+fn invalid_checkpoint_settings_are_refused() {
+    assert_only(&with_query(COUNT, "[checkpoints]\ninterval = '1ms'"), "13:12 `interval` must be at least 10ms");
+    assert_only(&with_query(COUNT, "[checkpoints]\nintervall = '1s'"), "did you mean `interval`");
+    assert_only(&format!("checkpoints = true\n{}", with_query(COUNT, "")), "write [checkpoints]");
+    let s3 = "[checkpoints.s3]\nurl = 's3://b/p'\naccess_key_id = 'id'\nsecret_access_key = 'hunter2'";
+    let shown = invalid(&with_query(COUNT, s3), &[]).to_string();
+    assert!(shown.contains("literal") && !shown.contains("hunter2"), "{shown}");
 }
 
 proptest! {

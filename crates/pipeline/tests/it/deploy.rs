@@ -36,6 +36,18 @@ fn a_slot_rebuilds_the_submitted_topology() {
 }
 
 #[test]
+fn checkpoint_settings_reach_the_description_and_the_slot() {
+    let section = "[params]\nevery = '1s'\n[checkpoints]\ninterval = '${every}'\n[checkpoints.s3]\nurl = 's3://b/p'\n\
+                   access_key_id = { env = 'ID' }\nsecret_access_key = { file = 'key' }";
+    let submitted = topology(&deploy(&with_query("SELECT n FROM s", section), &[("every", "5s")], &[]).unwrap());
+    let checkpoints = submitted.checkpoints.as_ref().unwrap();
+    assert_eq!(checkpoints.interval.as_secs(), 5);
+    assert!(serde_json::json!(checkpoints.store).to_string().contains("/data/key"));
+    assert_eq!(rebuild(&submitted.config).unwrap().unwrap().topology().checkpoints, submitted.checkpoints);
+    assert_eq!(topology(&deploy(&with_query("SELECT n FROM s", ""), &[], &[]).unwrap()).checkpoints, None);
+}
+
+#[test]
 fn a_sink_without_a_key_keeps_each_senders_order() {
     let text = with_query("SELECT n FROM s", "[sink.files]\ntype = 'file'\ninput = 'q'\npath = 'out/'");
     let topology = topology(&deploy(&text.replace("in.jsonl", "in/*.jsonl"), &[], &[worker("a", "x")]).unwrap());

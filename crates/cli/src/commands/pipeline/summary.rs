@@ -13,6 +13,8 @@ pub struct Summary<'a> {
     outline: &'a Outline,
     outcome: &'a Outcome,
     counts: Vec<(&'a ComponentOutline, Counts)>,
+    /// Whether a checkpoint holds the open windows for the next run.
+    is_saved: bool,
 }
 
 /// The counts of one component of the file.
@@ -27,7 +29,7 @@ struct Counts {
 }
 
 impl<'a> Summary<'a> {
-    pub fn new(outline: &'a Outline, outcome: &'a Outcome) -> Self {
+    pub fn new(outline: &'a Outline, outcome: &'a Outcome, is_saved: bool) -> Self {
         let counts = |it: &ComponentOutline| {
             let parts = || outcome.last.components.iter().filter(|part| it.includes(part.id.as_str()));
             let count = |name: &str| parts().filter_map(|part| part.user.counters.get(name)).sum();
@@ -42,7 +44,7 @@ impl<'a> Summary<'a> {
             }
         };
         let components = outline.components.iter().filter(|it| it.role != Role::Table);
-        Self { outline, outcome, counts: components.map(|it| (it, counts(it))).collect() }
+        Self { outline, outcome, counts: components.map(|it| (it, counts(it))).collect(), is_saved }
     }
 
     /// Returns an error if rows were rejected and reached no sink.
@@ -78,7 +80,7 @@ impl<'a> Summary<'a> {
                     Grouped(counts.late)
                 ));
             }
-            if counts.open_windows > 0 {
+            if counts.open_windows > 0 && !self.is_saved {
                 let open = Grouped(counts.open_windows);
                 warnings.push(format!("`{name}` still had {open} open window(s); their results were not written"));
             }

@@ -1,0 +1,30 @@
+//! Checks the section `[checkpoints]`.
+
+use squall::Checkpoints;
+
+use super::Checker;
+use crate::document::{Item, Node};
+use crate::keys::CheckpointKeys;
+
+impl Checker<'_> {
+    pub(super) fn checkpoints(&mut self, root: &Node) -> Option<CheckpointKeys> {
+        let node = root.get("checkpoints").filter(|node| matches!(node.item, Item::Table(_)))?;
+        let keys: CheckpointKeys = self.reader.read(node, &[])?;
+        let problems = &mut self.reader.problems;
+        if keys.interval.is_some_and(|interval| interval.0 < Checkpoints::MIN_INTERVAL) {
+            let shortest = squall::duration::format(Checkpoints::MIN_INTERVAL);
+            problems.at(&node.span_of(["interval"]), format!("`interval` must be at least {shortest}"));
+        }
+        if let Some(Err(error)) = keys.s3.as_ref().map(squall::S3Store::validate) {
+            problems.at(&node.span_of(["s3"]), error);
+        }
+        // The store's settings are part of the description, which the read role can see.
+        for key in ["secret_access_key", "session_token"] {
+            if let Some(literal) = node.get("s3").and_then(|s3| s3.get(key)).filter(|it| it.as_text().is_some()) {
+                let problem = problems.at(&literal.span, format!("`{key}` cannot be a literal"));
+                problem.help("write { env = \"NAME\" } or { file = \"PATH\" }");
+            }
+        }
+        Some(keys)
+    }
+}

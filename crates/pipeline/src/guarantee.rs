@@ -1,0 +1,70 @@
+//! Derives the end-to-end guarantee of each sink.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+use squall_connectors::registry::Commits;
+
+use crate::model::{Component, Kind, Pipeline, owner};
+
+/// The effect of a crash on a sink's output.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Guarantee {
+    /// `exactly once`, `at least once` or `best effort`.
+    pub level: &'static str,
+    /// The reasons for the level, and its limits.
+    pub reasons: Vec<String>,
+}
+
+impl fmt::Display for Guarantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.level, self.reasons.join("; "))
+    }
+}
+
+impl Pipeline {
+    /// Returns the guarantee on a cluster or with a state directory, or `None` if the component is not a sink.
+    pub(crate) fn guarantee(&self, sink: &Component) -> Option<Guarantee> {
+        let Kind::Sink { connector, .. } = &sink.kind else { return None };
+        let has_checkpoints = self.has_checkpoints();
+        let weakness = |it: &Component| match &it.kind {
+            Kind::Source { connector, .. } if !connector.is_replayable() => {
+                Some(format!("`{}` cannot read its input again, so a crash loses the rows in flight", it.id))
+            }
+            _ if it.is_stateful() && !has_checkpoints => Some(format!(
+                "`{}` has state and checkpoints are off, so after a crash its results can be missing, incomplete or \
+                 duplicated",
+                it.id
+            )),
+            _ => None,
+        };
+        let reasons: Vec<_> = self.upstream(sink).filter_map(weakness).collect();
+        if !reasons.is_empty() {
+            return Some(Guarantee { level: "best effort", reasons });
+        }
+        let repeats = if connector.is_idempotent() {
+            "a row that is written again after a crash replaces itself"
+        } else {
+            "rows can be written twice after a crash"
+        };
+        let (level, reasons) = match connector.commits() {
+            Commits::AfterCheckpoints(visibility) if has_checkpoints => ("exactly once", vec![visibility]),
+            Commits::AfterCheckpoints(_) => ("at least once", vec![repeats, "enable [checkpoints] for exactly once"]),
+            Commits::Immediately(reason) => ("at least once", vec![repeats, reason]),
+        };
+        Some(Guarantee { level, reasons: reasons.into_iter().map(str::to_owned).collect() })
+    }
+
+    /// Returns the components whose rows can reach `sink`.
+    fn upstream(&self, sink: &Component) -> impl Iterator<Item = &Component> {
+        let mut ids: BTreeSet<String> = sink.inputs.iter().map(|input| owner(input).to_owned()).collect();
+        for component in self.components.iter().rev() {
+            if ids.contains(&component.id) {
+                ids.extend(component.inputs.iter().map(|input| owner(input).to_owned()));
+            }
+        }
+        self.components.iter().filter(move |it| ids.contains(&it.id))
+    }
+}
