@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use squall::metrics::Counter;
+use squall::metrics::{Counter, Gauge};
 use squall::{
     Bolt, BoltContext, Collector, Declarer, Result, Rolling, StateHandle, Timestamp, TopK, Tuple, WindowSpec,
 };
@@ -12,11 +12,13 @@ use super::settings::SettingsContext as _;
 
 /// The counter of hashtags that came when the last window that could count them was closed.
 pub const LATE: &str = "late";
+/// With checkpoints, this gauge and one named [`LATE`] hold the final counts, without rows that were rolled back.
+pub const HASHTAGS: &str = "hashtags";
 
 /// Counts the hashtags that fields grouping gives this task. When the watermark passes the end of a window, emits the
 /// most frequent of them; at the end of the input, the most frequent over all of it.
 pub struct Count {
-    /// The end of the first window that is still open.
+    /// The end of the first window that is still open. It follows from the watermark, so it is not part of the state.
     open: Timestamp,
     /// When the newest post since the last partial was emitted.
     emitted: Option<Timestamp>,
@@ -29,7 +31,10 @@ struct Prepared {
     /// Only tags that an open window counts.
     recent: StateHandle<String, Rolling>,
     totals: StateHandle<String, u64>,
+    late_totals: StateHandle<String, u64>,
     late: Counter,
+    /// The gauges [`HASHTAGS`] and [`LATE`], if there are checkpoints.
+    exact: Option<[Gauge; 2]>,
 }
 
 impl Count {
@@ -76,6 +81,15 @@ impl Count {
             group.iter().for_each(|(tag, count)| top.offer(tag, *count));
         }
         out.emit(partial(Timestamp::MAX, &top, None));
+        self.publish_totals(out);
+    }
+
+    fn publish_totals(&self, out: &mut Collector<'_>) {
+        let Prepared { totals, late_totals, exact, .. } = self.prepared();
+        for (gauge, table) in exact.iter().flatten().zip([totals, late_totals]) {
+            let groups = out.state_groups(table).map(|group| group.iter().map(|(_, count)| count).sum::<u64>());
+            gauge.set(groups.sum::<u64>().cast_signed());
+        }
     }
 }
 
@@ -87,6 +101,7 @@ fn partial(end: Timestamp, top: &TopK<String>, emitted: Option<Timestamp>) -> Pa
 impl Bolt for Count {
     fn declare(&self, streams: &mut Declarer) {
         streams.emits::<Partial>().keyed_state::<String, Rolling>("recent").keyed_state::<String, u64>("totals");
+        streams.keyed_state::<String, u64>("late");
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
@@ -96,21 +111,38 @@ impl Bolt for Count {
             top: settings.top,
             recent: context.keyed_state("recent")?,
             totals: context.keyed_state("totals")?,
+            late_totals: context.keyed_state("late")?,
             late: context.counter(LATE),
+            exact: settings.checkpoints.then(|| [HASHTAGS, LATE].map(|name| context.summed_gauge(name))),
         });
         Ok(())
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let Tagged { tag, at, emitted } = tuple.read()?;
-        let Prepared { window, recent, totals, late, .. } = self.prepared();
+        // A restored task has a watermark without having received one.
+        if self.open == Timestamp::MIN
+            && let Some(watermark) = out.current_watermark().filter(|watermark| *watermark > Timestamp::MIN)
+        {
+            self.open = self.prepared().window.end_of(watermark);
+        }
+        let Prepared { window, recent, totals, late_totals, late, .. } = self.prepared();
         *out.state(totals).get_or_default(tag) += 1;
         let recent = out.state(recent).get_or_default(tag);
         recent.advance_to(self.open, window);
         if !recent.add(at, 1, window) {
             late.increment();
+            *out.state(late_totals).get_or_default(tag) += 1;
         }
         self.emitted = self.emitted.max(Some(emitted));
+        Ok(())
+    }
+
+    /// Publishes the totals again in a task that was restored after the end of the input.
+    fn tick(&mut self, out: &mut Collector<'_>) -> Result {
+        if out.current_watermark() == Some(Timestamp::MAX) {
+            self.publish_totals(out);
+        }
         Ok(())
     }
 

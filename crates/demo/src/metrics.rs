@@ -2,8 +2,9 @@
 
 use squall::metrics::{LatencySnapshot, Snapshot};
 
-use super::count::LATE;
+use super::count::{HASHTAGS, LATE};
 use super::merge::Merge;
+use super::show::Show;
 use super::source::{BAD_LINES, DISTINCT_POSTS, POSTS};
 
 /// The topology's cumulative metrics.
@@ -38,23 +39,31 @@ impl Metrics {
         let counter = |component: &str, name: &str| {
             snapshot.component(component).and_then(|it| it.user.counters.get(name)).copied().unwrap_or_default()
         };
+        // Counters include work that was rolled back. With checkpoints, gauges of the same names leave it out.
+        let gauge = |component: &str, name: &str| {
+            snapshot.component(component).and_then(|it| it.user.gauges.get(name)).map(|value| value.unsigned_abs())
+        };
+        let has_ended = snapshot.component(Show::NAME).is_some_and(|show| Show::shown(&show.user.texts).1.is_some());
+        let total = |name: &str| gauge("count", name).filter(|_| has_ended);
         let merge = snapshot.component("merge").and_then(|merge| merge.user.histograms.get(Merge::LATENCY));
         let failed = spouts.failed + spouts.timed_out + spouts.lost;
         // The source also replays acked posts that follow a failed one, so it counts the distinct posts itself.
-        let again = match counter(POSTS, DISTINCT_POSTS) {
+        let exact = gauge(POSTS, DISTINCT_POSTS);
+        let again = match exact.unwrap_or_else(|| counter(POSTS, DISTINCT_POSTS)) {
             0 => failed.saturating_sub(spouts.given_up),
             distinct => spouts.emitted.saturating_sub(distinct),
         };
         Self {
             at_ns: snapshot.at_ns,
-            posts: spouts.emitted,
-            hashtags: snapshot.component("count").map_or(0, |count| count.total.executed),
+            // A process that dies may have put more posts into a checkpoint than it has reported.
+            posts: spouts.emitted.max(exact.unwrap_or(0)),
+            hashtags: total(HASHTAGS).unwrap_or_else(|| snapshot.component("count").map_or(0, |it| it.total.executed)),
             acked: spouts.acked,
             failed,
             again,
             pending: spouts.pending,
-            late: counter("count", LATE),
-            bad_lines: counter(POSTS, BAD_LINES),
+            late: total(LATE).unwrap_or_else(|| counter("count", LATE)),
+            bad_lines: gauge(POSTS, BAD_LINES).unwrap_or_else(|| counter(POSTS, BAD_LINES)),
             latency: merge.copied().unwrap_or_default(),
         }
     }

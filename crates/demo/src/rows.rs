@@ -38,4 +38,6 @@ pub struct Trending {
     /// The end of the window; [`Timestamp::MAX`] stands for the whole input.
     pub end: Timestamp,
     pub counts: BTreeMap<String, i64>,
+    /// Whether the ranking covers the whole input. It is the key under which `show` keeps the latest ranking.
+    pub is_overall: bool,
 }

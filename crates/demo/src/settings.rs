@@ -25,6 +25,9 @@ pub struct Settings {
     pub(crate) end: Option<End>,
     /// A task of `hashtags` panics each time it has taken so many posts.
     pub panic_every: Option<NonZeroU64>,
+    /// Whether the topology takes checkpoints instead of using acks.
+    #[serde(default)]
+    pub checkpoints: bool,
 }
 
 /// Where posts come from.
@@ -78,7 +81,7 @@ impl Settings {
     /// The window can't be cut into slides.
     pub fn new(posts: Posts, window: Duration, slide: Duration, top: usize) -> Result<Self, WindowError> {
         WindowSpec::new(window, slide)?;
-        Ok(Self { posts, window, slide, top, end: None, panic_every: None })
+        Ok(Self { posts, window, slide, top, end: None, panic_every: None, checkpoints: false })
     }
 
     /// The same with another end.

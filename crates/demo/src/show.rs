@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use squall::metrics::Text;
-use squall::{Bolt, BoltContext, Collector, Result, Timestamp, Tuple};
+use squall::{Bolt, BoltContext, Collector, Declarer, Result, StateHandle, Timestamp, Tuple};
 
 use super::rows::Trending;
 
@@ -48,6 +48,8 @@ impl Trend {
 pub struct Show {
     window: Text,
     overall: Text,
+    /// The two texts, by whether they cover the whole input. Metrics are not part of a checkpoint.
+    latest: Option<StateHandle<bool, String>>,
 }
 
 impl Show {
@@ -55,6 +57,14 @@ impl Show {
     pub const NAME: &str = "show";
     const WINDOW: &str = "window";
     const OVERALL: &str = "overall";
+
+    fn latest(&self) -> &StateHandle<bool, String> {
+        self.latest.as_ref().expect("`prepare` is called first")
+    }
+
+    fn text(&self, is_overall: bool) -> &Text {
+        if is_overall { &self.overall } else { &self.window }
+    }
 
     /// What it shows of the newest window, and of the whole input once that has ended.
     pub fn shown(texts: &BTreeMap<String, String>) -> (Option<Trend>, Option<Trend>) {
@@ -64,15 +74,29 @@ impl Show {
 }
 
 impl Bolt for Show {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.keyed_state::<bool, String>("latest");
+    }
+
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         (self.window, self.overall) = (context.text(Self::WINDOW), context.text(Self::OVERALL));
+        self.latest = Some(context.keyed_state("latest")?);
         Ok(())
     }
 
-    fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
-        let trend = Trend::of(tuple.read()?);
-        let text = if trend.end == Timestamp::MAX { &self.overall } else { &self.window };
-        text.set(&trend.write());
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let row: Trending = tuple.read()?;
+        let (is_overall, text) = (row.is_overall, Trend::of(row).write());
+        self.text(is_overall).set(&text);
+        out.state(self.latest()).insert(is_overall, text);
+        Ok(())
+    }
+
+    /// Publishes the rankings again, which a restored task would otherwise lack until the next window.
+    fn tick(&mut self, out: &mut Collector<'_>) -> Result {
+        for group in out.state_groups(self.latest()) {
+            group.iter().for_each(|(is_overall, text)| self.text(*is_overall).set(text));
+        }
         Ok(())
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall::testing::BoltHarness;
-use squall::{Bolt, Collector, Delivery, Outcome, Runner, Timestamp, Tuple};
+use squall::{Bolt, Checkpoints, Collector, Delivery, Outcome, Runner, Timestamp, Tuple};
 use squall_sql::hashtags;
 
 use super::count::Count;
@@ -149,6 +150,46 @@ fn a_bolt_that_panics_over_and_over_loses_no_post_and_counts_none_twice() {
     assert_eq!((posts - again, again), (300, books.failed));
 }
 
+/// Panics twice, at fixed numbers of rows seen over all generations.
+struct Crash(Arc<AtomicU64>);
+
+impl Bolt for Crash {
+    fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> squall::Result {
+        let seen = self.0.fetch_add(1, Ordering::Relaxed);
+        assert!(![150, 400].contains(&seen), "a crash that the test injects");
+        Ok(())
+    }
+}
+
+#[test]
+fn with_checkpoints_crashes_change_no_count() {
+    let posts: Vec<_> = (0..500).map(|second| (second, ["#a", "#b #a", "#c"][second as usize % 3])).collect();
+    let line = |(second, text): &(i64, &str)| {
+        format!(
+            "{}\n",
+            serde_json::json!({"created_at": Timestamp::from_millis(second * 1_000).to_string(), "text": text})
+        )
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), format!("bad\n{}", posts.iter().map(line).collect::<String>())).unwrap();
+    // The pace puts checkpoints between the posts of one batch of the file.
+    let input = Posts::Read { path: file.path().into(), speed: Some(500.0) };
+    let mut settings = Settings::new(input, 60 * SECOND, SECOND, TOP).unwrap();
+    settings.checkpoints = true;
+    let mut topology = trending(&settings, Shape { parallelism: 2, delivery: Delivery::AtLeastOnce });
+    topology.checkpoints(Checkpoints::new(Duration::from_millis(20)));
+    let seen = Arc::new(AtomicU64::new(0));
+    topology.bolt("crash", move || Crash(seen.clone())).shuffle("posts");
+    let outcome = Runner::new(topology.build().unwrap()).without_signals().run().unwrap();
+    assert!(outcome.is_success(), "{}", outcome.report());
+
+    let (results, metrics) = (Results::of(&outcome.last), Metrics::of(&outcome.last));
+    let mut expected = naive(&posts);
+    assert_eq!((results.overall, results.window), (expected.pop(), expected.pop()));
+    assert_eq!((metrics.posts - metrics.again, metrics.hashtags, metrics.late, metrics.bad_lines), (500, 667, 0, 1));
+    assert_eq!(results.notes.len(), 1);
+}
+
 #[test]
 fn posts_centuries_apart_have_no_empty_windows_between_them() {
     let posts = [(-62_000_000_000, "#a"), (0, "#b"), (1_500_000_000, "#c")];
@@ -247,7 +288,8 @@ fn the_time_from_a_post_s_emission_to_its_merging_is_among_the_figures() {
     let posts = Posts::MadeUp { seed: 1, rate: None };
     let second = Duration::from_secs(1);
     let (key, value) = Settings::new(posts, second, second, TOP).unwrap().entry();
-    let mut merge = BoltHarness::new(Merge::default).input(["end", "counts", "emitted"]).config(key, value);
+    let mut merge =
+        BoltHarness::new(Merge::default).input(["end", "counts", "emitted"]).keyed(["end"]).config(key, value);
     merge.prepare().unwrap();
     for millis in 1..=100 {
         let emitted = Some(merge.now());

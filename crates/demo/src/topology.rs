@@ -1,6 +1,8 @@
 //! Builds the topology: posts → hashtags → count → merge → show.
 
-use squall::{Config, Delivery, TopologyBuilder};
+use std::time::Duration;
+
+use squall::{Checkpoints, Config, Delivery, TopologyBuilder};
 
 use super::count::Count;
 use super::hashtags::Hashtags;
@@ -12,12 +14,15 @@ use super::source::{self, POSTS};
 /// The topology's name.
 pub const NAME: &str = "trending";
 
+/// The interval at which a restored task publishes its results again.
+const REPUBLISH: Duration = Duration::from_millis(250);
+
 /// The topology's size and delivery guarantee.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// The number of executors of each component that can have several.
     pub parallelism: u32,
-    /// The delivery guarantee for each post.
+    /// The delivery guarantee for each post, if there are no checkpoints.
     pub delivery: Delivery,
 }
 
@@ -27,11 +32,14 @@ pub fn trending(settings: &Settings, shape: Shape) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new(NAME);
     let (key, value) = settings.entry();
     topology.delivery(delivery).config(key, value);
+    if settings.checkpoints {
+        topology.checkpoints(Checkpoints::default());
+    }
     source::add(&mut topology, settings, parallelism);
     topology.bolt("hashtags", Hashtags::default).parallelism(parallelism).local_or_shuffle(POSTS);
-    topology.bolt("count", Count::new).parallelism(parallelism).fields("hashtags", ["tag"]);
-    topology.bolt("merge", Merge::default).global("count");
-    topology.bolt("show", Show::default).shuffle("merge");
+    topology.bolt("count", Count::new).parallelism(parallelism).tick(REPUBLISH).fields("hashtags", ["tag"]);
+    topology.bolt("merge", Merge::default).fields("count", ["end"]);
+    topology.bolt("show", Show::default).tick(REPUBLISH).fields("merge", ["is_overall"]);
     topology
 }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use squall::{Delivery, Timestamp, duration};
-use squall_demo::{End, Posts, Settings, Shape};
+use squall_demo::{End, Posts, Settings, Shape, is_piped};
 
 use crate::client;
 use crate::error::DemoError;
@@ -98,6 +98,7 @@ impl Args {
         };
         let mut settings = Settings::new(posts, self.window, self.slide, self.top.into())?;
         settings.panic_every = self.panic_every;
+        settings.checkpoints = self.has_checkpoints();
         Ok(settings)
     }
 
@@ -125,9 +126,18 @@ impl Args {
         format!("Trending hashtags in {posts}: {window} window sliding every {slide}, {}", self.promise())
     }
 
-    /// What is promised for each post.
+    /// Returns `true` unless the run demonstrates acks, or its input cannot be read again.
+    pub fn has_checkpoints(&self) -> bool {
+        !self.at_most_once && self.panic_every.is_none() && !self.path().is_some_and(|path| is_piped(path))
+    }
+
+    /// Returns the guarantee for each post.
     fn promise(&self) -> &'static str {
-        if self.at_most_once { "at most once" } else { "at least once" }
+        match (self.has_checkpoints(), self.at_most_once) {
+            (true, _) => "exactly once",
+            (false, true) => "at most once",
+            (false, false) => "at least once",
+        }
     }
 
     /// The file of posts, if they are read; `-` is standard input.

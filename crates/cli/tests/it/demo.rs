@@ -50,6 +50,11 @@ fn stable(stdout: &str, path: &Path) -> String {
     stable
 }
 
+/// Returns the output for a pipe, which cannot be read again and so gets no checkpoints.
+fn piped_golden() -> String {
+    include_str!("../golden/demo.txt").replace("exactly once", "at least once")
+}
+
 #[test]
 fn a_file_is_counted_to_its_end_and_the_books_balance() {
     let dir = TempDir::new().unwrap();
@@ -64,7 +69,7 @@ fn a_file_is_counted_to_its_end_and_the_books_balance() {
 fn a_file_can_be_given_by_name_or_as_an_option_or_piped_in() {
     let dir = TempDir::new().unwrap();
     let path = file(&dir, POSTS);
-    let golden = include_str!("../golden/demo.txt").replace("posts from FILE", "posts from standard input");
+    let golden = piped_golden().replace("posts from FILE", "posts from standard input");
     for args in [&["-"][..], &["--file", "-"]] {
         let (code, stdout, _) = ran(demo().args(args).stdin(fs::File::open(&path).unwrap()));
         assert_eq!((stable(&stdout, &path), code), (golden.clone(), Some(0)));
@@ -139,7 +144,7 @@ fn a_pipe_is_read_by_its_path() {
     let mut child = command.arg("/dev/stdin").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(POSTS).unwrap();
     let output = child.wait_with_output().unwrap();
-    assert_eq!(stable(text(&output.stdout), Path::new("/dev/stdin")), include_str!("../golden/demo.txt"));
+    assert_eq!(stable(text(&output.stdout), Path::new("/dev/stdin")), piped_golden());
 }
 
 #[test]
@@ -293,7 +298,7 @@ fn on_a_cluster_of_its_own_a_file_is_counted_alike_and_nothing_is_left() {
 fn what_is_piped_in_is_counted_in_this_process_unless_a_cluster_is_asked_for() {
     let dir = TempDir::new().unwrap();
     let path = file(&dir, POSTS);
-    let golden = include_str!("../golden/demo.txt").replace("posts from FILE", "posts from standard input");
+    let golden = piped_golden().replace("posts from FILE", "posts from standard input");
     let (code, stdout, stderr) = ran(on_its_cluster().arg("-").stdin(fs::File::open(&path).unwrap()));
     assert_eq!((stable(&stdout, &path), code), (golden, Some(0)));
     let said = "the input is a pipe, so the demo runs in this process without a cluster\n";

@@ -1,4 +1,4 @@
-//! A spout that emits generated posts at a configured rate.
+//! A spout that emits generated posts at a configured rate, for runs without checkpoints.
 
 use std::time::Duration;
 
@@ -60,17 +60,18 @@ impl Spout for Generated {
     }
 }
 
-impl Running {
-    /// Returns the number of posts that are due after `seconds`, and the wait until the next one.
-    fn due(&self, seconds: f64, room: usize) -> (u64, Duration) {
-        let Some(rate) = self.rate else {
-            return (room as u64, Duration::ZERO);
-        };
-        let due = ((seconds * rate) as u64).saturating_sub(self.emitted);
-        let wait = ((self.emitted + due + 1) as f64 / rate - seconds).clamp(0.0, MAX_WAIT.as_secs_f64());
-        (due, Duration::from_secs_f64(wait).max(MIN_WAIT))
-    }
+/// Returns the number of posts that are due after `seconds`, and the wait until the next one. Without a rate, `room`
+/// posts are due.
+pub fn due(rate: Option<f64>, emitted: u64, seconds: f64, room: usize) -> (u64, Duration) {
+    let Some(rate) = rate else {
+        return (room as u64, Duration::ZERO);
+    };
+    let due = ((seconds * rate) as u64).saturating_sub(emitted);
+    let wait = ((emitted + due + 1) as f64 / rate - seconds).clamp(0.0, MAX_WAIT.as_secs_f64());
+    (due, Duration::from_secs_f64(wait).max(MIN_WAIT))
+}
 
+impl Running {
     fn next(&mut self, out: &mut SpoutCollector<'_, ()>) -> Next {
         let now = out.now();
         if self.end.is_some_and(|end| end.has_come(self.start, now)) {
@@ -78,7 +79,7 @@ impl Running {
             return Next::Done;
         }
         let seconds = now.since(self.start).as_secs_f64();
-        let (due, wait) = self.due(seconds, out.capacity());
+        let (due, wait) = due(self.rate, self.emitted, seconds, out.capacity());
         let posts = due.min(out.capacity() as u64);
         for _ in 0..posts {
             self.generator.write(seconds, &mut self.text);

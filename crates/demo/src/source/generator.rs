@@ -101,6 +101,15 @@ impl Generator {
         Self { seed, random: Random(Random(seed ^ stream.rotate_left(32)).next()), tags, likely }
     }
 
+    /// Returns the state from which [`resume`](Self::resume) continues.
+    pub fn state(&self) -> u64 {
+        self.random.0
+    }
+
+    pub fn resume(&mut self, state: u64) {
+        self.random = Random(state);
+    }
+
     /// Writes the next post, which is of so many seconds after the start, over what is in `text`.
     pub fn write(&mut self, seconds: f64, text: &mut String) {
         text.clear();

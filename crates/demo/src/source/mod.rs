@@ -5,6 +5,7 @@ mod generator;
 mod input;
 mod post;
 mod replayed;
+mod resumable;
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use self::generated::Generated;
 pub use self::input::{OpenError, check_input, is_piped};
 pub use self::replayed::{BAD_LINES, DISTINCT_POSTS, NEXT_POST, NOTES};
 use self::replayed::{Replayed, source_settings};
+use self::resumable::Resumable;
 use crate::settings::{Posts, Settings};
 
 /// The component's name.
@@ -29,6 +31,10 @@ pub fn add(topology: &mut TopologyBuilder, settings: &Settings, parallelism: u32
     const VALID: &str = "the options are constant, and the path is UTF-8";
     let (source, settings) = (source_settings(settings), settings.clone());
     match &settings.posts {
+        Posts::MadeUp { .. } if settings.checkpoints => {
+            let make = move || Resumable::new(settings.clone());
+            topology.source(POSTS, resumable::source_settings(), make).parallelism(parallelism);
+        }
         Posts::MadeUp { .. } => {
             topology.spout(POSTS, || Replay::new(Generated::default, ReplayPolicy::default())).parallelism(parallelism);
         }

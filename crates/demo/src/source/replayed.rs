@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use squall::metrics::{Counter, Text};
+use serde::{Deserialize, Serialize};
+use squall::metrics::{Counter, Gauge, Text};
 use squall::{
     Discovery, EventTime, HealthReporter, Next, RecordBatch, Result, Source, SourceCollector, SourceEvent,
     SourceSettings, Split, SplitHandle, SpoutContext, Timestamp, Value,
@@ -13,9 +14,9 @@ use super::post::Post;
 use super::{MAX_WAIT, last_watermark};
 use crate::settings::{Posts, Settings};
 
-/// The counter of lines that are not posts.
+/// The counter of lines that are not posts. With checkpoints, a gauge of this name omits those that were rolled back.
 pub const BAD_LINES: &str = "bad_lines";
-/// The counter of posts, without replays.
+/// The number of posts, without replays: a gauge with checkpoints, and otherwise a counter.
 pub const DISTINCT_POSTS: &str = "distinct_posts";
 /// The text metric that holds warnings for the user, as a JSON list.
 pub const NOTES: &str = "notes";
@@ -40,9 +41,29 @@ pub fn source_settings(settings: &Settings) -> SourceSettings {
     SourceSettings::default().event_time(event_time).replay_in_order(settings.panic_every.is_none())
 }
 
+/// The progress of a replay. Posts are emitted one by one, while the inner source has a position only for each batch.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Position<P> {
+    inner: P,
+    /// The bad lines before `inner`.
+    bad: BadLines,
+    /// The number of posts after `inner` that have been emitted.
+    skip: u64,
+    /// The number of all posts that have been emitted.
+    posts: u64,
+    newest_us: Option<i64>,
+    has_ended: bool,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct BadLines {
+    count: u64,
+    notes: Vec<String>,
+}
+
 /// Emits the posts of `inner`, which must have one split, in their order.
 ///
-/// The counts are lost with their process, so a new process reads the input from its start.
+/// Without checkpoints, the counts are lost with their process, so a new process reads the input from its start.
 pub struct Replayed<S: Source> {
     inner: S,
     settings: Settings,
@@ -50,7 +71,12 @@ pub struct Replayed<S: Source> {
     opened: Timestamp,
     /// The name of the inner source's split.
     name: String,
-    split: Option<(SplitHandle, S::Position)>,
+    split: Option<(SplitHandle, Position<S::Position>)>,
+    /// The inner source's position and the bad lines up to the end of `queue`.
+    read: Option<S::Position>,
+    bad: BadLines,
+    /// The number of posts that are still to be dropped, because they were emitted before a restore.
+    repeated: u64,
     /// The posts that have been read but not emitted.
     queue: VecDeque<Post>,
     inner_finished: bool,
@@ -64,21 +90,11 @@ pub struct Replayed<S: Source> {
 struct Reports {
     posts: Counter,
     bad_lines: Counter,
+    /// The gauges of posts and of bad lines, if there are checkpoints.
+    exact: Option<(Gauge, Gauge)>,
     notes: Text,
     next_post: Text,
     health: HealthReporter,
-}
-
-impl Reports {
-    fn bad_line(&self, note: impl FnOnce() -> String) {
-        self.bad_lines.increment();
-        if self.bad_lines.get() <= SHOWN {
-            let rest = if self.bad_lines.get() == SHOWN { "; further bad lines are counted but not shown" } else { "" };
-            let mut notes: Vec<String> = serde_json::from_str(&self.notes.get()).unwrap_or_default();
-            notes.push(note() + rest);
-            self.notes.set(&serde_json::json!(notes).to_string());
-        }
-    }
 }
 
 impl<S: Source> Replayed<S> {
@@ -90,6 +106,9 @@ impl<S: Source> Replayed<S> {
             opened: Timestamp::MIN,
             name: String::new(),
             split: None,
+            read: None,
+            bad: BadLines::default(),
+            repeated: 0,
             queue: VecDeque::new(),
             inner_finished: false,
             start: None,
@@ -102,17 +121,47 @@ impl<S: Source> Replayed<S> {
         self.reports.as_ref().expect("`open` is called first")
     }
 
+    fn bad_line(&mut self, note: impl FnOnce() -> String) {
+        self.reports().bad_lines.increment();
+        self.bad.count += 1;
+        if self.bad.count <= SHOWN {
+            let rest = if self.bad.count == SHOWN { "; further bad lines are counted but not shown" } else { "" };
+            self.bad.notes.push(note() + rest);
+            self.reports().notes.set(&serde_json::json!(self.bad.notes).to_string());
+        }
+    }
+
+    /// Records that `emitted` more posts have left the queue, and returns the position after them.
+    fn advance(&mut self, mut position: Position<S::Position>, emitted: u64) -> Position<S::Position> {
+        position.posts += emitted;
+        position.skip += emitted;
+        position.newest_us = self.newest.map(Timestamp::micros);
+        if let Some(read) = self.read.take_if(|_| self.queue.is_empty()) {
+            (position.inner, position.bad, position.skip) = (read, self.bad.clone(), self.repeated);
+        }
+        match &self.reports().exact {
+            Some((posts, bad_lines)) => {
+                posts.set(position.posts.cast_signed());
+                bad_lines.set(self.bad.count.cast_signed());
+            }
+            None => self.reports().posts.add(emitted),
+        }
+        position
+    }
+
     /// Queues the posts of a batch, and reports its bad lines.
     fn accept(&mut self, batch: &RecordBatch, now: Timestamp) {
         for bad in batch.rejected() {
             let line = bad.position.rsplit(':').next().unwrap_or_default();
             // The decoder's advice after the semicolon names options that the demo does not have.
             let reason = bad.reason.rsplit_once("; ").map_or(&*bad.reason, |(cause, _)| cause);
-            self.reports().bad_line(|| format!("line {line} skipped: {reason}"));
+            self.bad_line(|| format!("line {line} skipped: {reason}"));
         }
         for post in batch.rows().filter_map(Post::of) {
             if post.at > now + MAX_FUTURE {
-                self.reports().bad_line(|| format!("a post dated {} was skipped: it is in the future", post.at));
+                self.bad_line(|| format!("a post dated {} was skipped: it is in the future", post.at));
+            } else if self.repeated > 0 {
+                self.repeated -= 1;
             } else {
                 self.queue.push_back(post);
             }
@@ -154,7 +203,7 @@ impl<S: Source> Replayed<S> {
 }
 
 impl<S: Source> Source for Replayed<S> {
-    type Position = S::Position;
+    type Position = Position<S::Position>;
 
     fn fields(&self) -> Vec<String> {
         ["text", "at", "emitted", "newest"].map(String::from).into()
@@ -165,6 +214,7 @@ impl<S: Source> Source for Replayed<S> {
         self.reports = Some(Reports {
             posts: context.counter(DISTINCT_POSTS),
             bad_lines: context.counter(BAD_LINES),
+            exact: self.settings.checkpoints.then(|| (context.gauge(DISTINCT_POSTS), context.gauge(BAD_LINES))),
             notes: context.text(NOTES),
             next_post: context.text(NEXT_POST),
             health: context.health(),
@@ -172,7 +222,7 @@ impl<S: Source> Source for Replayed<S> {
         self.inner.open(context)
     }
 
-    fn discover(&mut self) -> Result<Discovery<S::Position>> {
+    fn discover(&mut self) -> Result<Discovery<Self::Position>> {
         let mut splits = self.inner.discover()?.splits;
         if splits.len() > 1 {
             self.reports().health.fatal("the input must be one file");
@@ -183,44 +233,63 @@ impl<S: Source> Source for Replayed<S> {
         };
         self.name = split.id;
         // A new ID has no saved position or event time.
-        Ok(Discovery::complete(vec![Split::new(format!("posts read from {}", self.opened), split.start)]))
+        let id =
+            if self.settings.checkpoints { "posts".to_owned() } else { format!("posts read from {}", self.opened) };
+        let start = Position {
+            inner: split.start,
+            bad: BadLines::default(),
+            skip: 0,
+            posts: 0,
+            newest_us: None,
+            has_ended: false,
+        };
+        Ok(Discovery::complete(vec![Split::new(id, start)]))
     }
 
-    fn assign(&mut self, split: SplitHandle, _: &str, from: S::Position) -> Result {
-        self.split = Some((split, from.clone()));
-        self.inner.assign(split, &self.name, from)
+    fn assign(&mut self, split: SplitHandle, _: &str, from: Self::Position) -> Result {
+        (self.bad, self.repeated) = (from.bad.clone(), from.skip);
+        self.newest = from.newest_us.map(Timestamp::from_micros);
+        self.reports().notes.set(&serde_json::json!(self.bad.notes).to_string());
+        self.inner.assign(split, &self.name, from.inner.clone())?;
+        self.split = Some((split, self.advance(from, 0)));
+        Ok(())
     }
 
-    fn poll(&mut self, out: &mut SourceCollector<'_, S::Position>) -> Result<Next> {
-        let Some((split, start)) = self.split.clone() else {
+    fn poll(&mut self, out: &mut SourceCollector<'_, Self::Position>) -> Result<Next> {
+        let Some((split, position)) = self.split.clone() else {
             return Ok(Next::Wait);
         };
         let (now, mut batch) = (out.now(), RecordBatch::new(4));
         let time_is_up = self.settings.end.is_some_and(|end| end.has_come(self.opened, now));
-        if time_is_up || self.inner_finished && self.queue.is_empty() {
+        if position.has_ended || time_is_up || self.inner_finished && self.queue.is_empty() {
             let window = self.settings.window()?;
             batch.skip(self.newest.map(|newest| last_watermark(window.end_of(newest))));
-            out.batch(split, start, batch);
+            out.batch(split, Position { has_ended: true, ..self.advance(position, 0) }, batch);
             return Ok(Next::Done);
         }
         let mut has_news = !self.queue.is_empty();
         if !has_news {
-            self.inner.poll(out)?;
-            for (_, event) in out.take_events() {
+            let (result, events) = out.poll_wrapped(&mut self.inner);
+            for (_, event) in events {
                 match event {
-                    SourceEvent::Batch(_, batch) => self.accept(&batch, now),
+                    SourceEvent::Batch(after, batch) => {
+                        self.accept(&batch, now);
+                        self.read = Some(after);
+                    }
                     SourceEvent::Finished => self.inner_finished = true,
                     _ => continue,
                 }
                 has_news = true;
             }
+            result?;
         }
         let wait = self.release(&mut batch, now);
         let seconds = wait.map(|wait| wait.as_secs()).filter(|seconds| *seconds > 0);
         self.reports().next_post.set(&seconds.map(|seconds| format!("{seconds} s")).unwrap_or_default());
+        let position = self.advance(position, batch.len() as u64);
+        self.split = Some((split, position.clone()));
         if batch.records() > 0 {
-            self.reports().posts.add(batch.len() as u64);
-            out.batch(split, start, batch);
+            out.batch(split, position, batch);
         }
         Ok(match wait {
             None if has_news => Next::More,

@@ -20,6 +20,7 @@ pub(super) fn incarnation(slot: &v1::SlotStats) -> Incarnation {
 /// Metrics of all current and past slot processes.
 #[derive(Default)]
 pub(super) struct Incarnations {
+    has_checkpoints: bool,
     /// The latest report of each process.
     reports: BTreeMap<Incarnation, v1::SlotStats>,
     /// Processes that have exited.
@@ -33,17 +34,25 @@ pub(super) struct Incarnations {
 }
 
 impl Incarnations {
+    pub(super) fn new(has_checkpoints: bool) -> Self {
+        Self { has_checkpoints, ..Self::default() }
+    }
+
     /// Takes what those have counted that run now, and adds up all.
     pub(super) fn sum(&mut self, now: &[v1::SlotStats]) -> Snapshot {
         self.history.take(now.to_vec());
         self.reports.extend(now.iter().map(|slot| (incarnation(slot), slot.clone())));
         let gone: BTreeSet<_> = self.ended(now).map(incarnation).collect();
+        let effect = if self.has_checkpoints {
+            "the topology continues from its last checkpoint"
+        } else {
+            "its hashtag counts restart from zero"
+        };
         for (worker, number, _) in gone.difference(&self.gone) {
-            self.news
-                .push(format!("the process in slot {worker}/{number} exited: its hashtag counts restart from zero"));
+            self.news.push(format!("the process in slot {worker}/{number} exited: {effect}"));
         }
         self.gone = gone;
-        let ended = self.ended(now).map(ended);
+        let ended = self.ended(now).map(|slot| ended(slot, self.has_checkpoints));
         let mut sum = snapshot(&ended.chain(now.iter().cloned()).collect::<Vec<_>>());
         let age_ns = snapshot(now).at_ns;
         if age_ns < self.age_ns {
@@ -71,13 +80,13 @@ impl Incarnations {
     }
 }
 
-/// What a process leaves that has ended. Nobody is left to emit again what was pending, and what it showed last is no more.
-fn ended(slot: &v1::SlotStats) -> v1::SlotStats {
+/// Returns the counters of a process that has exited. Its pending rows are emitted again only if there are checkpoints.
+fn ended(slot: &v1::SlotStats, has_checkpoints: bool) -> v1::SlotStats {
     let mut slot = slot.clone();
     for part in &mut slot.components {
         let pending = std::mem::take(&mut part.pending);
         part.lost += pending;
-        part.given_up += pending;
+        part.given_up += if has_checkpoints { 0 } else { pending };
         part.gauges.clear();
         part.texts.clear();
     }

@@ -35,6 +35,7 @@ pub(super) struct Watch<'a> {
     session: &'a mut Session,
     end_after: Option<Duration>,
     delivery: Delivery,
+    has_checkpoints: bool,
     began: Option<Instant>,
     draining: Option<Instant>,
     /// What was heard when the end was seen to come.
@@ -55,11 +56,13 @@ enum Next {
 impl<'a> Watch<'a> {
     pub(super) fn new(session: &'a mut Session, args: &Args) -> Self {
         let (end_after, delivery) = (args.end_after, args.shape().delivery);
-        let (incarnations, last) = Default::default();
+        let has_checkpoints = args.has_checkpoints();
+        let (incarnations, last) = (Incarnations::new(has_checkpoints), Snapshot::default());
         Self {
             session,
             end_after,
             delivery,
+            has_checkpoints,
             began: None,
             draining: None,
             ending: None,
@@ -139,7 +142,10 @@ impl<'a> Watch<'a> {
         }
         let began = *self.began.get_or_insert_with(Instant::now);
         self.last = self.incarnations.sum(&slots);
-        let is_over = Results::of(&self.last).overall.is_some();
+        // During a recovery, some slots report no results.
+        let mut coordinators = slots.iter().filter_map(|slot| slot.checkpoints.as_ref());
+        let is_recovered = coordinators.any(|it| it.last_error.is_empty() && it.waiting_for.is_empty());
+        let is_over = Results::of(&self.last).overall.is_some() && (is_recovered || !self.has_checkpoints);
         let late = self.end_after.is_some_and(|end| began.elapsed() > end + LATE);
         let mut problems = slots.iter().flat_map(|slot| &slot.components).filter_map(|part| part.problem.as_ref());
         if let Some(problem) = problems.find(|problem| problem.fatal) {
