@@ -87,6 +87,20 @@ codes! {
     FRAME_NEWER = Code::new(2502);
     /// A tuple can't be sent to another slot.
     TUPLE_UNSENDABLE = Code::new(2503);
+    /// A checkpoint or savepoint is damaged, incomplete or of a newer format.
+    CHECKPOINT_DAMAGED = Code::new(2941);
+    /// The checkpoint store has no room.
+    CHECKPOINT_STORE_FULL = Code::new(2942);
+    /// Checkpoints are close to the size limit of their store.
+    CHECKPOINT_NEAR_LIMIT = Code::new(2943);
+    /// The checkpoint store is unreachable or misconfigured.
+    CHECKPOINT_STORE_FAILED = Code::new(2944);
+    /// The checkpoint store does not belong to this topology.
+    CHECKPOINT_STORE_MISMATCH = Code::new(2945);
+    /// A checkpoint's state does not fit the topology.
+    CHECKPOINT_INCOMPATIBLE = Code::new(2946);
+    /// There is no checkpoint to list or copy.
+    NO_CHECKPOINT = Code::new(2947);
     /// A master is a member already.
     ALREADY_MEMBER = Code::new(4001);
     /// An earlier change of the members is under way.

@@ -1,18 +1,21 @@
-//! A store that keeps each cell in a file.
+//! A store that keeps checkpoint files in the folder `checkpoints`, and each cell in a file of this format:
 //!
 //! ```text
 //! magic "SQCL" | format u16 (1) | version u64 | value | xxh3 of all before, u64
 //! ```
 //!
-//! Numbers are little-endian. A swap writes a temporary file, syncs it, renames it and syncs the directory.
+//! Numbers are little-endian. Every write creates a temporary file, syncs it, renames it and syncs the directory.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use squall_types::cluster::checkpoint_files::is_valid_name;
+use squall_types::codes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
@@ -21,6 +24,8 @@ use super::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
 const PREFIX: &[u8] = b"SQCL\x01\x00";
 /// Longer file names are shortened and end in a hash.
 const MAX_NAME: usize = 160;
+/// The folder of checkpoint files. It is created by the first write.
+const FILES: &str = "checkpoints";
 
 /// A [`Store`] in a local directory. It locks the directory until it is dropped.
 #[derive(Clone, Debug)]
@@ -31,6 +36,43 @@ struct Directory {
     path: PathBuf,
     /// The locked file. The mutex makes swaps atomic within the process.
     lock: Mutex<File>,
+    /// Numbers temporary files, because a retry may overlap the write that it repeats.
+    writes: AtomicU64,
+}
+
+impl Directory {
+    fn file(&self, name: &str) -> Result<PathBuf, StoreError> {
+        let invalid = || StoreError::permanent(format!("invalid checkpoint file name {name:?}"));
+        is_valid_name(name).then(|| self.path.join(FILES).join(name)).ok_or_else(invalid)
+    }
+
+    fn put_file(&self, file: &Path, data: &[u8]) -> io::Result<()> {
+        let folder = self.path.join(FILES);
+        if !folder.is_dir() {
+            fs::create_dir_all(&folder)?;
+            sync(&self.path)?;
+        }
+        let temporary = file.with_extension(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
+        // A full disk must not stay full because of the failed write.
+        write(&folder, file, &temporary, data).inspect_err(|_| drop(fs::remove_file(&temporary)))
+    }
+}
+
+/// Returns the names in a directory's folder of checkpoint files.
+fn list(directory: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(directory.join(FILES)) {
+        Ok(entries) => entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Deletes the temporary files that a crash left behind.
+fn delete_unfinished(directory: &Path) -> io::Result<()> {
+    let is_unfinished = |name: &&String| {
+        name.strip_suffix(".tmp").and_then(|rest| rest.split_once('.')).is_some_and(|(name, _)| is_valid_name(name))
+    };
+    list(directory)?.iter().filter(is_unfinished).try_for_each(|name| fs::remove_file(directory.join(FILES).join(name)))
 }
 
 impl DirectoryStore {
@@ -46,7 +88,10 @@ impl DirectoryStore {
         fs::create_dir_all(&path).map_err(failed)?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.join("lock")).map_err(failed)?;
         match lock.try_lock() {
-            Ok(()) => Ok(Self(Arc::new(Directory { path, lock: Mutex::new(lock) }))),
+            Ok(()) => {
+                delete_unfinished(&path).map_err(failed)?;
+                Ok(Self(Arc::new(Directory { path, lock: Mutex::new(lock), writes: AtomicU64::new(0) })))
+            }
             Err(TryLockError::Error(error)) => Err(failed(error)),
             Err(TryLockError::WouldBlock) => Err(StoreError::permanent(format!(
                 "the state directory {} is in use by another run; stop that run or use another directory",
@@ -57,37 +102,78 @@ impl DirectoryStore {
 
     fn blocking<T: Send + 'static>(
         &self,
-        key: &str,
-        work: impl FnOnce(&Directory, &Path) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&Directory) -> Result<T, StoreError> + Send + 'static,
     ) -> StoreFuture<'static, T> {
-        let (directory, name) = (self.0.clone(), file_name(key));
+        let directory = self.0.clone();
         Box::pin(async move {
-            let task = tokio::task::spawn_blocking(move || work(&directory, &directory.path.join(name)));
-            task.await.map_err(StoreError::unavailable)?
+            tokio::task::spawn_blocking(move || work(&directory)).await.map_err(StoreError::unavailable)?
         })
     }
 }
 
 impl Store for DirectoryStore {
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
-        self.blocking(key, |_, file| read(file))
+        let file = self.0.path.join(file_name(key));
+        self.blocking(move |_| read(&file))
     }
 
     fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap> {
-        self.blocking(key, move |directory, file| {
+        let file = self.0.path.join(file_name(key));
+        self.blocking(move |directory| {
             if value.len() > MAX_CELL_BYTES {
                 return Err(StoreError::permanent(format!("a cell holds at most {MAX_CELL_BYTES} bytes")));
             }
             let _lock = directory.lock.lock().unwrap_or_else(PoisonError::into_inner);
-            if read(file)?.map(|cell| cell.version) != expected {
+            if read(&file)?.map(|cell| cell.version) != expected {
                 return Ok(Swap::Conflict);
             }
             let version = expected.map_or(1, |version| version + 1);
-            write(&directory.path, file, &encode(version, &value))
-                .map_err(|error| StoreError::unavailable(format!("cannot write {}: {error}", file.display())))?;
+            write(&directory.path, &file, &file.with_extension("tmp"), &encode(version, &value))
+                .map_err(|error| failed("write", &file, &error))?;
             Ok(Swap::Stored(version))
         })
     }
+
+    fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        let file = self.0.file(name);
+        self.blocking(move |directory| {
+            let file = file?;
+            directory.put_file(&file, &data).map_err(|error| failed("write", &file, &error))
+        })
+    }
+
+    fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        let file = self.0.file(name);
+        self.blocking(move |_| {
+            let file = file?;
+            match fs::read(&file) {
+                Ok(data) => Ok(Some(data.into())),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(failed("read", &file, &error)),
+            }
+        })
+    }
+
+    fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
+        self.blocking(|directory| {
+            let names = list(&directory.path).map_err(|error| failed("list", &directory.path, &error))?;
+            Ok(names.into_iter().filter(|name| is_valid_name(name)).collect())
+        })
+    }
+
+    fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
+        let files: Result<Vec<_>, _> = names.iter().map(|name| self.0.file(name)).collect();
+        self.blocking(move |_| {
+            files?.iter().try_for_each(|file| match fs::remove_file(file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("delete", file, &error)),
+                Ok(()) | Err(_) => Ok(()),
+            })
+        })
+    }
+}
+
+fn failed(verb: &str, path: &Path, error: &io::Error) -> StoreError {
+    StoreError::io(format_args!("cannot {verb} {}", path.display()), error)
 }
 
 /// Maps a key to a name that stays inside the directory and is unique on case-insensitive file systems.
@@ -127,18 +213,22 @@ fn read(file: &Path) -> Result<Option<Cell>, StoreError> {
                 "{} is damaged or was written by a newer release; restore it, or delete it to start over",
                 file.display()
             ))
+            .with_code(codes::CHECKPOINT_DAMAGED)
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StoreError::unavailable(format!("cannot read {}: {error}", file.display()))),
+        Err(error) => Err(failed("read", file, &error)),
     }
 }
 
-fn write(directory: &Path, file: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = file.with_extension("tmp");
-    let mut out = File::create(&temporary)?;
+fn write(directory: &Path, file: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut out = File::create(temporary)?;
     out.write_all(bytes)?;
     out.sync_all()?;
-    fs::rename(&temporary, file)?;
+    fs::rename(temporary, file)?;
+    sync(directory)
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
@@ -159,6 +249,34 @@ mod tests {
         drop(store);
         let store = DirectoryStore::open(directory.path().join("new")).unwrap();
         assert_eq!(store.get("a/b").await.unwrap(), Some(Cell::new(2, "z".into())));
+    }
+
+    #[tokio::test]
+    async fn files_survive_reopening_and_unfinished_ones_do_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = DirectoryStore::open(directory.path()).unwrap();
+        assert!(store.list_files().await.unwrap().is_empty());
+        for name in ["a", "b", "b"] {
+            store.put_file(name, name.into()).await.unwrap();
+        }
+        assert!(store.put_file("../lock", "x".into()).await.unwrap_err().is_permanent());
+        store.delete_files(&["a".to_owned(), "missing".to_owned()]).await.unwrap();
+        drop(store);
+        for name in ["c.7.tmp", "notes.txt"] {
+            fs::write(directory.path().join(FILES).join(name), "x").unwrap();
+        }
+        let store = DirectoryStore::open(directory.path()).unwrap();
+        assert_eq!(store.list_files().await.unwrap(), ["b"]);
+        assert_eq!((store.get_file("a").await.unwrap(), store.get_file("b").await.unwrap()), (None, Some("b".into())));
+        let mut on_disk = list(directory.path()).unwrap();
+        on_disk.sort();
+        assert_eq!(on_disk, ["b", "notes.txt"]);
+    }
+
+    #[test]
+    fn a_full_disk_has_its_own_code_and_is_retried() {
+        let error = failed("write", Path::new("a"), &io::ErrorKind::StorageFull.into());
+        assert_eq!((error.code(), error.is_permanent()), (codes::CHECKPOINT_STORE_FULL, false));
     }
 
     #[test]

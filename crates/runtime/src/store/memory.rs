@@ -2,23 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
 use super::{Cell, Store, StoreFuture, Swap};
 
-/// A [`Store`] whose cells last as long as the value.
+/// A [`Store`] whose cells and files last as long as the value.
 #[derive(Debug, Default)]
-pub struct MemoryStore(Mutex<BTreeMap<String, Cell>>);
+pub struct MemoryStore {
+    cells: Mutex<BTreeMap<String, Cell>>,
+    files: Mutex<BTreeMap<String, Bytes>>,
+}
 
 impl Store for MemoryStore {
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
-        Box::pin(ready(Ok(self.0.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned())))
+        Box::pin(ready(Ok(lock(&self.cells).get(key).cloned())))
     }
 
     fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap> {
-        let mut cells = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cells = lock(&self.cells);
         if cells.get(key).map(|cell| cell.version) != expected {
             return Box::pin(ready(Ok(Swap::Conflict)));
         }
@@ -26,4 +29,27 @@ impl Store for MemoryStore {
         cells.insert(key.to_owned(), Cell::new(version, value));
         Box::pin(ready(Ok(Swap::Stored(version))))
     }
+
+    fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        lock(&self.files).insert(name.to_owned(), data);
+        Box::pin(ready(Ok(())))
+    }
+
+    fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(ready(Ok(lock(&self.files).get(name).cloned())))
+    }
+
+    fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
+        Box::pin(ready(Ok(lock(&self.files).keys().cloned().collect())))
+    }
+
+    fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
+        let mut files = lock(&self.files);
+        names.iter().for_each(|name| drop(files.remove(name)));
+        Box::pin(ready(Ok(())))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,17 +1,21 @@
-//! Durable storage for small values, such as the positions of sources.
+//! Durable storage for the positions of sources and for checkpoints.
 //!
-//! A store holds *cells*: named byte strings with a version, changed by compare-and-swap. A local run uses a
-//! [`DirectoryStore`]. In a cluster, the masters keep the cells.
+//! A store holds *cells*, which are small values changed by compare-and-swap, and immutable *files*. A local run uses a
+//! [`DirectoryStore`]. In a cluster, the masters keep both.
 
 mod directory;
 mod memory;
 
-use std::future::Future;
+use std::future::{Future, ready};
+use std::io;
 use std::pin::Pin;
 
 pub use bytes::Bytes;
 pub use directory::DirectoryStore;
 pub use memory::MemoryStore;
+use squall_types::{Code, codes};
+
+use crate::health::Issue;
 
 /// The maximum size of a cell's value.
 pub const MAX_CELL_BYTES: usize = 1 << 20;
@@ -19,7 +23,7 @@ pub const MAX_CELL_BYTES: usize = 1 << 20;
 /// The result of a store operation.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
-/// A set of cells that belongs to one topology.
+/// The cells and files of one topology. Only checkpoints need the methods for files.
 ///
 /// The futures are polled on a tokio runtime and must not block. The caller may drop them, in which case a swap may or
 /// may not take effect.
@@ -29,6 +33,37 @@ pub trait Store: Send + Sync + 'static {
 
     /// Durably replaces the cell's value if its version is `expected`. `None` expects that the cell does not exist.
     fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap>;
+
+    /// Durably writes a file of at most 2 MiB. A name has 1 to 128 lowercase ASCII letters, digits and hyphens.
+    ///
+    /// A file may be written again, but only with the same content.
+    fn put_file<'a>(&'a self, _name: &'a str, _data: Bytes) -> StoreFuture<'a, ()> {
+        no_files()
+    }
+
+    /// Returns a file's content, or `None` if the file does not exist.
+    fn get_file<'a>(&'a self, _name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        no_files()
+    }
+
+    /// Returns the names of the files, in any order. It includes every file whose write has returned.
+    fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
+        no_files()
+    }
+
+    /// Deletes files. Names that do not exist are ignored.
+    fn delete_files<'a>(&'a self, _names: &'a [String]) -> StoreFuture<'a, ()> {
+        no_files()
+    }
+
+    /// Returns the maximum size of one checkpoint before compression, if the store has a limit.
+    fn checkpoint_size_limit(&self) -> Option<u64> {
+        None
+    }
+}
+
+fn no_files<'a, T: Send + 'a>() -> StoreFuture<'a, T> {
+    Box::pin(ready(Err(StoreError::permanent("this store cannot hold checkpoint files"))))
 }
 
 /// A stored value and its version.
@@ -64,21 +99,61 @@ pub enum Swap {
 pub struct StoreError {
     message: String,
     permanent: bool,
+    code: Code,
 }
 
 impl StoreError {
     /// Creates an error for a condition that may pass, such as a lost quorum or a full disk.
     pub fn unavailable(message: impl ToString) -> Self {
-        Self { message: message.to_string(), permanent: false }
+        Self { message: message.to_string(), permanent: false, code: codes::CHECKPOINT_STORE_FAILED }
     }
 
     /// Creates an error that retrying cannot fix, such as a damaged cell.
     pub fn permanent(message: impl ToString) -> Self {
-        Self { message: message.to_string(), permanent: true }
+        Self { message: message.to_string(), permanent: true, code: codes::CHECKPOINT_STORE_FAILED }
     }
 
     /// Returns `true` if retrying cannot help.
     pub fn is_permanent(&self) -> bool {
         self.permanent
+    }
+
+    /// Creates an error for a failed file operation, which may succeed later.
+    pub(crate) fn io(action: impl std::fmt::Display, error: &io::Error) -> Self {
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let error = Self::unavailable(format_args!("{action}: {error}"));
+        if is_full { error.with_code(codes::CHECKPOINT_STORE_FULL) } else { error }
+    }
+
+    /// Replaces the error's code.
+    #[must_use]
+    pub fn with_code(self, code: Code) -> Self {
+        Self { code, ..self }
+    }
+
+    /// Returns the code under which a failure of a checkpoint is reported.
+    pub fn code(&self) -> Code {
+        self.code
+    }
+
+    /// Returns advice for the operator.
+    pub fn next_step(&self) -> &'static str {
+        match self.code {
+            codes::CHECKPOINT_DAMAGED => "restore the missing or damaged data, or start from an intact savepoint",
+            codes::CHECKPOINT_STORE_FULL => "free disk space, or move the topology to S3 with a savepoint",
+            codes::CHECKPOINT_NEAR_LIMIT => "keep less state, or move the topology to S3 with a savepoint",
+            codes::CHECKPOINT_STORE_MISMATCH => {
+                "use the topology's own store or an empty one; `squall explain SQ2945` shows how to move checkpoints"
+            }
+            codes::CHECKPOINT_INCOMPATIBLE => "undo the change, or rename the bolt to start it with empty state",
+            codes::NO_CHECKPOINT => "check the name or path, and that `squall checkpoints` lists a checkpoint",
+            _ => "check that the checkpoint store is reachable and that its settings are correct",
+        }
+    }
+
+    /// Converts the error for a slot's health report.
+    #[doc(hidden)]
+    pub fn issue(&self) -> Issue {
+        Issue { code: self.code, cause: self.message.clone(), next_step: self.next_step() }
     }
 }

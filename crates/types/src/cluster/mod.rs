@@ -5,6 +5,7 @@
 
 mod attachments;
 mod blob;
+pub mod checkpoint_files;
 mod fingerprint;
 mod moment;
 mod names;

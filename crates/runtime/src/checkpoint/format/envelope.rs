@@ -1,0 +1,42 @@
+//! The magic number, format number and checksum around every stored object.
+
+use std::fmt::Display;
+
+use squall_types::codes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::store::StoreError;
+
+/// The format that this release writes. It is also the newest that it reads.
+const FORMAT: u16 = 1;
+/// The length of the magic and format numbers.
+pub(super) const PREFIX_BYTES: usize = 6;
+pub(super) const CHECKSUM_BYTES: usize = 8;
+
+/// Wraps `body`.
+pub(super) fn seal(magic: [u8; 4], body: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.len() + CHECKSUM_BYTES);
+    bytes.extend(magic);
+    bytes.extend(FORMAT.to_le_bytes());
+    bytes.extend_from_slice(body);
+    bytes.extend(xxh3_64(&bytes).to_le_bytes());
+    bytes
+}
+
+/// Verifies `bytes` and returns the body. Errors begin with `subject`.
+pub(super) fn open<'a>(magic: [u8; 4], bytes: &'a [u8], subject: &str) -> Result<&'a [u8], StoreError> {
+    let intact = bytes.split_last_chunk().filter(|(rest, checksum)| xxh3_64(rest) == u64::from_le_bytes(**checksum));
+    let parsed = intact.and_then(|(rest, _)| rest.strip_prefix(&magic)?.split_first_chunk());
+    match parsed.map(|(format, body)| (u16::from_le_bytes(*format), body)) {
+        Some((FORMAT, body)) => Ok(body),
+        Some((format, _)) => Err(damaged(format_args!(
+            "{subject} has format {format}, but this release reads only format {FORMAT}; use a newer release"
+        ))),
+        None => Err(damaged(format_args!("{subject} is damaged: its checksum does not match"))),
+    }
+}
+
+/// Creates the error for data that is missing or cannot be decoded.
+pub(crate) fn damaged(message: impl Display) -> StoreError {
+    StoreError::permanent(message).with_code(codes::CHECKPOINT_DAMAGED)
+}

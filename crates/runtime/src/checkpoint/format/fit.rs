@@ -1,0 +1,96 @@
+//! Checks whether a topology can restore a checkpoint.
+
+use serde::{Deserialize, Serialize};
+use squall_types::codes;
+use squall_types::topology::{Checked, Keying, StateFormat, Tables};
+
+use super::{Manifest, TaskEntry};
+use crate::store::StoreError;
+
+/// The parts of a component's declaration that determine who can read its state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ComponentEntry {
+    pub name: String,
+    pub tasks: u16,
+    key: Key,
+    format: StateFormat,
+    tables: Tables,
+}
+
+/// The grouping of a component's inputs, with the number of key fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Key {
+    None,
+    Fields(usize),
+    Partial(usize),
+}
+
+impl ComponentEntry {
+    pub(super) fn of(topology: &Checked, index: usize) -> Self {
+        let component = topology.component(index);
+        Self {
+            name: component.id.to_string(),
+            tasks: topology.tasks_of(index).count(),
+            key: match topology.keying(index) {
+                Keying::Keyed { fields } => Key::Fields(fields),
+                Keying::PartialKeyed { fields } => Key::Partial(fields),
+                Keying::No(_) => Key::None,
+            },
+            format: component.state,
+            tables: component.keeps.clone(),
+        }
+    }
+
+    /// Returns the reason why `new` cannot read the state that this component saved.
+    fn conflict(&self, new: &Self, saved: &[TaskEntry]) -> Option<String> {
+        if self.key != new.key {
+            return Some("its inputs are grouped by a different key".to_owned());
+        }
+        if self.tasks != new.tasks && (self.key == Key::None || saved.iter().any(|task| task.state.has_ungrouped())) {
+            let (old, new) = (self.tasks, new.tasks);
+            return Some(format!("it has state that is not keyed, so it needs {old} tasks, not {new}"));
+        }
+        let (written, StateFormat { version, reads_from }) = (self.format.version, new.format);
+        if !(reads_from..=version).contains(&written) {
+            return Some(format!("its state has version {written}, but it reads versions {reads_from} to {version}"));
+        }
+        // Code with a higher state version has declared that it reads the older types.
+        self.tables.iter().filter(|_| written == version).find_map(|(table, old)| {
+            let new = new.tables.get(table).filter(|new| !new.reads(old))?;
+            Some(format!("its table {table:?} holds {old}, but it reads {new}"))
+        })
+    }
+}
+
+impl Manifest {
+    /// Checks that `topology` can restore this checkpoint, as far as the declarations tell.
+    ///
+    /// Returns the components that saved state or positions but are not in `topology`. A restore drops their data.
+    ///
+    /// # Errors
+    /// Fails if a component's state no longer fits, and names the component.
+    pub fn check(&self, topology: &Checked) -> Result<Vec<String>, StoreError> {
+        let mut dropped = Vec::new();
+        for old in &self.components {
+            let saved = self.tasks_of(&old.name);
+            let has_state = saved.iter().any(|task| !task.state.is_empty());
+            match topology.index_of(&old.name.as_str().into()) {
+                Some(index) if has_state => self.check_component(old, topology, index)?,
+                None if has_state || saved.iter().any(|task| !task.splits.is_empty()) => dropped.push(old.name.clone()),
+                Some(_) | None => {}
+            }
+        }
+        Ok(dropped)
+    }
+
+    fn check_component(&self, old: &ComponentEntry, topology: &Checked, index: usize) -> Result<(), StoreError> {
+        let (before, now) = (self.key_groups, topology.topology().key_groups);
+        let regrouped = (before != now).then(|| format!("it has {before} key groups, but the topology has {now}"));
+        let conflict = old.conflict(&ComponentEntry::of(topology, index), self.tasks_of(&old.name));
+        regrouped.or(conflict).map_or(Ok(()), |reason| {
+            let message = format!("bolt {:?} cannot restore checkpoint {}: {reason}", old.name, self.id.number);
+            Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! The table of contents of one checkpoint.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use squall_types::KeyGroup;
+use squall_types::topology::{Checked, groups_dealt};
+
+use super::fit::ComponentEntry;
+use super::{Checkpoint, CheckpointId, Section, SectionReader, SectionWriter, damaged};
+use crate::store::{Store, StoreError};
+
+/// Lists everything that a checkpoint contains, by component name, key group and split.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The checkpoint's identity.
+    pub id: CheckpointId,
+    /// The name of the topology that wrote it.
+    pub topology: String,
+    /// The version of that topology. 0 in a local run.
+    pub topology_version: u64,
+    /// The time at which the checkpoint began, in Unix milliseconds.
+    pub taken_at_ms: u64,
+    /// The time from its start until all tasks had saved their state.
+    pub duration_ms: u64,
+    pub(super) key_groups: u16,
+    pub(super) components: Vec<ComponentEntry>,
+    /// Sorted by component and index.
+    pub(super) tasks: Vec<TaskEntry>,
+}
+
+/// The saved state of one task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskEntry {
+    /// The name of the task's component.
+    pub component: String,
+    /// The task's index within its component.
+    pub index: u16,
+    /// Keyed state and timers: one record per key group.
+    pub state: Section,
+    /// A sink's output that may not be committed yet.
+    pub staged: Section,
+    /// The task's watermark, in microseconds.
+    pub watermark: Option<i64>,
+    /// A source's progress, by split ID.
+    pub splits: BTreeMap<String, SplitEntry>,
+}
+
+/// The progress of one split of a source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SplitEntry {
+    /// The position of the next record, as JSON.
+    pub position: String,
+    /// The highest event time before the position, in microseconds.
+    pub event_time: Option<i64>,
+    /// The number of records after the position that have already been read.
+    pub skip: u64,
+}
+
+impl TaskEntry {
+    /// Returns the size of the task's data before compression.
+    pub fn bytes(&self) -> u64 {
+        let splits: usize = self.splits.iter().map(|(id, split)| id.len() + split.position.len()).sum();
+        self.state.bytes().saturating_add(self.staged.bytes()).saturating_add(splits as u64)
+    }
+}
+
+impl Manifest {
+    /// Creates the manifest of a checkpoint of `topology`. Tasks that saved nothing need no entry.
+    pub fn new(id: CheckpointId, topology: &Checked, mut tasks: Vec<TaskEntry>) -> Self {
+        tasks.sort_by(|a, b| (&a.component, a.index).cmp(&(&b.component, b.index)));
+        Self {
+            id,
+            topology: topology.topology().name.to_string(),
+            topology_version: 0,
+            taken_at_ms: 0,
+            duration_ms: 0,
+            key_groups: topology.topology().key_groups,
+            components: (0..topology.components().len()).map(|index| ComponentEntry::of(topology, index)).collect(),
+            tasks,
+        }
+    }
+
+    /// Reads the manifest of a committed checkpoint.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or the manifest is missing or damaged.
+    pub async fn read(store: Arc<dyn Store>, checkpoint: &Checkpoint) -> Result<Self, StoreError> {
+        let record = SectionReader::new(store, &checkpoint.manifest).next().await?;
+        Self::decode(&record.map(|(_, json)| json).unwrap_or_default())
+    }
+
+    /// Returns the checkpoint's size before compression.
+    pub fn bytes(&self) -> u64 {
+        self.tasks.iter().map(TaskEntry::bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Returns all entries, sorted by component and index.
+    pub fn tasks(&self) -> &[TaskEntry] {
+        &self.tasks
+    }
+
+    /// Returns the entries of one component, sorted by index.
+    pub fn tasks_of(&self, component: &str) -> &[TaskEntry] {
+        let rest = &self.tasks[self.tasks.partition_point(|task| task.component.as_str() < component)..];
+        &rest[..rest.partition_point(|task| task.component == component)]
+    }
+
+    /// Returns a reader of the key groups that belong to task `index` of a component of `topology`.
+    ///
+    /// The component may have had another number of tasks, provided that [`check`](Self::check) accepts `topology`.
+    pub fn read_state(&self, store: Arc<dyn Store>, topology: &Checked, component: usize, index: u16) -> SectionReader {
+        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let saved = self.tasks_of(name).iter();
+        if self.components.iter().any(|old| old.name == name && old.tasks == count) {
+            return SectionReader::over(store, saved.filter(|task| task.index == index).map(|task| &task.state), None);
+        }
+        let groups = groups_dealt(topology.topology().key_groups, count, index);
+        let sections = saved.map(|task| &task.state).filter(|section| section.overlaps(&groups));
+        SectionReader::over(store, sections, Some(groups.clone()))
+    }
+
+    /// Stores the manifest, and returns the entry for the head.
+    pub(crate) async fn write(&self, store: &dyn Store) -> Result<Checkpoint, StoreError> {
+        let mut writer = SectionWriter::named(self.id, "manifest".to_owned());
+        writer.push(KeyGroup::NONE, &self.encode()?);
+        let (manifest, parts) = writer.finish_in_files();
+        try_join_all(parts.iter().map(|part| part.upload(store))).await?;
+        let Self { id, topology_version, taken_at_ms, duration_ms, .. } = *self;
+        Ok(Checkpoint { id, topology_version, taken_at_ms, duration_ms, bytes: self.bytes(), manifest })
+    }
+
+    pub(super) fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        serde_json::to_vec(self).map_err(StoreError::permanent)
+    }
+
+    pub(super) fn decode(json: &[u8]) -> Result<Self, StoreError> {
+        let invalid = |cause: &dyn std::fmt::Display| damaged(format_args!("the manifest is damaged: {cause}"));
+        let manifest: Self = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
+        let is_sorted = manifest.tasks.is_sorted_by_key(|task| (&task.component, task.index));
+        if is_sorted { Ok(manifest) } else { Err(invalid(&"its tasks are out of order")) }
+    }
+}

@@ -1,0 +1,34 @@
+//! The stored form of checkpoints.
+//!
+//! The [`Head`] is a cell that lists the retained checkpoints. Each checkpoint has a [`Manifest`], which lists the
+//! [`Section`]s of every task. A section is a sequence of records, split into immutable files called parts.
+//!
+//! ```text
+//! envelope   magic 4 | format u16 (1) | body | xxh3-64 of all before
+//! head       envelope "SQCH", body: JSON
+//! part       envelope "SQCP", body: one LZ4 block of at most 1 MiB
+//! record     key group u16 | length u64 | bytes; records continue across parts
+//! manifest   a section with one record: JSON
+//! savepoint  envelope "SQSP", body: length u32 | manifest JSON; then, for each part: length u32 | part
+//! ```
+//!
+//! Numbers are little-endian. A part is named `LINEAGE-NUMBER-GENERATION-SECTION-ORDINAL`. Readers ignore unknown JSON
+//! keys, so optional data needs no new format number.
+
+mod envelope;
+mod fit;
+mod head;
+mod id;
+mod manifest;
+mod savepoint;
+mod section;
+#[cfg(test)]
+pub(super) mod tests;
+
+pub use head::{Checkpoint, Head};
+pub use id::{CheckpointId, Lineage};
+pub use manifest::{Manifest, SplitEntry, TaskEntry};
+pub use savepoint::{SavepointReader, write_savepoint};
+pub use section::{Part, Section, SectionKind, SectionReader, SectionWriter};
+
+pub(super) use envelope::damaged;

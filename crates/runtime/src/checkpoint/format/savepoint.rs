@@ -1,0 +1,164 @@
+//! Savepoints: one file that holds a checkpoint's manifest and parts, without its staged output.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use squall_types::cluster::checkpoint_files::MAX_FILE_BYTES;
+use squall_types::codes;
+
+use super::envelope::{self, CHECKSUM_BYTES, PREFIX_BYTES};
+use super::section::{CONCURRENT_PARTS, PartRef};
+use super::{Checkpoint, CheckpointId, Manifest, Section, damaged};
+use crate::store::{Store, StoreError};
+
+const MAGIC: [u8; 4] = *b"SQSP";
+const MAX_MANIFEST_BYTES: usize = 256 << 20;
+
+/// Copies a checkpoint to `out`, and verifies every part on the way. Returns the savepoint's manifest.
+///
+/// Staged output is left out, so sinks must have committed it. Writes to `out` block.
+///
+/// # Errors
+/// Fails if the store or `out` fails, or the checkpoint is damaged.
+pub async fn write_savepoint(
+    store: Arc<dyn Store>,
+    checkpoint: &Checkpoint,
+    out: &mut (impl Write + Send),
+) -> Result<Manifest, StoreError> {
+    let mut write = |pieces: &[&[u8]]| {
+        let written = pieces.iter().try_for_each(|piece| out.write_all(piece));
+        written.map_err(|error| StoreError::io("cannot write the savepoint", &error))
+    };
+    let mut manifest = Manifest::read(store.clone(), checkpoint).await?;
+    manifest.tasks.iter_mut().for_each(|task| task.staged = Section::default());
+    let json = manifest.encode()?;
+    if json.len() > MAX_MANIFEST_BYTES {
+        return Err(StoreError::permanent("the checkpoint's manifest is larger than 256 MiB"));
+    }
+    write(&[&envelope::seal(MAGIC, &[&length_of(&json)[..], &json].concat())])?;
+    for batch in parts(&manifest).chunks(CONCURRENT_PARTS) {
+        let fetches: Vec<_> = batch.iter().map(|part| part.fetch(&*store)).collect();
+        for (part, file) in batch.iter().zip(try_join_all(fetches).await?) {
+            part.decode(&file)?;
+            write(&[&length_of(&file), &file])?;
+        }
+    }
+    Ok(manifest)
+}
+
+fn length_of(bytes: &[u8]) -> [u8; 4] {
+    (bytes.len() as u32).to_le_bytes()
+}
+
+/// Returns the parts in the order in which a savepoint holds them.
+fn parts(manifest: &Manifest) -> Vec<PartRef> {
+    manifest.tasks.iter().flat_map(|task| &task.state.parts).cloned().collect()
+}
+
+/// An open savepoint file. All its methods block, except where they are `async`.
+pub struct SavepointReader {
+    /// Begins every error message.
+    subject: String,
+    input: Box<dyn Read + Send + Sync>,
+    manifest: Manifest,
+    unread: std::vec::IntoIter<PartRef>,
+}
+
+impl SavepointReader {
+    /// Opens a savepoint and reads its manifest.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is not a savepoint, or has a damaged manifest.
+    pub fn open(path: &Path) -> Result<Self, StoreError> {
+        let subject = format!("savepoint {}", path.display());
+        let file = File::open(path).map_err(|error| unreadable(&subject, &error))?;
+        Self::new(subject, Box::new(BufReader::new(file)))
+    }
+
+    pub(super) fn new(subject: String, mut input: Box<dyn Read + Send + Sync>) -> Result<Self, StoreError> {
+        let mut header = read_up_to(&mut input, PREFIX_BYTES + 4, &subject)?;
+        let length = header.strip_prefix(&MAGIC).and_then(|rest| rest.get(2..)?.try_into().ok());
+        let Some(length) = length.map(|length| u32::from_le_bytes(length) as usize) else {
+            let hint = if header.starts_with(&[0x1f, 0x8b]) { "; decompress it first" } else { "" };
+            return Err(damaged(format_args!("{subject} is not a file that `squall savepoint` wrote{hint}")));
+        };
+        header.extend(read_exactly(&mut input, length.min(MAX_MANIFEST_BYTES) + CHECKSUM_BYTES, &subject)?);
+        let manifest = Manifest::decode(&envelope::open(MAGIC, &header, &subject)?[4..])?;
+        Ok(Self { subject, input, unread: parts(&manifest).into_iter(), manifest })
+    }
+
+    /// Returns the savepoint's manifest.
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// Reads the rest of the file, and returns the manifest if all of it is intact.
+    ///
+    /// # Errors
+    /// Fails if the file is truncated or damaged.
+    pub fn verify(mut self) -> Result<Manifest, StoreError> {
+        while !self.next_files()?.is_empty() {}
+        Ok(self.manifest)
+    }
+
+    /// Copies the savepoint into `store` as checkpoint `id`, and returns the entry for the head.
+    pub(crate) async fn import(mut self, store: &dyn Store, id: CheckpointId) -> Result<Checkpoint, StoreError> {
+        let mut manifest = Manifest { id, topology_version: 0, ..self.manifest.clone() };
+        let mut names = Vec::new();
+        for task in &mut manifest.tasks {
+            task.staged = Section::default();
+            for part in &mut task.state.parts {
+                part.name = id.file_name("imported", names.len());
+                names.push(part.name.clone());
+            }
+        }
+        let mut names = names.iter();
+        loop {
+            let reading = tokio::task::spawn_blocking(move || self.next_files().map(|files| (self, files)));
+            let (reader, files) = reading.await.map_err(StoreError::unavailable)??;
+            self = reader;
+            if files.is_empty() {
+                return manifest.write(store).await;
+            }
+            let puts: Vec<_> =
+                files.into_iter().zip(&mut names).map(|(file, name)| store.put_file(name, file)).collect();
+            try_join_all(puts).await?;
+        }
+    }
+
+    /// Returns the next few verified parts, or none at the end of the file.
+    fn next_files(&mut self) -> Result<Vec<Bytes>, StoreError> {
+        let Self { subject, input, unread, .. } = self;
+        let mut files = Vec::new();
+        for part in unread.take(CONCURRENT_PARTS) {
+            let length = read_exactly(input, 4, subject)?.try_into().map_or(0, u32::from_le_bytes) as usize;
+            let file = read_exactly(input, length.min(MAX_FILE_BYTES), subject)?;
+            part.decode(&file).map_err(|error| damaged(format_args!("{subject}: {error}")))?;
+            files.push(file.into());
+        }
+        if files.is_empty() && !read_up_to(input, 1, subject)?.is_empty() {
+            return Err(damaged(format_args!("{subject} is damaged: it has data after its end")));
+        }
+        Ok(files)
+    }
+}
+
+/// Reads until `length` or the end. Memory grows only with the data, so a damaged length cannot exhaust it.
+fn read_up_to(input: &mut impl Read, length: usize, subject: &str) -> Result<Vec<u8>, StoreError> {
+    let mut bytes = Vec::new();
+    input.take(length as u64).read_to_end(&mut bytes).map_err(|error| unreadable(subject, &error))?;
+    Ok(bytes)
+}
+
+fn read_exactly(input: &mut impl Read, length: usize, subject: &str) -> Result<Vec<u8>, StoreError> {
+    let bytes = read_up_to(input, length, subject)?;
+    if bytes.len() == length { Ok(bytes) } else { Err(damaged(format_args!("{subject} is truncated or damaged"))) }
+}
+
+fn unreadable(subject: &str, error: &io::Error) -> StoreError {
+    StoreError::permanent(format_args!("cannot read {subject}: {error}")).with_code(codes::NO_CHECKPOINT)
+}

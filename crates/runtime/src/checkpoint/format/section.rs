@@ -1,0 +1,274 @@
+//! Writes and reads sections: sequences of records that are stored in parts.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use squall_types::{KeyGroup, TaskId};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{CheckpointId, damaged, envelope};
+use crate::store::{Store, StoreError};
+
+const MAGIC: [u8; 4] = *b"SQCP";
+/// The size of a full part before compression.
+pub(super) const PART_BYTES: usize = 1 << 20;
+/// A last part up to this size is kept in the manifest, so that a task with little state writes no file.
+const INLINE_BYTES: usize = 8 << 10;
+const RECORD_HEADER_BYTES: usize = 10;
+/// The number of parts that are read or written at once.
+pub(super) const CONCURRENT_PARTS: usize = 4;
+
+/// Distinguishes the sections of one task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SectionKind {
+    /// Keyed state and timers.
+    State,
+    /// A sink's staged output.
+    Staged,
+}
+
+/// Locates a sequence of records. The default has no records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Section {
+    pub(super) parts: Vec<PartRef>,
+    /// The bytes that follow the parts, in Base64.
+    inline: String,
+    bytes: u64,
+    /// The lowest and highest key group, apart from [`KeyGroup::NONE`].
+    groups: Option<(u16, u16)>,
+    /// True if a record has [`KeyGroup::NONE`].
+    ungrouped: bool,
+}
+
+/// The name and expected content of a part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PartRef {
+    pub name: String,
+    /// The size and xxh3-64 before compression.
+    bytes: u32,
+    checksum: u64,
+}
+
+impl Section {
+    /// Returns the size of the records before compression.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns `true` if there are no records.
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    pub(super) fn has_ungrouped(&self) -> bool {
+        self.ungrouped
+    }
+
+    pub(super) fn overlaps(&self, groups: &Range<u16>) -> bool {
+        self.groups.is_some_and(|(first, last)| first < groups.end && last >= groups.start)
+    }
+}
+
+impl PartRef {
+    /// Returns the part's file, without verifying it.
+    pub(super) async fn fetch(&self, store: &dyn Store) -> Result<Bytes, StoreError> {
+        let file = store.get_file(&self.name).await?;
+        file.ok_or_else(|| damaged(format_args!("checkpoint file {} is missing", self.name)))
+    }
+
+    /// Verifies and decompresses the part's file.
+    pub(super) fn decode(&self, file: &[u8]) -> Result<Bytes, StoreError> {
+        let subject = format!("checkpoint file {}", self.name.escape_debug());
+        let block = envelope::open(MAGIC, file, &subject)?;
+        let data = lz4_flex::block::decompress(block, PART_BYTES.min(self.bytes as usize)).ok();
+        let data = data.filter(|data| data.len() == self.bytes as usize && xxh3_64(data) == self.checksum);
+        data.map(Bytes::from).ok_or_else(|| damaged(format_args!("{subject} does not match its manifest")))
+    }
+}
+
+/// A piece of a section that must be uploaded before the checkpoint commits.
+#[derive(Clone)]
+pub struct Part {
+    name: String,
+    data: Bytes,
+}
+
+impl Part {
+    /// Compresses the part and stores it durably. May be called again after an error.
+    ///
+    /// # Errors
+    /// Fails if the store does.
+    pub async fn upload(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let file = envelope::seal(MAGIC, &lz4_flex::block::compress(&self.data));
+        store.put_file(&self.name, file.into()).await
+    }
+}
+
+impl std::fmt::Debug for Part {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Part({}, {} bytes)", self.name, self.data.len())
+    }
+}
+
+/// Splits records into parts. It does no I/O, so a lane can use it.
+pub struct SectionWriter {
+    id: CheckpointId,
+    name: String,
+    section: Section,
+    buffer: Vec<u8>,
+    full: Vec<Part>,
+}
+
+impl SectionWriter {
+    /// Begins a task's section of a checkpoint.
+    pub fn new(id: CheckpointId, task: TaskId, kind: SectionKind) -> Self {
+        let kind = match kind {
+            SectionKind::State => "state",
+            SectionKind::Staged => "staged",
+        };
+        Self::named(id, format!("{kind}{}", task.get()))
+    }
+
+    pub(super) fn named(id: CheckpointId, name: String) -> Self {
+        Self { id, name, section: Section::default(), buffer: Vec::new(), full: Vec::new() }
+    }
+
+    /// Appends a record of any size.
+    pub fn push(&mut self, group: KeyGroup, record: &[u8]) {
+        let number = group.get();
+        if group.is_some() {
+            let (first, last) = self.section.groups.unwrap_or((number, number));
+            self.section.groups = Some((first.min(number), last.max(number)));
+        } else {
+            self.section.ungrouped = true;
+        }
+        self.append(&number.to_le_bytes());
+        self.append(&(record.len() as u64).to_le_bytes());
+        self.append(record);
+    }
+
+    /// Removes and returns the parts that are full, so that they can be uploaded while more are written.
+    pub fn take_parts(&mut self) -> Vec<Part> {
+        std::mem::take(&mut self.full)
+    }
+
+    /// Returns the section for the manifest, and the parts that have not been taken.
+    pub fn finish(mut self) -> (Section, Vec<Part>) {
+        if self.buffer.len() <= INLINE_BYTES {
+            self.section.inline = BASE64.encode(std::mem::take(&mut self.buffer));
+        }
+        self.finish_in_files()
+    }
+
+    /// Like [`finish`](Self::finish), but keeps no data in the section itself.
+    pub(super) fn finish_in_files(mut self) -> (Section, Vec<Part>) {
+        if !self.buffer.is_empty() {
+            self.close_part();
+        }
+        (self.section, self.full)
+    }
+
+    fn append(&mut self, mut bytes: &[u8]) {
+        self.section.bytes += bytes.len() as u64;
+        while !bytes.is_empty() {
+            if self.buffer.is_empty() && !self.section.parts.is_empty() {
+                self.buffer.reserve_exact(PART_BYTES);
+            }
+            let (now, later) = bytes.split_at(bytes.len().min(PART_BYTES - self.buffer.len()));
+            self.buffer.extend_from_slice(now);
+            bytes = later;
+            if self.buffer.len() == PART_BYTES {
+                self.close_part();
+            }
+        }
+    }
+
+    fn close_part(&mut self) {
+        let (name, data) = (self.id.file_name(&self.name, self.section.parts.len()), std::mem::take(&mut self.buffer));
+        self.section.parts.push(PartRef { name: name.clone(), bytes: data.len() as u32, checksum: xxh3_64(&data) });
+        self.full.push(Part { name, data: data.into() });
+    }
+}
+
+/// A piece of the byte stream that a [`SectionReader`] has not loaded yet.
+enum Piece {
+    File(PartRef),
+    Inline(String),
+}
+
+/// Reads records in order, with a few parts in memory at a time.
+pub struct SectionReader {
+    store: Arc<dyn Store>,
+    pieces: VecDeque<Piece>,
+    buffer: BytesMut,
+    /// If set, records of other key groups are skipped.
+    groups: Option<Range<u16>>,
+}
+
+impl SectionReader {
+    /// Creates a reader of all records of a section.
+    pub fn new(store: Arc<dyn Store>, section: &Section) -> Self {
+        Self::over(store, [section], None)
+    }
+
+    pub(super) fn over<'a>(
+        store: Arc<dyn Store>,
+        sections: impl IntoIterator<Item = &'a Section>,
+        groups: Option<Range<u16>>,
+    ) -> Self {
+        let mut pieces = VecDeque::new();
+        for section in sections {
+            pieces.extend(section.parts.iter().cloned().map(Piece::File));
+            pieces.push_back(Piece::Inline(section.inline.clone()));
+        }
+        Self { store, pieces, buffer: BytesMut::new(), groups }
+    }
+
+    /// Returns the next record, or `None` after the last. Cancel safe, and may be called again after an error.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or a part is missing or damaged.
+    pub async fn next(&mut self) -> Result<Option<(KeyGroup, Bytes)>, StoreError> {
+        loop {
+            while let Some((group, record)) = self.take_record() {
+                if self.groups.as_ref().is_none_or(|groups| groups.contains(&group.get())) {
+                    return Ok(Some((group, record)));
+                }
+            }
+            if self.pieces.is_empty() {
+                return if self.buffer.is_empty() {
+                    Ok(None)
+                } else {
+                    Err(damaged("a checkpoint ends inside a record"))
+                };
+            }
+            let count = self.pieces.len().min(CONCURRENT_PARTS);
+            let loads: Vec<_> = self.pieces.range(..count).map(|piece| load(&*self.store, piece)).collect();
+            let loaded = try_join_all(loads).await?;
+            self.pieces.drain(..count);
+            loaded.iter().for_each(|bytes| self.buffer.extend_from_slice(bytes));
+        }
+    }
+
+    fn take_record(&mut self) -> Option<(KeyGroup, Bytes)> {
+        let (mut header, rest) = self.buffer.split_at_checked(RECORD_HEADER_BYTES)?;
+        let (group, length) = (header.get_u16_le(), header.get_u64_le());
+        let length = usize::try_from(length).ok().filter(|length| *length <= rest.len())?;
+        self.buffer.advance(RECORD_HEADER_BYTES);
+        Some((KeyGroup::new(group), self.buffer.split_to(length).freeze()))
+    }
+}
+
+async fn load(store: &dyn Store, piece: &Piece) -> Result<Bytes, StoreError> {
+    match piece {
+        Piece::File(part) => part.decode(&part.fetch(store).await?),
+        Piece::Inline(text) => BASE64.decode(text).map(Bytes::from).map_err(|_| damaged("the manifest is damaged")),
+    }
+}

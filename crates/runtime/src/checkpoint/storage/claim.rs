@@ -1,0 +1,236 @@
+//! A coordinator's exclusive right to commit checkpoints.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::codes;
+use squall_types::topology::Checked;
+
+use super::{Storage, hold, open};
+use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, Lineage, Manifest, damaged};
+use crate::health::Issue;
+use crate::store::{Store, StoreError, Swap};
+
+/// The share of the store's size limit at which status warns.
+const WARNING_PERCENT: u64 = 60;
+
+/// An operation on the head failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ClaimError {
+    /// A newer coordinator has claimed the checkpoints.
+    #[error("a newer coordinator has claimed the topology's checkpoints")]
+    Superseded,
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ClaimError {
+    /// Returns `true` if retrying cannot help.
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::Superseded => true,
+            Self::Store(error) => error.is_permanent(),
+        }
+    }
+}
+
+/// The right to commit the checkpoints of one generation. It ends when the next generation is claimed.
+pub struct Claim {
+    store: Arc<dyn Store>,
+    /// The newest head that is known to be stored, and its version.
+    head: Head,
+    version: u64,
+    /// True if a swap may have taken effect without an answer.
+    in_doubt: bool,
+    restored: Option<Manifest>,
+}
+
+impl Storage {
+    /// Begins the next generation, after which older coordinators cannot commit. Each success has its own generation.
+    ///
+    /// # Errors
+    /// Returns [`ClaimError::Superseded`] if the current coordinator has a higher `token`. Also fails if the store
+    /// fails, or the latest checkpoint is damaged or does not fit `topology`.
+    pub async fn claim(&self, topology: &Checked, token: u128) -> Result<Claim, ClaimError> {
+        self.claim_lineage(topology, token, None).await
+    }
+
+    /// Like [`claim`](Self::claim), but discards all checkpoints and begins a new lineage.
+    ///
+    /// An update from a version without checkpoints uses it, because that version's state is the newer one.
+    ///
+    /// # Errors
+    /// Fails like [`claim`](Self::claim).
+    pub async fn claim_fresh(&self, topology: &Checked, token: u128) -> Result<Claim, ClaimError> {
+        let before = self.open(topology).await?.1.lineage;
+        let claim = self.claim_lineage(topology, token, Some(Lineage::new(open::random()?))).await?;
+        self.delete_lineages(|lineage| lineage == before).await?;
+        Ok(claim)
+    }
+
+    /// Returns the manifest that a claim would restore, and changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or the latest checkpoint is damaged or does not fit `topology`.
+    pub async fn latest(&self, topology: &Checked) -> Result<Option<Manifest>, StoreError> {
+        loop {
+            let Some(latest) = self.read_latest().await? else { return Ok(None) };
+            match Manifest::read(self.store().clone(), &latest).await {
+                Ok(manifest) => return manifest.check(topology).map(|_| Some(manifest)),
+                // A running coordinator may have replaced and deleted it in the meantime.
+                Err(_) if self.read_latest().await?.as_ref() != Some(&latest) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn read_latest(&self) -> Result<Option<Checkpoint>, StoreError> {
+        Ok(Head::read(&**self.store()).await?.and_then(|(_, head)| head.latest))
+    }
+
+    async fn claim_lineage(&self, topology: &Checked, token: u128, new: Option<Lineage>) -> Result<Claim, ClaimError> {
+        let store = self.store().clone();
+        loop {
+            let (version, head) = self.open(topology).await?;
+            if head.token > token {
+                return Err(ClaimError::Superseded);
+            }
+            let generation = head.generation + 1;
+            let head = match new {
+                Some(lineage) => Head { former_owners: head.former_owners, ..Head::new(lineage, head.owner) },
+                None => head,
+            };
+            let head = Head { generation, token, ..head };
+            let Swap::Stored(version) = store.swap(HEAD_KEY, Some(version), head.encode()?).await? else { continue };
+            let mut restored = None;
+            if let Some(latest) = &head.latest {
+                let manifest = Manifest::read(store.clone(), latest).await?;
+                for component in manifest.check(topology)? {
+                    tracing::warn!(component, "dropping the saved state of a component that no longer exists");
+                }
+                restored = Some(manifest);
+            }
+            let has_failed = head.latest.as_ref().map_or(0, |latest| latest.id.generation) + 1 < generation;
+            let claim = Claim { store, head, version, in_doubt: false, restored };
+            // Otherwise the uploads of generations that never commit would fill the store.
+            if has_failed && let Err(error) = claim.delete_old_files().await {
+                tracing::warn!(%error, "cannot delete the files of failed checkpoints");
+            }
+            return Ok(claim);
+        }
+    }
+}
+
+impl Claim {
+    /// Returns the claimed generation.
+    pub fn generation(&self) -> u64 {
+        self.head.generation
+    }
+
+    /// Returns the lineage of the checkpoints.
+    pub fn lineage(&self) -> Lineage {
+        self.head.lineage
+    }
+
+    /// Returns the manifest that the generation starts from, or `None` if it starts with empty state.
+    pub fn restored(&self) -> Option<&Manifest> {
+        self.restored.as_ref()
+    }
+
+    /// Returns the newest committed checkpoint.
+    pub fn latest(&self) -> Option<&Checkpoint> {
+        self.head.latest.as_ref()
+    }
+
+    /// Returns `true` if sinks have committed all output of the latest checkpoint.
+    pub fn is_at_rest(&self) -> bool {
+        self.head.at_rest
+    }
+
+    /// Returns the ID of the checkpoint after the latest.
+    pub fn next_id(&self) -> CheckpointId {
+        let number = self.latest().map_or(0, |latest| latest.id.number) + 1;
+        CheckpointId { lineage: self.lineage(), generation: self.generation(), number }
+    }
+
+    /// Commits a checkpoint whose parts are all uploaded. After an error, retry with the same manifest.
+    ///
+    /// # Errors
+    /// Fails if the claim has ended, the store fails, or the checkpoint exceeds the store's size limit. Unless the
+    /// error is permanent, the checkpoint may have committed.
+    pub async fn commit(&mut self, manifest: &Manifest) -> Result<(), ClaimError> {
+        let (id, next) = (manifest.id, self.next_id());
+        let is_latest = |head: &Head| head.latest.as_ref().is_some_and(|latest| latest.id == id);
+        if is_latest(&self.head) {
+            return Ok(());
+        }
+        if (id.lineage, id.generation) != (next.lineage, next.generation) || id.number < next.number {
+            return Err(StoreError::permanent(format_args!("cannot commit {id:?}; expected {next:?}")).into());
+        }
+        check_size(&*self.store, manifest)?;
+        let checkpoint = manifest.write(&*self.store).await?;
+        self.update(|head| (!is_latest(head)).then(|| head.with(checkpoint.clone()))).await
+    }
+
+    /// Records whether the sources have stopped at the latest checkpoint and sinks have committed its output.
+    ///
+    /// # Errors
+    /// Fails if the claim has ended or the store fails.
+    pub async fn set_at_rest(&mut self, at_rest: bool) -> Result<(), ClaimError> {
+        self.update(|head| (head.at_rest != at_rest).then(|| Head { at_rest, ..head.clone() })).await
+    }
+
+    /// Deletes the files that no retained or held checkpoint needs. It is safe even after the claim has ended.
+    ///
+    /// The next call deletes whatever a failed call leaves behind.
+    pub fn delete_old_files(&self) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
+        let (store, head) = (self.store.clone(), self.head.clone());
+        async move {
+            let names = hold::unused_files(&head, store.list_files().await?, hold::now_ms());
+            if names.is_empty() { Ok(()) } else { store.delete_files(&names).await }
+        }
+    }
+
+    /// Returns a warning if the latest checkpoint is close to the store's size limit.
+    pub fn size_warning(&self) -> Option<Issue> {
+        let (bytes, limit) = (self.latest()?.bytes, self.store.checkpoint_size_limit()?);
+        (bytes >= limit / 100 * WARNING_PERCENT).then(|| {
+            let (size, limit) = (mebibytes(bytes), mebibytes(limit));
+            let cause = format!("checkpoints have grown to {size} MiB, and their store allows {limit} MiB");
+            StoreError::unavailable(cause).with_code(codes::CHECKPOINT_NEAR_LIMIT).issue()
+        })
+    }
+
+    /// Swaps the head until `change` returns `None` for the stored one.
+    async fn update(&mut self, change: impl Fn(&Head) -> Option<Head>) -> Result<(), ClaimError> {
+        loop {
+            if self.in_doubt {
+                let stored = Head::read(&*self.store).await?;
+                let (version, head) = stored.ok_or_else(|| damaged("the list of checkpoints was deleted"))?;
+                if (head.lineage, head.generation) != (self.lineage(), self.generation()) {
+                    return Err(ClaimError::Superseded);
+                }
+                (self.version, self.head, self.in_doubt) = (version, head, false);
+            }
+            let Some(head) = change(&self.head) else { return Ok(()) };
+            self.in_doubt = true;
+            if let Swap::Stored(version) = self.store.swap(HEAD_KEY, Some(self.version), head.encode()?).await? {
+                (self.version, self.head, self.in_doubt) = (version, head, false);
+            }
+        }
+    }
+}
+
+/// Refuses a checkpoint that exceeds the store's size limit.
+pub(super) fn check_size(store: &dyn Store, manifest: &Manifest) -> Result<(), StoreError> {
+    let Some(limit) = store.checkpoint_size_limit().filter(|limit| manifest.bytes() > *limit) else { return Ok(()) };
+    let (number, size, limit) = (manifest.id.number, mebibytes(manifest.bytes()), mebibytes(limit));
+    let message = format!("checkpoint {number} has {size} MiB, but its store allows {limit} MiB");
+    Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_FULL))
+}
+
+fn mebibytes(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}

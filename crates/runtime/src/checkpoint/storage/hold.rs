@@ -1,0 +1,69 @@
+//! Keeps a checkpoint from being deleted while it is copied.
+//!
+//! A hold is an empty file named `hold-NUMBER-EXPIRY`. The holder writes it and then reads the head. The coordinator
+//! swaps the head and then lists the files. One of the two therefore sees the other's write.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use squall_types::cluster::checkpoint_files::HOLD_PREFIX;
+
+use crate::checkpoint::format::{Checkpoint, CheckpointId, Head};
+use crate::clock::Clock;
+use crate::store::{Store, StoreError};
+
+/// A hold that is not released ends after this time.
+const LIFETIME_MS: u64 = 60 * 60 * 1_000;
+
+/// Protects one checkpoint's files until it is released, or for an hour.
+#[must_use = "a hold that is not released wastes space for an hour"]
+pub struct Hold {
+    store: Arc<dyn Store>,
+    name: String,
+}
+
+impl Hold {
+    /// Holds a checkpoint. Returns `None` if the checkpoint is no longer retained.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn take(store: Arc<dyn Store>, checkpoint: &Checkpoint) -> Result<Option<Self>, StoreError> {
+        let name = format!("{HOLD_PREFIX}{}-{}", checkpoint.id.number, now_ms() + LIFETIME_MS);
+        store.put_file(&name, Bytes::new()).await?;
+        let head = Head::read(&*store).await?;
+        let hold = Self { store, name };
+        if head.is_some_and(|(_, head)| head.retained().any(|retained| retained.id == checkpoint.id)) {
+            return Ok(Some(hold));
+        }
+        hold.release().await.map(|()| None)
+    }
+
+    /// Ends the hold.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn release(self) -> Result<(), StoreError> {
+        self.store.delete_files(std::slice::from_ref(&self.name)).await
+    }
+}
+
+/// Selects the files to delete: expired holds, and the parts of obsolete checkpoints that are not held.
+pub(super) fn unused_files(head: &Head, mut names: Vec<String>, now_ms: u64) -> Vec<String> {
+    let holds = names.iter().filter_map(|name| parse(name));
+    let held: Vec<u64> = holds.filter(|(_, expiry)| *expiry > now_ms).map(|(number, _)| number).collect();
+    names.retain(|name| match CheckpointId::of_file(name) {
+        Some(id) => head.is_obsolete(id) && !held.contains(&id.number),
+        None => parse(name).is_some_and(|(_, expiry)| expiry <= now_ms),
+    });
+    names
+}
+
+/// Returns a hold's checkpoint number and expiry.
+fn parse(name: &str) -> Option<(u64, u64)> {
+    let (number, expiry) = name.strip_prefix(HOLD_PREFIX)?.split_once('-')?;
+    Some((number.parse().ok()?, expiry.parse().ok()?))
+}
+
+pub(super) fn now_ms() -> u64 {
+    u64::try_from(Clock::system().now().micros() / 1_000).unwrap_or(0)
+}

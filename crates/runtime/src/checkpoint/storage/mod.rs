@@ -1,0 +1,68 @@
+//! The store side of the checkpoint protocol: claiming a generation, committing checkpoints and deleting old files.
+//!
+//! Every operation is idempotent and cancel safe, so callers retry errors that are not permanent.
+//!
+//! Invariant: a topology starts with empty state only if it has never committed a checkpoint. A store that is damaged,
+//! has been emptied or belongs to another topology is an error.
+
+mod claim;
+mod hold;
+mod open;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use claim::{Claim, ClaimError};
+pub use hold::Hold;
+
+use crate::store::Store;
+
+/// A store that outlives the topologies that use it, such as a prefix in an S3 bucket.
+#[derive(Clone)]
+pub struct External {
+    /// The store.
+    pub store: Arc<dyn Store>,
+    /// Identifies the store, and names it in messages.
+    pub url: String,
+    /// The topology's identity. If `None`, a random one is kept in the topology's own store.
+    pub owner: Option<String>,
+    /// Allows the topology to continue from the checkpoints of another owner.
+    pub take_over: bool,
+}
+
+/// The parts of a [`Storage`] that a topology's description determines.
+#[derive(Clone, Default)]
+pub struct Setup {
+    /// The store for checkpoints, if it is not the topology's own.
+    pub external: Option<External>,
+    /// The savepoint to start from if there are no checkpoints yet.
+    pub savepoint: Option<PathBuf>,
+}
+
+/// The place where one topology keeps its checkpoints. Cheap to clone.
+#[derive(Clone)]
+pub struct Storage {
+    /// The topology's own store: the masters, a directory or memory.
+    home: Arc<dyn Store>,
+    setup: Setup,
+}
+
+impl Storage {
+    /// Creates a storage that keeps checkpoints in the topology's own store.
+    pub fn new(home: Arc<dyn Store>) -> Self {
+        Self { home, setup: Setup::default() }
+    }
+
+    /// Sets the external store and the savepoint.
+    #[must_use]
+    pub fn with_setup(self, setup: Setup) -> Self {
+        Self { setup, ..self }
+    }
+
+    /// Returns the store that holds the head and the files.
+    pub fn store(&self) -> &Arc<dyn Store> {
+        self.setup.external.as_ref().map_or(&self.home, |external| &external.store)
+    }
+}

@@ -1,0 +1,173 @@
+//! Finds or creates a topology's head, checks that it belongs to the topology, and imports a savepoint.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::codes;
+use squall_types::topology::Checked;
+
+use super::Storage;
+use super::claim::check_size;
+use crate::checkpoint::format::{CheckpointId, Head, Lineage, SavepointReader, damaged};
+use crate::store::{StoreError, Swap};
+
+const LOCATION_KEY: &str = "checkpoints/location";
+const MAX_FORMER_OWNERS: usize = 16;
+
+/// Records where a topology's checkpoints are. It is kept in the topology's own store.
+#[derive(Clone, Serialize, Deserialize)]
+struct Location {
+    /// The topology's random identity.
+    owner: String,
+    /// The external store, if there is one.
+    url: Option<String>,
+    /// True once the head exists. From then on, a missing head means that data was lost.
+    started: bool,
+}
+
+impl Storage {
+    /// Returns the head and its version, ready to be claimed.
+    ///
+    /// Each round makes one change and reads again, so a concurrent or interrupted call is harmless.
+    pub(super) async fn open(&self, topology: &Checked) -> Result<(u64, Head), StoreError> {
+        loop {
+            let Some((location_version, location)) = self.read_location().await? else {
+                let owner = format!("{:016x}", random()?);
+                self.write_location(None, &Location { owner, url: self.url(), started: false }).await?;
+                continue;
+            };
+            if location.started && location.url != self.url() {
+                let (before, now) = (describe(location.url.as_deref()), self.describe());
+                return Err(mismatch(format!("the topology's checkpoints are in {before}, but it now uses {now}")));
+            }
+            let configured = self.setup.external.as_ref().and_then(|external| external.owner.as_ref());
+            let owner = configured.unwrap_or(&location.owner);
+            let Some((version, head)) = Head::read(&**self.store()).await? else {
+                if location.started {
+                    return Err(damaged(format_args!("the list of checkpoints is missing from {}", self.describe())));
+                }
+                self.create_head(owner).await?;
+                continue;
+            };
+            let changed = match self.take_over(&head, owner)? {
+                None => self.import(&head, topology).await?,
+                changed => changed,
+            };
+            if let Some(changed) = changed {
+                self.store().swap(HEAD_KEY, Some(version), changed.encode()?).await?;
+            } else if location.started {
+                return Ok((version, head));
+            } else {
+                // An earlier topology of the same name may have left files.
+                self.delete_lineages(|lineage| lineage != head.lineage).await?;
+                let started = Location { url: self.url(), started: true, ..location };
+                self.write_location(Some(location_version), &started).await?;
+            }
+        }
+    }
+
+    async fn create_head(&self, owner: &str) -> Result<(), StoreError> {
+        let store = self.store();
+        // The head is read again because a concurrent call may have created it, and then files.
+        if self.setup.external.is_some()
+            && store.list_files().await?.iter().any(|name| CheckpointId::of_file(name).is_some())
+            && Head::read(&**store).await?.is_none()
+        {
+            return Err(mismatch(format!("{} holds checkpoint files, but no list of them", self.describe())));
+        }
+        let head = Head::new(Lineage::new(random()?), owner.to_owned());
+        store.swap(HEAD_KEY, None, head.encode()?).await.map(drop)
+    }
+
+    /// Deletes the files of some lineages, unless the store is external.
+    pub(super) async fn delete_lineages(&self, is_unused: impl Fn(Lineage) -> bool) -> Result<(), StoreError> {
+        if self.setup.external.is_some() {
+            return Ok(());
+        }
+        let mut names = self.home.list_files().await?;
+        names.retain(|name| CheckpointId::of_file(name).is_some_and(|id| is_unused(id.lineage)));
+        if names.is_empty() { Ok(()) } else { self.home.delete_files(&names).await }
+    }
+
+    /// Returns the head with this topology as its owner, or `None` if it is the owner already.
+    fn take_over(&self, head: &Head, owner: &str) -> Result<Option<Head>, StoreError> {
+        let Some(external) = self.setup.external.as_ref().filter(|_| head.owner != owner) else { return Ok(None) };
+        if head.former_owners.iter().any(|former| former == owner) {
+            return Err(mismatch(format!("another topology has taken over the checkpoints in {}", external.url)));
+        }
+        if !external.take_over || self.setup.savepoint.is_some() {
+            return Err(mismatch(format!("{} holds the checkpoints of another topology", external.url)));
+        }
+        let former_owners = [&head.owner].into_iter().chain(&head.former_owners).take(MAX_FORMER_OWNERS);
+        // Tokens of different topologies are not comparable. The new generation fences the old owner.
+        let (owner, generation, former_owners) =
+            (owner.to_owned(), head.generation + 1, former_owners.cloned().collect());
+        Ok(Some(Head { owner, former_owners, generation, token: 0, ..head.clone() }))
+    }
+
+    /// Takes the next step of importing the savepoint. Returns the changed head, or `None` if nothing is left to do.
+    async fn import(&self, head: &Head, topology: &Checked) -> Result<Option<Head>, StoreError> {
+        let Some(path) = &self.setup.savepoint else {
+            if head.origin.is_some() && head.latest.is_none() {
+                return Err(damaged("the import of a savepoint did not finish; start from the savepoint again"));
+            }
+            return Ok(None);
+        };
+        let savepoint = open_savepoint(path).await?;
+        let origin = savepoint.manifest().id;
+        match (head.origin == Some(origin), head.latest.is_some()) {
+            (true, true) => Ok(None),
+            (false, true) => {
+                Err(mismatch(format!("cannot start from a savepoint: {} already has checkpoints", self.describe())))
+            }
+            // Recording the origin first keeps an interrupted import from looking like empty state.
+            (false, false) => {
+                savepoint.manifest().check(topology)?;
+                check_size(&**self.store(), savepoint.manifest())?;
+                Ok(Some(Head { origin: Some(origin), generation: head.generation + 1, ..head.clone() }))
+            }
+            (true, false) => {
+                let id = CheckpointId { lineage: head.lineage, generation: head.generation, number: origin.number };
+                let latest = savepoint.import(&**self.store(), id).await?;
+                Ok(Some(Head { latest: Some(latest), at_rest: true, ..head.clone() }))
+            }
+        }
+    }
+
+    async fn read_location(&self) -> Result<Option<(u64, Location)>, StoreError> {
+        let Some(cell) = self.home.get(LOCATION_KEY).await? else { return Ok(None) };
+        let location = serde_json::from_slice(&cell.value);
+        Ok(Some((cell.version, location.map_err(|_| damaged(format_args!("{LOCATION_KEY} is damaged")))?)))
+    }
+
+    async fn write_location(&self, expected: Option<u64>, location: &Location) -> Result<Swap, StoreError> {
+        let value = serde_json::to_vec(location).map_err(StoreError::permanent)?;
+        self.home.swap(LOCATION_KEY, expected, value.into()).await
+    }
+
+    fn url(&self) -> Option<String> {
+        self.setup.external.as_ref().map(|external| external.url.clone())
+    }
+
+    fn describe(&self) -> String {
+        describe(self.url().as_deref())
+    }
+}
+
+fn describe(url: Option<&str>) -> String {
+    url.unwrap_or("the default store").to_owned()
+}
+
+async fn open_savepoint(path: &Path) -> Result<SavepointReader, StoreError> {
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || SavepointReader::open(&path)).await.map_err(StoreError::unavailable)?
+}
+
+pub(super) fn random() -> Result<u64, StoreError> {
+    getrandom::u64().map_err(|error| StoreError::unavailable(format_args!("cannot generate a random ID: {error}")))
+}
+
+fn mismatch(message: String) -> StoreError {
+    StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_MISMATCH)
+}

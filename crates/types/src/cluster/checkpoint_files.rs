@@ -1,0 +1,39 @@
+//! Names and limits of checkpoint files, on which slots, workers and masters must agree.
+
+/// The cell that lists a topology's checkpoints.
+pub const HEAD_KEY: &str = "checkpoints/head";
+/// The prefix of the empty files that keep a checkpoint from being deleted.
+pub const HOLD_PREFIX: &str = "hold-";
+/// The attachment in which `squall submit --from` ships a savepoint.
+pub const SAVEPOINT_ATTACHMENT: &str = "squall-savepoint";
+
+/// The maximum size of one file.
+pub const MAX_FILE_BYTES: usize = 2 << 20;
+/// The maximum size of one checkpoint in the masters' store, before compression.
+pub const MASTERS_CHECKPOINT_BYTES: u64 = 256 << 20;
+
+const MAX_NAME_BYTES: usize = 128;
+
+/// Returns `true` if `name` has 1 to 128 lowercase ASCII letters, digits and hyphens. Such a name is safe in any path.
+pub fn is_valid_name(name: &str) -> bool {
+    (1..=MAX_NAME_BYTES).contains(&name.len())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_leave_its_directory() {
+        assert!(is_valid_name("hold-7-1800000000000") && is_valid_name(&"a".repeat(128)));
+        for name in ["", ".", "..", "a/b", "a\\b", "a.tmp", "A", "a\0", "é", &"a".repeat(129)] {
+            assert!(!is_valid_name(name), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn the_savepoint_has_a_valid_attachment_name() {
+        assert!(crate::cluster::Attachments::is_valid_name(SAVEPOINT_ATTACHMENT));
+    }
+}
