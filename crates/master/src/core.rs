@@ -11,6 +11,7 @@ use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, 
 use tokio::sync::{Semaphore, watch};
 
 use crate::blobs::BlobStore;
+use crate::checkpoint_files;
 use crate::denials::Denials;
 use crate::env::Env;
 use crate::fault::{Answer, Fault};
@@ -63,6 +64,7 @@ pub(crate) struct Core {
     /// Probes workers and their slots.
     pub prober: Prober,
     pub blobs: BlobStore,
+    pub checkpoint_files: checkpoint_files::Disk,
     /// Denied calls that the leader has not recorded yet.
     pub denials: Arc<Denials>,
     pub data_dir: PathBuf,

@@ -9,6 +9,7 @@
 
 pub mod blobs;
 mod bootstrap;
+mod checkpoint_files;
 mod cluster_time;
 pub mod config;
 mod convert;

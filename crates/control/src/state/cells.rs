@@ -56,7 +56,12 @@ impl State {
             return Err(Refusal::NotAssigned { worker: worker.clone(), name: topology.clone() });
         }
         limit(Limit::CellKey, key.len(), MAX_KEY_BYTES)?;
-        Ok(self.cells.get(topology).and_then(|cells| cells.get(key)))
+        Ok(self.topology_cell(topology, key))
+    }
+
+    /// Returns a topology's cell without checking who may read it.
+    pub fn topology_cell(&self, topology: &TopologyName, key: &str) -> Option<&Cell> {
+        self.cells.get(topology)?.get(key)
     }
 
     /// Checks whether a swap would succeed now, so that the leader can keep a failing one out of the log.

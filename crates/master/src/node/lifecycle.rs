@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use squall_control::{Outcome, State, Supported};
+use squall_proto::internal::file_replicas_server::FileReplicasServer;
 use squall_proto::internal::packages_server::PackagesServer;
 use squall_proto::internal::store_server::StoreServer;
 use squall_proto::v1::blobs_server::BlobsServer;
+use squall_proto::v1::checkpoints_server::CheckpointsServer;
 use squall_proto::v1::cluster_server::ClusterServer;
 use squall_proto::v1::topologies_server::TopologiesServer;
 use squall_proto::v1::worker_link_server::WorkerLinkServer;
@@ -22,6 +24,7 @@ use super::gauges;
 use super::store::Store;
 use crate::blobs::{BlobError, BlobStore};
 use crate::bootstrap::{self, Formation, Found, LocalMaster, Offer, Search};
+use crate::checkpoint_files::{self, CheckpointsService, ReplicaService};
 use crate::config::MasterConfig;
 use crate::core::{Core, Leader, Me};
 use crate::env::Env;
@@ -94,6 +97,7 @@ impl Lifecycle {
             prober: self.prober.clone(),
             workers: self.workers.clone(),
             blobs: self.blobs.clone(),
+            checkpoint_files: checkpoint_files::Disk::new(&self.data_dir),
             denials: self.middleware.denials(),
             data_dir: self.data_dir.clone(),
             metrics: self.metrics.clone(),
@@ -107,6 +111,7 @@ impl Lifecycle {
         parts.spawn(log_ends(ended));
         parts.spawn(belongs(core.clone(), self.me.clone()));
         parts.spawn(never_ends(packages::sweep(core.clone())));
+        parts.spawn(never_ends(checkpoint_files::maintain(core.clone())));
         parts.spawn(never_ends(gauges::tell_readiness(core.clone(), self.readiness, self.health)));
         parts.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
         parts.spawn(never_ends(sown(core.clone(), self.me.clone())));
@@ -187,6 +192,8 @@ fn open(
         .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))
         .add_service(WorkerLinkServer::new(LinkService(core.clone())).max_decoding_message_size(limit))
         .add_service(StoreServer::new(StoreService(core.clone())).max_decoding_message_size(limit))
+        .add_service(CheckpointsServer::new(CheckpointsService(core.clone())).max_decoding_message_size(limit))
+        .add_service(FileReplicasServer::new(ReplicaService(core.clone())))
         .add_service(PackagesServer::new(FetchService(core.clone())).max_decoding_message_size(limit));
     middleware.open(core.clone(), routes.routes());
     // Set once: a master has one cluster.

@@ -1,20 +1,21 @@
-//! The internal `Store` gRPC service, through which workers read and swap the cells of their topologies.
+//! The internal `Store` gRPC service, through which workers access the cells and files of their topologies.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use squall_control::{CellScope, Command, SwapCell};
 use squall_proto::internal::store_server::Store;
-use squall_proto::internal::{AccessRequest, CellOperation, CellResult, CellSwap};
+use squall_proto::internal::{AccessFileRequest, AccessRequest, CellOperation, CellResult, CellSwap, FileResult};
 use squall_types::cluster::Revision;
 use squall_types::codes;
 use tonic::{Request, Response, Status};
 
 use super::{link, read};
+use crate::checkpoint_files;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
 
-/// Serves cells on the leader.
+/// Serves cells and checkpoint files on the leader.
 #[derive(Clone)]
 pub(crate) struct StoreService(pub Arc<Core>);
 
@@ -36,6 +37,19 @@ impl Store for StoreService {
             }
         };
         Ok(Response::new(result))
+    }
+
+    async fn access_file(&self, request: Request<AccessFileRequest>) -> Result<Response<FileResult>, Status> {
+        let caller = read::context(&request)?.caller;
+        let AccessFileRequest { worker, topology, store_id, operation } = request.into_inner();
+        let (worker, topology) = (read::parsed("worker", &worker)?, read::parsed("topology", &topology)?);
+        link::may_be(&caller, &worker)?;
+        let scope = CellScope { worker, topology, store_id };
+        let operation = operation.and_then(|it| it.kind).ok_or_else(|| Fault::field("operation", "required"))?;
+        self.0.barrier().await?;
+        // A worker may access a topology's files if it may access its cells.
+        self.get(&scope, "")?;
+        Ok(Response::new(checkpoint_files::access(&self.0, &scope.topology, operation).await?))
     }
 }
 

@@ -5,6 +5,7 @@
 mod alone;
 mod audit;
 mod calls;
+mod checkpoint_files;
 mod clocks;
 mod events;
 mod packages;

@@ -2,19 +2,30 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use squall_proto::internal::cell_response::Outcome;
-use squall_proto::internal::{CellOperation, CellRequest, CellResponse, CellResult, CellSwap, FromSlot, from_slot};
+use squall_proto::internal::file_operation::Kind;
+use squall_proto::internal::{
+    CellOperation, CellRequest, CellResponse, CellResult, CellSwap, DeleteFiles, FileOperation, FileResult, FromSlot,
+    ListFiles, PutFile, from_slot,
+};
 use squall_proto::slot;
+use squall_types::Code;
+use squall_types::cluster::checkpoint_files::MASTERS_CHECKPOINT_BYTES;
 use tokio::sync::{mpsc, oneshot};
 
 use super::HostError;
 use crate::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
 
+/// A worker answers within 10 s, but drops responses while the slot does not read them.
+const TIMEOUT: Duration = Duration::from_secs(25);
+
 /// An operation and the channel for its outcome. Dropping it fails the operation.
 pub(super) struct Call {
-    operation: CellOperation,
+    /// Its ID is assigned when it is sent.
+    request: CellRequest,
     reply: oneshot::Sender<Outcome>,
 }
 
@@ -46,13 +57,18 @@ impl Relay {
     /// # Errors
     /// Fails if the worker is too old. The slot then exits, because such a worker would not pass on its health reports.
     pub(super) fn send(&mut self, call: Call, worker: Option<(&mpsc::Sender<FromSlot>, u32)>) -> Result<(), HostError> {
-        let Call { operation, reply } = call;
+        let Call { request, reply } = call;
         let Some((stream, level)) = worker else { return Ok(()) };
         if level < slot::CELLS_LEVEL {
             return Err(HostError::NoStore);
         }
+        if request.file.is_some() && level < slot::FILES_LEVEL {
+            // The caller may have timed out.
+            let _ = reply.send(Outcome::Error("the worker is too old to store checkpoints; upgrade it".to_owned()));
+            return Ok(());
+        }
         self.last_id += 1;
-        let request = CellRequest { id: self.last_id, operation: Some(operation) };
+        let request = CellRequest { id: self.last_id, ..request };
         if stream.try_send(FromSlot { kind: Some(from_slot::Kind::Cell(request)) }).is_ok() {
             self.pending.insert(self.last_id, reply);
         }
@@ -76,15 +92,42 @@ impl Relay {
 struct WorkerStore(mpsc::Sender<Call>);
 
 impl WorkerStore {
-    async fn call(&self, key: &str, swap: Option<CellSwap>) -> Result<CellResult, StoreError> {
+    /// Returns the worker's response, or `None` if the worker is not connected or does not answer.
+    async fn send(&self, request: CellRequest) -> Option<Outcome> {
         let (reply, outcome) = oneshot::channel();
-        // If this fails, it drops `reply`, which is reported below.
-        drop(self.0.send(Call { operation: CellOperation { key: key.to_owned(), swap }, reply }).await);
-        match outcome.await {
-            Ok(Outcome::Result(result)) => Ok(result),
-            Ok(Outcome::Error(message)) => Err(StoreError::unavailable(message)),
-            Err(_) => Err(StoreError::unavailable("cannot reach the masters' store: the worker is not connected")),
+        self.0.send(Call { request, reply }).await.ok()?;
+        tokio::time::timeout(TIMEOUT, outcome).await.ok()?.ok()
+    }
+
+    async fn call(&self, key: &str, swap: Option<CellSwap>) -> Result<CellResult, StoreError> {
+        let operation = Some(CellOperation { key: key.to_owned(), swap });
+        match self.send(CellRequest { operation, ..CellRequest::default() }).await {
+            Some(Outcome::Result(result)) => Ok(result),
+            other => Err(failure(other)),
         }
+    }
+
+    async fn call_file(&self, kind: Kind) -> Result<FileResult, StoreError> {
+        let file = Some(FileOperation { kind: Some(kind) });
+        match self.send(CellRequest { file, ..CellRequest::default() }).await {
+            Some(Outcome::File(result)) => Ok(result),
+            other => Err(failure(other)),
+        }
+    }
+}
+
+fn failure(outcome: Option<Outcome>) -> StoreError {
+    match outcome {
+        Some(Outcome::Error(message)) => StoreError::unavailable(message),
+        Some(Outcome::FileError(issue)) => {
+            let error = StoreError::unavailable(issue.cause);
+            let code = u16::try_from(issue.code).map_or(error.code(), Code::new);
+            error.with_code(code)
+        }
+        Some(Outcome::Result(_) | Outcome::File(_)) => {
+            StoreError::unavailable("the worker sent an unexpected response")
+        }
+        None => StoreError::unavailable("cannot reach the masters' store: the worker is not connected"),
     }
 }
 
@@ -105,6 +148,26 @@ impl Store for WorkerStore {
             let version = self.call(key, Some(CellSwap { expected: expected.unwrap_or(0), value })).await?.version;
             Ok(if version > 0 { Swap::Stored(version) } else { Swap::Conflict })
         })
+    }
+
+    fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        Box::pin(async move { self.call_file(Kind::Put(PutFile { name: name.to_owned(), data })).await.map(drop) })
+    }
+
+    fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(async move { Ok(self.call_file(Kind::Get(name.to_owned())).await?.data) })
+    }
+
+    fn list_files(&self) -> StoreFuture<'_, Vec<String>> {
+        Box::pin(async move { Ok(self.call_file(Kind::List(ListFiles {})).await?.names) })
+    }
+
+    fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
+        Box::pin(async move { self.call_file(Kind::Delete(DeleteFiles { names: names.to_vec() })).await.map(drop) })
+    }
+
+    fn checkpoint_size_limit(&self) -> Option<u64> {
+        Some(MASTERS_CHECKPOINT_BYTES)
     }
 }
 
@@ -133,6 +196,18 @@ mod tests {
             }
         };
         assert_eq!(get(slot::LEVEL, respond).await.unwrap(), Some(Cell::new(7, "x".into())));
+    }
+
+    #[tokio::test]
+    async fn a_worker_without_file_support_is_never_sent_a_file_operation() {
+        let (mut relay, (stream, mut received)) = (Relay::new(), mpsc::channel(1));
+        let store = relay.store();
+        let worker = async {
+            let call = relay.next().await.unwrap();
+            relay.send(call, Some((&stream, slot::FILES_LEVEL - 1))).unwrap();
+        };
+        let error = tokio::join!(store.get_file("a"), worker).0.unwrap_err();
+        assert!(error.to_string().contains("too old") && received.try_recv().is_err(), "{error}");
     }
 
     #[tokio::test]

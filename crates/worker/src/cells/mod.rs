@@ -1,4 +1,5 @@
-//! Forwards the cell operations of slots to the masters, and answers reads from a local copy while they are down.
+//! Forwards the cell and file operations of slots to the masters. While they are down, a local copy answers reads of
+//! cells.
 
 mod copies;
 
@@ -9,19 +10,22 @@ use std::time::Duration;
 
 use squall_daemon::{Peers, chain};
 use squall_proto::Failure;
+use squall_proto::internal::cell_response::Outcome;
 use squall_proto::internal::store_client::StoreClient;
-use squall_proto::internal::{AccessRequest, CellOperation, CellResult};
+use squall_proto::internal::{AccessFileRequest, AccessRequest, CellOperation, CellResult, FileOperation, SlotIssue};
+use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use squall_types::cluster::{TopologyName, WorkerName};
 use squall_types::codes;
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
 
 use crate::core::HealthIssue;
 use copies::Copies;
 
-/// Time allowed for one master, and for all of them. Slots give up after 10 s.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-const TIMEOUT: Duration = Duration::from_secs(6);
+/// Time allowed for one master. All masters together get twice as long.
+const CELL_TIMEOUT: Duration = Duration::from_secs(3);
+const FILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an old master is reported after it last refused an operation.
 const REPORTED_FOR: Duration = Duration::from_secs(60);
 
@@ -50,7 +54,9 @@ enum AccessError {
     Unavailable(String),
     #[error("the masters' store refused the request: {0}")]
     Refused(String),
-    #[error("the masters are too old to store source positions; upgrade all masters")]
+    #[error("the masters' store is full: {0}")]
+    Full(String),
+    #[error("the masters are too old to store source positions or checkpoints; upgrade all masters")]
     Unsupported,
 }
 
@@ -58,6 +64,7 @@ impl From<Status> for AccessError {
     fn from(status: Status) -> Self {
         match (status.code(), Failure::from_status(&status)) {
             (Code::Unimplemented, _) => Self::Unsupported,
+            (_, Some(failure)) if failure.code == codes::CHECKPOINT_STORE_FULL => Self::Full(failure.cause),
             (Code::Unavailable, Some(failure)) => Self::Unavailable(format!("{}: {}", failure.code, failure.cause)),
             (Code::Cancelled | Code::DeadlineExceeded, _) | (_, None) => Self::Unavailable(status.message().to_owned()),
             (_, Some(failure)) => Self::Refused(format!("{}: {}; {}", failure.code, failure.cause, failure.next_step)),
@@ -90,11 +97,41 @@ impl Cells {
     ///
     /// If no master is available, a read returns the last value that this worker saw, and a swap fails.
     pub(crate) async fn access(&self, scope: Scope, operation: CellOperation) -> Result<CellResult, String> {
-        let answer = tokio::time::timeout(TIMEOUT, self.ask_masters(&scope, &operation)).await;
-        let answer = answer.unwrap_or_else(|_| Err(AccessError::Unavailable("no master responded".to_owned())));
+        let request = AccessRequest {
+            worker: self.worker.to_string(),
+            topology: scope.topology.to_string(),
+            store_id: scope.store_id,
+            operation: Some(operation.clone()),
+        };
+        let call = |mut client: StoreClient<Channel>, request| async move { client.access(request).await };
+        let answer = self.ask_masters(request, CELL_TIMEOUT, call).await;
+        // An outdated list of checkpoints could name deleted files, or hide a commit.
+        if operation.key == HEAD_KEY {
+            return answer.map_err(|error| error.to_string());
+        }
         let copies = self.copies.clone();
         let finished = tokio::task::spawn_blocking(move || with_copy(&lock(&copies), &scope, operation, answer));
         finished.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    /// Performs an operation on checkpoint files.
+    pub(crate) async fn access_file(&self, scope: Scope, operation: FileOperation) -> Outcome {
+        let request = AccessFileRequest {
+            worker: self.worker.to_string(),
+            topology: scope.topology.to_string(),
+            store_id: scope.store_id,
+            operation: Some(operation),
+        };
+        let call = |mut client: StoreClient<Channel>, request| async move { client.access_file(request).await };
+        match self.ask_masters(request, FILE_TIMEOUT, call).await {
+            Ok(result) => Outcome::File(result),
+            Err(error @ AccessError::Full(_)) => Outcome::FileError(SlotIssue {
+                code: codes::CHECKPOINT_STORE_FULL.number().into(),
+                cause: error.to_string(),
+                next_step: String::new(),
+            }),
+            Err(error) => Outcome::Error(error.to_string()),
+        }
     }
 
     /// Deletes the copies of all other scopes.
@@ -104,23 +141,28 @@ impl Cells {
         }
     }
 
-    async fn ask_masters(&self, scope: &Scope, operation: &CellOperation) -> Result<CellResult, AccessError> {
-        let masters = lock(&self.masters).clone();
+    /// Sends a request to one master after another, until one gives a final answer.
+    async fn ask_masters<T: Clone, R, F: Future<Output = Result<Response<R>, Status>>>(
+        &self,
+        message: T,
+        timeout: Duration,
+        call: impl Fn(StoreClient<Channel>, Request<T>) -> F,
+    ) -> Result<R, AccessError> {
+        let (masters, deadline) = (lock(&self.masters).clone(), Instant::now() + 2 * timeout);
         let mut last = AccessError::Unavailable("no master is known".to_owned());
         for master in masters {
-            let mut request = tonic::Request::new(AccessRequest {
-                worker: self.worker.to_string(),
-                topology: scope.topology.to_string(),
-                store_id: scope.store_id,
-                operation: Some(operation.clone()),
-            });
-            request.set_timeout(ATTEMPT_TIMEOUT);
-            match StoreClient::new(self.peers.channel(&master)).access(request).await.map_err(AccessError::from) {
+            let mut request = Request::new(message.clone());
+            request.set_timeout(timeout);
+            let attempt = call(StoreClient::new(self.peers.channel(&master)), request);
+            let Ok(answer) = tokio::time::timeout_at(deadline, attempt).await else {
+                return Err(AccessError::Unavailable("no master responded".to_owned()));
+            };
+            match answer.map_err(AccessError::from) {
                 Ok(response) => {
                     *lock(&self.unsupported_at) = None;
                     return Ok(response.into_inner());
                 }
-                Err(error @ AccessError::Refused(_)) => return Err(error),
+                Err(error @ (AccessError::Refused(_) | AccessError::Full(_))) => return Err(error),
                 Err(error) => last = error,
             }
             if matches!(last, AccessError::Unsupported) {

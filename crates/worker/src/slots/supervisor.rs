@@ -273,6 +273,7 @@ struct Supervisor {
     requests: JoinSet<CellResponse>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "only one exists at a time")]
 enum SupervisorEvent {
     Ended(String),
     Wished,
@@ -366,7 +367,7 @@ impl Supervisor {
     }
 
     /// Starts a cell request in the background. The scope comes from the worker, never from the process.
-    fn access_cell(&mut self, CellRequest { id, operation }: CellRequest) {
+    fn access_cell(&mut self, CellRequest { id, operation, file }: CellRequest) {
         let scope = self.wishes.borrow().scope.clone();
         // Requests that the slot has abandoned may still be running.
         let has_capacity = self.requests.len() < 2 * slot::MAX_CELL_REQUESTS;
@@ -374,6 +375,9 @@ impl Supervisor {
             Some(scope) if has_capacity => {
                 let cells = self.place.cells.clone();
                 self.requests.spawn(async move {
+                    if let Some(file) = file {
+                        return CellResponse { id, outcome: Some(cells.access_file(scope, file).await) };
+                    }
                     let result = cells.access(scope, operation.unwrap_or_default()).await;
                     CellResponse { id, outcome: Some(result.map_or_else(Outcome::Error, Outcome::Result)) }
                 });
