@@ -27,4 +27,8 @@ jobs:
             ~/.cache/squall-tools
           key: tools-${{ hashFiles('Cargo.lock', 'xtask/src/tools.rs') }}
           restore-keys: tools-
+      # The S3 tests install SeaweedFS with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: bash .ci/run

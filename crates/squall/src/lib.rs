@@ -49,7 +49,7 @@ pub use squall_runtime::{
     SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
 };
 pub use squall_runtime::{HealthReporter, OnError, REJECTED, rejected_columns};
-pub use squall_types::topology::Checkpoints;
+pub use squall_types::topology::{CheckpointStore, Checkpoints};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{
     Bytes, Code, Column, ComponentId, DataType, FromTuple, FromValue, IntoRow, KeyGroup, Map, OwnedTuple, RowError,

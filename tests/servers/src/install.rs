@@ -7,6 +7,7 @@ use std::process::Command;
 use crate::process::run;
 
 const KAFKA_VERSION: &str = "4.3.1";
+const SEAWEEDFS_VERSION: &str = "4.18";
 const COPY_DEPENDENCIES: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies";
 
 /// Returns the directory that holds `initdb`, `postgres` and `psql`.
@@ -47,6 +48,28 @@ pub(crate) fn kafka() -> PathBuf {
         download_kafka(&jars);
     }
     jars.join("*")
+}
+
+/// Returns the path of SeaweedFS's `weed`: conda-forge's build, or else the one on the `PATH`.
+pub(crate) fn seaweedfs() -> PathBuf {
+    let _lock = lock("seaweedfs");
+    let find = |program: &str| search_path().into_iter().map(|dir| dir.join(program)).find(|path| path.is_file());
+    let prefix = cache().join(format!("seaweedfs-{SEAWEEDFS_VERSION}"));
+    let weed = prefix.join("bin/weed");
+    if weed.is_file() {
+        return weed;
+    }
+    let Some(installer) = ["micromamba", "mamba", "conda"].into_iter().find_map(find) else {
+        return find("weed").expect("this test needs SeaweedFS: put `weed` or `micromamba` on the PATH");
+    };
+    eprintln!("installing SeaweedFS {SEAWEEDFS_VERSION} into {}", prefix.display());
+    // An interrupted installation may have left the folder.
+    let _ = fs::remove_dir_all(&prefix);
+    let mut create = Command::new(installer);
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+    create.arg(&prefix).arg(format!("seaweedfs={SEAWEEDFS_VERSION}"));
+    run(&mut create, b"").unwrap_or_else(|error| panic!("cannot install SeaweedFS from conda-forge: {error}"));
+    weed
 }
 
 /// Downloads into a temporary directory first, so that an interrupted download is not taken for an installation.

@@ -1,9 +1,9 @@
-//! Installs and runs Kafka and PostgreSQL for tests.
+//! Installs and runs Kafka, PostgreSQL and SeaweedFS for tests.
 //!
 //! Each server gets its own loopback ports and temporary directory, and stops when it is dropped or the test process
-//! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and are kept
-//! in `~/.cache/squall-tools`. If a server cannot be installed or started, the test panics with the cause; it is never
-//! skipped.
+//! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and
+//! SeaweedFS from conda-forge; both are kept in `~/.cache/squall-tools`. If a server cannot be installed or started,
+//! the test panics with the cause; it is never skipped.
 
 mod certificates;
 mod install;
@@ -11,6 +11,7 @@ mod kafka;
 mod port;
 mod postgres;
 mod process;
+mod s3;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ pub use certificates::Certificates;
 pub use kafka::Kafka;
 pub use port::Port;
 pub use postgres::Postgres;
+pub use s3::S3;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

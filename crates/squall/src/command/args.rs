@@ -44,6 +44,9 @@ pub struct Args {
     /// Save the positions of sources in this directory, and resume from them
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
+    /// Start with the state and source positions in this savepoint
+    #[arg(long, value_name = "SAVEPOINT")]
+    pub from: Option<PathBuf>,
     /// Drain and exit after this duration
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub run_for: Option<Duration>,

@@ -1,0 +1,137 @@
+//! Builds the S3 client, and turns its errors into messages without secrets.
+
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::{ClientOptions, RetryConfig};
+use squall_runtime::store::StoreError;
+use squall_types::codes;
+
+use super::S3Store;
+use crate::Secret;
+
+/// The variables through which ECS and EKS point to a container's role.
+const ROLE_VARIABLES: [&str; 6] = [
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_ROLE_ARN",
+    "AWS_ROLE_SESSION_NAME",
+    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+];
+const MAX_MESSAGE_CHARS: usize = 600;
+
+/// The resolved key ID, secret and session token.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Keys([Option<String>; 3]);
+
+impl Keys {
+    pub(super) fn resolve(settings: &S3Store) -> Result<Self, StoreError> {
+        let resolve = |name: &str, secret: &Option<Secret>| {
+            let invalid = |cause: &dyn std::fmt::Display| StoreError::permanent(format!("S3 `{name}`: {cause}"));
+            match secret.as_ref().map(Secret::resolve).transpose().map_err(|error| invalid(&error))? {
+                Some(value) if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                    Err(invalid(&"the value is empty, or has spaces or characters other than ASCII"))
+                }
+                value => Ok(value),
+            }
+        };
+        Ok(Self([
+            resolve("access_key_id", &settings.access_key_id)?,
+            resolve("secret_access_key", &settings.secret_access_key)?,
+            resolve("session_token", &settings.session_token)?,
+        ]))
+    }
+
+    /// Converts an error of the client. A service may quote the request, so the secrets are removed.
+    pub(super) fn explain(&self, url: &str, error: &object_store::Error) -> StoreError {
+        let mut text = error.to_string();
+        for cause in std::iter::successors(std::error::Error::source(error), |cause| cause.source()) {
+            let cause = cause.to_string();
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        let is_full = ["QuotaExceeded", "507 Insufficient Storage"].iter().any(|sign| text.contains(sign));
+        for secret in self.0[1..].iter().flatten() {
+            text = text.replace(secret, "<hidden>");
+        }
+        let text = text.chars().map(|char| if char.is_control() { ' ' } else { char }).take(MAX_MESSAGE_CHARS);
+        let text: String = text.collect();
+        match error {
+            _ if is_full => {
+                StoreError::unavailable(format!("{url} is full: {text}")).with_code(codes::CHECKPOINT_STORE_FULL)
+            }
+            object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
+                StoreError::permanent(format!("permission denied for {url}: {text}"))
+            }
+            _ if text.contains("NoSuchBucket") => StoreError::permanent(format!("the bucket of {url} does not exist")),
+            _ => StoreError::unavailable(format!("cannot use {url}: {text}")),
+        }
+    }
+}
+
+/// Builds a client. It never falls back to instance credentials.
+pub(super) fn build(settings: &S3Store, keys: &Keys) -> Result<AmazonS3, StoreError> {
+    let invalid = |cause: &dyn std::fmt::Display| StoreError::permanent(format!("invalid S3 settings: {cause}"));
+    // This fails only if the program has installed a provider already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let is_plain = settings.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
+    let options = ClientOptions::new()
+        .with_allow_http(is_plain)
+        .with_no_system_certificates(is_plain && !settings.instance_credentials)
+        .with_timeout(Duration::from_secs(20));
+    // Callers retry for ever and report the cause meanwhile, so the client gives up early.
+    let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+    let (bucket, _) = settings.bucket_and_prefix().unwrap_or_default();
+    let mut builder = AmazonS3Builder::new().with_bucket_name(bucket).with_client_options(options).with_retry(retry);
+    if let Some(endpoint) = &settings.endpoint {
+        reqwest::Url::parse(endpoint).map_err(|error| invalid(&format_args!("`endpoint`: {error}")))?;
+        builder = builder.with_endpoint(endpoint);
+    }
+    if let Some(region) = &settings.region {
+        builder = builder.with_region(region);
+    }
+    match &keys.0 {
+        [Some(id), Some(secret), token] => {
+            builder = builder.with_access_key_id(id).with_secret_access_key(secret);
+            builder = token.iter().fold(builder, AmazonS3Builder::with_token);
+        }
+        _ if settings.instance_credentials => {
+            for name in ROLE_VARIABLES {
+                if let (Ok(key), Ok(value)) = (name.to_ascii_lowercase().parse(), std::env::var(name)) {
+                    builder = builder.with_config(key, value);
+                }
+            }
+        }
+        _ => return Err(invalid(&"there are no credentials")),
+    }
+    builder.build().map_err(|error| invalid(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(secret: &str) -> S3Store {
+        let store = S3Store::new("s3://bucket/a").endpoint("http://127.0.0.1:1");
+        store.access_key(Secret::literal("id"), Secret::literal(secret)).session_token(Secret::literal("t0ken"))
+    }
+
+    #[test]
+    fn a_message_has_no_secrets_or_control_characters() {
+        let keys = Keys::resolve(&settings("hunter2")).unwrap();
+        let source = "x-amz-security-token:t0ken\n\u{1b}[2Jhunter2 QuotaExceeded".into();
+        let error = keys.explain("s3://bucket/a", &object_store::Error::Generic { store: "S3", source });
+        assert!(error.to_string().ends_with("token:<hidden>  [2J<hidden> QuotaExceeded"), "{error}");
+        assert_eq!((error.code(), error.is_permanent()), (codes::CHECKPOINT_STORE_FULL, false));
+    }
+
+    #[test]
+    fn a_key_that_cannot_be_sent_is_refused() {
+        for secret in ["", "hunter2 ", "hunter2\n", "\u{feff}hunter2"] {
+            let error = Keys::resolve(&settings(secret)).err().unwrap().to_string();
+            assert!(error.contains("`secret_access_key`") && !error.contains("hunter2"), "{error}");
+        }
+    }
+}
