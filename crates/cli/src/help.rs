@@ -8,6 +8,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Use topology files", &["run", "check", "test", "schema"]),
     ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
     ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "events"]),
+    ("Manage state", &["checkpoints", "savepoint"]),
     ("Run daemons", &["master", "worker", "node", "config"]),
     ("Manage the cluster", &["workers", "drain", "undrain", "forget", "masters", "blobs"]),
     ("Control access", &["certs", "tokens"]),

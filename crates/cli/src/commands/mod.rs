@@ -2,6 +2,7 @@
 
 mod blobs;
 mod certs;
+mod checkpoints;
 mod config;
 mod daemon;
 mod debug;
@@ -94,6 +95,10 @@ pub enum Command {
     Versions(topologies::NameArgs),
     /// Roll back a topology to an earlier version
     Rollback(topologies::Waited<topologies::RollbackArgs>),
+    /// List the checkpoints that a topology retains
+    Checkpoints(checkpoints::SourceArgs),
+    /// Copy a checkpoint to a file, from which a topology can start
+    Savepoint(checkpoints::SavepointArgs),
     /// List workers
     Workers,
     /// Move all executors off a worker and stop scheduling on it
@@ -205,6 +210,8 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Logs(args) => logs::run(&args, session).await,
         Command::Versions(args) => topologies::versions(&args, session).await,
         Command::Rollback(args) => topologies::rollback(&args, session).await,
+        Command::Checkpoints(args) => checkpoints::list(&args, session).await,
+        Command::Savepoint(args) => checkpoints::savepoint(&args, session).await,
         Command::Workers => workers::list(session).await,
         Command::Drain(args) => workers::drain(&args, session).await,
         Command::Undrain(args) => workers::undrain(&args, session).await,

@@ -11,6 +11,7 @@ use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
 
+use super::checkpoints::FromArgs;
 use super::pipeline::{self, Prepared, pair};
 use super::placement::{executor, named, place, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
@@ -43,11 +44,13 @@ pub struct TopologyArgs {
     /// Override a topology setting
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
+    #[command(flatten)]
+    from: FromArgs,
     /// Start with the spouts paused
     #[arg(long)]
     inactive: bool,
     /// Upgrade the existing topology of the same name
-    #[arg(long)]
+    #[arg(long, conflicts_with = "from")]
     update: bool,
     /// With --update: stop the old version before starting the new one, which discards keyed state
     #[arg(long, requires = "update")]
@@ -124,6 +127,7 @@ impl TopologyArgs {
         for Attach { name, path } in &self.attach {
             prepared.submission.attach(name, path)?;
         }
+        self.from.add_to(&mut prepared.submission)?;
         Ok(prepared)
     }
 

@@ -81,6 +81,9 @@ pub enum CliError {
     /// A worker doesn't start, or failed.
     #[error(transparent)]
     Worker(#[from] WorkerError),
+    /// A checkpoint or savepoint cannot be read or used.
+    #[error(transparent)]
+    Store(#[from] squall::store::StoreError),
     /// A master rejected the request.
     #[error("{}", .0.cause)]
     Refused(Failure),
@@ -274,6 +277,7 @@ impl CliError {
             | Self::Offline(_)
             | Self::Worker(_)
             | Self::Cert(_)
+            | Self::Store(_)
             | Self::NotDescribed { .. }
             | Self::File { .. }
             | Self::CertExists(_)
@@ -313,6 +317,7 @@ impl CliError {
             Self::Material(error) => error.code(),
             Self::Cert(error) => error.code(),
             Self::CertExists(_) => codes::CERT_NOT_MADE,
+            Self::Store(error) => error.code(),
             Self::Refused(failure) => failure.code,
             Self::NoMaster { .. } => codes::NO_MASTER,
             Self::Tls { fault, .. } => fault.0.code(),
@@ -345,6 +350,7 @@ impl CliError {
             Self::Material(error) => error.next_step().to_owned(),
             Self::Cert(error) => error.next_step().to_owned(),
             Self::CertExists(_) => "delete the file if it is unused, or choose another --name or --dir".to_owned(),
+            Self::Store(error) => error.next_step().to_owned(),
             Self::Refused(failure) => failure.next_step.clone(),
             Self::NoMaster { .. } => "start a cluster with `squall up`, or set the address with --connect".to_owned(),
             Self::Tls { fault, .. } => fault.0.next_step().to_owned(),

@@ -1,0 +1,95 @@
+//! The option `--from`, which starts a topology from a savepoint.
+
+use std::path::{Path, PathBuf};
+
+use squall::store::StoreError;
+use squall_runtime::checkpoint::format::{Manifest, SavepointReader};
+use squall_types::cluster::checkpoint_files::{MASTERS_CHECKPOINT_BYTES, SAVEPOINT_ATTACHMENT};
+use squall_types::codes;
+use squall_types::topology::{Checked, CheckpointStore, Topology};
+
+use crate::client::submission::Submission;
+use crate::error::{CliError, PipelineError};
+use crate::output::size;
+
+/// The savepoint that a topology starts from.
+#[derive(clap::Args)]
+pub struct FromArgs {
+    /// Start with the state and source positions in this savepoint
+    #[arg(long, value_name = "SAVEPOINT")]
+    from: Option<PathBuf>,
+    /// With --from: discard the state of components that the topology no longer has
+    #[arg(long, requires = "from")]
+    drop_unmatched: bool,
+}
+
+impl FromArgs {
+    /// Returns the savepoint's path.
+    pub fn path(&self) -> Option<&Path> {
+        self.from.as_deref()
+    }
+
+    /// Checks that the savepoint is intact and fits `topology`. Returns its manifest, or `None` without `--from`.
+    pub fn check(&self, topology: &Checked) -> Result<Option<Manifest>, CliError> {
+        let Some(path) = self.path() else { return Ok(None) };
+        if topology.topology().checkpoints.is_none() {
+            return Err(PipelineError::WrongOption("--from needs a topology that uses checkpoints").into());
+        }
+        // The file is read again when the topology starts, which a pipe does not allow.
+        if path.metadata().is_ok_and(|found| !found.is_file()) {
+            return Err(super::no_checkpoint(format!("savepoint {} is not a regular file", path.display())));
+        }
+        let manifest = SavepointReader::open(path)?.verify()?;
+        let dropped = manifest.check(topology)?;
+        if !dropped.is_empty() && !self.drop_unmatched {
+            let message = format!(
+                "the savepoint has state for {dropped:?}, which the topology lacks; pass --drop-unmatched to discard it"
+            );
+            return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE).into());
+        }
+        Ok(Some(manifest))
+    }
+
+    /// Checks a submission's checkpoint settings, and ships the savepoint with it.
+    pub fn add_to(&self, submission: &mut Submission) -> Result<(), CliError> {
+        let topology = serde_json::from_str::<Topology>(&submission.header().description).ok();
+        // The masters report a description that is invalid.
+        if let Some(topology) = topology.and_then(|topology| topology.validate().ok()) {
+            let store = topology.topology().checkpoints.as_ref().map(|checkpoints| &checkpoints.store);
+            store.map(refuse_literal_keys).transpose()?;
+            let bytes = self.check(&topology)?.map_or(0, |manifest| manifest.bytes());
+            if bytes > MASTERS_CHECKPOINT_BYTES && store.is_some_and(CheckpointStore::is_default) {
+                let (bytes, limit) = (size(bytes), size(MASTERS_CHECKPOINT_BYTES));
+                let message = format!("the savepoint has {bytes} of state, but the masters allow {limit}");
+                return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_FULL).into());
+            }
+        }
+        self.path().map_or(Ok(()), |path| submission.attach(SAVEPOINT_ATTACHMENT, path))
+    }
+}
+
+/// Refuses S3 secrets that would be stored in the description, where the read role can see them.
+fn refuse_literal_keys(store: &CheckpointStore) -> Result<(), StoreError> {
+    let CheckpointStore::S3(settings) = store else { return Ok(()) };
+    let literal = ["secret_access_key", "session_token"].into_iter().find(|key| settings[*key].is_string());
+    literal.map_or(Ok(()), |key| {
+        Err(StoreError::permanent(format!(
+            "S3 `{key}` cannot be a literal on a cluster; use Secret::env or Secret::file"
+        )))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use squall::{S3Store, Secret};
+
+    use super::*;
+
+    #[test]
+    fn a_literal_s3_secret_is_not_submitted() {
+        let store = |secret| CheckpointStore::from(S3Store::new("s3://b/a").access_key(Secret::literal("id"), secret));
+        assert!(refuse_literal_keys(&store(Secret::env("KEY"))).is_ok());
+        let error = refuse_literal_keys(&store(Secret::literal("hunter2"))).unwrap_err().to_string();
+        assert!(error.contains("`secret_access_key`") && !error.contains("hunter2"), "{error}");
+    }
+}

@@ -1,0 +1,91 @@
+//! `squall checkpoints`: lists the checkpoints that a topology retains.
+
+use std::process::ExitCode;
+
+use serde_json::{Value, json};
+use squall_proto::v1;
+use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_runtime::checkpoint::format::{Checkpoint, Head};
+use squall_types::cluster::UnixMillis;
+
+use super::SourceArgs;
+use crate::client::{Session, now};
+use crate::error::CliError;
+use crate::output::{Table, View, ago, size, utc};
+
+/// Prints the retained checkpoints, newest first.
+pub async fn run(args: &SourceArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let source = args.open(session).await?;
+    let head = source.head().await?;
+    let pause_ms = match &args.name {
+        Some(name) if head.is_some() => pause_ms(name, session).await?,
+        Some(_) | None => None,
+    };
+    session.show(&Listing { head, pause_ms, store: source.location, now: now() })
+}
+
+/// Returns the pause of the newest checkpoint that the coordinator has reported.
+async fn pause_ms(name: &str, session: &mut Session) -> Result<Option<u64>, CliError> {
+    let call = |link| {
+        let request = v1::StatsRequest { topology: name.to_owned() };
+        async move { TopologiesClient::new(link).max_decoding_message_size(usize::MAX).stats(request).await }
+    };
+    let reported = session.client.ask(call).await?.slots.into_iter().filter_map(|slot| slot.checkpoints);
+    Ok(reported.filter(|stats| stats.number > 0).max_by_key(|stats| stats.generation).map(|stats| stats.pause_ms))
+}
+
+struct Listing {
+    head: Option<Head>,
+    pause_ms: Option<u64>,
+    store: String,
+    now: UnixMillis,
+}
+
+impl Listing {
+    /// Returns each checkpoint with the reason why it is retained, and whether sinks have committed its output.
+    fn rows(&self) -> Vec<(&Checkpoint, &'static str, bool)> {
+        let Some(head) = &self.head else { return Vec::new() };
+        let reason = |checkpoint: &Checkpoint| match Some(checkpoint) {
+            it if it == head.latest.as_ref() => "latest",
+            it if it == head.pinned.as_ref() => "pre-upgrade",
+            _ => "previous",
+        };
+        head.retained().map(|checkpoint| (checkpoint, reason(checkpoint), head.is_complete(checkpoint))).collect()
+    }
+}
+
+impl View for Listing {
+    fn text(&self, wide: bool) -> String {
+        let extra = ["TAKEN", "GENERATION", "LINEAGE", "STORE"].into_iter().filter(|_| wide);
+        let mut table = Table::new(
+            ["CHECKPOINT", "KEPT-AS", "AGE", "SIZE", "DURATION", "PAUSE", "VERSION"].into_iter().chain(extra),
+        );
+        for (checkpoint, reason, _) in self.rows() {
+            let Checkpoint { id, topology_version: version, taken_at_ms, duration_ms, bytes, .. } = *checkpoint;
+            let version = if version == 0 { "-".to_owned() } else { version.to_string() };
+            let (age, duration) = (ago(taken_at_ms, self.now), format!("{duration_ms}ms"));
+            let pause = self.pause_ms.filter(|_| reason == "latest").map(|ms| format!("{ms}ms")).unwrap_or_default();
+            let cells = [id.number.to_string(), reason.to_owned(), age, size(bytes), duration, pause, version];
+            let extra = [utc(taken_at_ms), id.generation.to_string(), id.lineage.to_string(), self.store.clone()];
+            table.row(cells.into_iter().chain(extra.into_iter().filter(|_| wide)));
+        }
+        table.text("no checkpoints yet")
+    }
+
+    fn json(&self) -> Value {
+        let row = |(it, reason, is_complete): (&Checkpoint, &str, bool)| {
+            json!({
+                "number": it.id.number, "kept_as": reason, "taken_at_ms": it.taken_at_ms, "bytes": it.bytes,
+                "duration_ms": it.duration_ms, "version": it.topology_version, "generation": it.id.generation,
+                "output_committed": is_complete,
+            })
+        };
+        json!({
+            "store": self.store,
+            "lineage": self.head.as_ref().map(|head| head.lineage.to_string()),
+            "generation": self.head.as_ref().map(|head| head.generation),
+            "pause_ms": self.pause_ms,
+            "checkpoints": self.rows().into_iter().map(row).collect::<Vec<_>>(),
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! Reads a topology's checkpoints from the masters.
+
+use std::future::Future;
+use std::sync::{Mutex, PoisonError};
+
+use squall::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
+use squall_proto::v1;
+use squall_proto::v1::checkpoints_client::CheckpointsClient;
+use tonic::{Response, Status};
+
+use crate::client::{Client, Link};
+use crate::error::CliError;
+
+/// The part of [`Store`] that the public API offers: reading the head and files, and writing holds.
+pub(super) struct MastersStore {
+    topology: String,
+    client: tokio::sync::Mutex<Client>,
+    /// The first failure, with its own code and exit status.
+    failure: Mutex<Option<CliError>>,
+}
+
+impl MastersStore {
+    pub(super) fn new(topology: &str, client: Client) -> Self {
+        Self { topology: topology.to_owned(), client: client.into(), failure: Mutex::default() }
+    }
+
+    /// Returns the error behind the first failed operation.
+    pub(super) fn take_failure(&self) -> Option<CliError> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    async fn ask<Q: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        request: Q,
+        call: impl Fn(CheckpointsClient<Link>, Q) -> F,
+    ) -> Result<T, StoreError> {
+        let answer = self.client.lock().await.ask(|link| call(CheckpointsClient::new(link), request.clone())).await;
+        answer.map_err(|error| {
+            let converted = StoreError::unavailable(&error);
+            self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+            converted
+        })
+    }
+
+    async fn set_hold(&self, name: &str, release: bool) -> Result<(), StoreError> {
+        let request = v1::SetCheckpointHoldRequest { topology: self.topology.clone(), name: name.to_owned(), release };
+        self.ask(request, |mut client, request| async move { client.set_hold(request).await }).await.map(drop)
+    }
+}
+
+impl Store for MastersStore {
+    /// Returns the head, which is the only cell that clients can read.
+    fn get<'a>(&'a self, _: &'a str) -> StoreFuture<'a, Option<Cell>> {
+        Box::pin(async move {
+            let request = v1::GetCheckpointsRequest { topology: self.topology.clone() };
+            let response = self.ask(request, |mut client, request| async move { client.get(request).await }).await?;
+            Ok(response.head.map(|head| Cell::new(0, head)))
+        })
+    }
+
+    fn swap<'a>(&'a self, _: &'a str, _: Option<u64>, _: Bytes) -> StoreFuture<'a, Swap> {
+        Box::pin(std::future::ready(Err(StoreError::permanent("clients cannot change a topology's cells"))))
+    }
+
+    fn put_file<'a>(&'a self, name: &'a str, _: Bytes) -> StoreFuture<'a, ()> {
+        Box::pin(self.set_hold(name, false))
+    }
+
+    fn get_file<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        Box::pin(async move {
+            let request = v1::ReadCheckpointFileRequest { topology: self.topology.clone(), name: name.to_owned() };
+            Ok(self.ask(request, |mut client, request| async move { client.read_file(request).await }).await?.data)
+        })
+    }
+
+    fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            for name in names {
+                self.set_hold(name, true).await?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,203 @@
+//! `squall savepoint`: copies a checkpoint to a file.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use squall_runtime::checkpoint::format::{Checkpoint, Head, Manifest, write_savepoint};
+use squall_runtime::checkpoint::storage::Hold;
+use squall_types::cluster::TopologyName;
+use tokio::time::{Instant, sleep};
+
+use super::source::Source;
+use super::{SourceArgs, no_checkpoint};
+use crate::client::Session;
+use crate::error::CliError;
+use crate::file::PartialFile;
+use crate::output::{View, size, utc, write_stderr};
+
+const POLL: Duration = Duration::from_millis(100);
+/// The time to wait for a checkpoint, in addition to a few intervals.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Arguments of `squall savepoint`.
+#[derive(clap::Args)]
+pub struct SavepointArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// File to create [default: NAME-CHECKPOINT.savepoint]
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    /// Copy this retained checkpoint [default: the newest whose output is committed]
+    #[arg(long, value_name = "NUMBER")]
+    checkpoint: Option<u64>,
+}
+
+/// Copies a checkpoint whose output the sinks have committed, waiting for one if necessary.
+pub async fn run(args: &SavepointArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let source = args.source.open(session).await?;
+    // An unusable path is reported before any wait.
+    args.to.as_deref().map(create).transpose()?;
+    let (checkpoint, hold) = hold(&source, args.checkpoint).await?;
+    let copied = copy(&source, &checkpoint, args.to.as_deref()).await;
+    if let Err(error) = hold.release().await {
+        write_stderr(&format!(
+            "warning: checkpoint {} stays in its store for an hour: {error}\n",
+            checkpoint.id.number
+        ));
+    }
+    session.show(&copied?)
+}
+
+/// Selects a checkpoint and protects it from deletion.
+async fn hold(source: &Source, wanted: Option<u64>) -> Result<(Checkpoint, Hold), CliError> {
+    let mut head = source.head().await?;
+    let newest = head.as_ref().and_then(|head| head.latest.as_ref()).map_or(0, |latest| latest.id.number);
+    // After a deactivation, the savepoint must cover all input. The next checkpoint may have begun too early for that.
+    let is_inactive = source.running.is_some_and(|running| !running.is_active);
+    let oldest = if is_inactive { newest + 2 } else { 0 };
+    let patience = source.running.map(|running| PATIENCE.saturating_add(running.interval.saturating_mul(4)));
+    let (start, mut has_told) = (Instant::now(), false);
+    loop {
+        if let Some(checkpoint) = head.as_ref().map(|head| select(head, wanted, oldest)).transpose()?.flatten()
+            && let Some(hold) = Hold::take(source.store.clone(), checkpoint).await.map_err(|it| source.explain(it))?
+        {
+            return Ok((checkpoint.clone(), hold));
+        }
+        match patience {
+            None => return Err(no_checkpoint("no checkpoint has all its output committed; resume the run first")),
+            Some(patience) if start.elapsed() > patience => {
+                let what = format!("no new checkpoint was committed within {} s", patience.as_secs());
+                let next = "find the cause with `squall status`, or pass an older one to --checkpoint".to_owned();
+                return Err(CliError::NotYet { what, next });
+            }
+            Some(_) if !has_told && start.elapsed() > Duration::from_secs(5) => {
+                has_told = true;
+                write_stderr("waiting for a checkpoint\n");
+            }
+            Some(_) => {}
+        }
+        sleep(POLL).await;
+        head = source.head().await?;
+    }
+}
+
+/// Returns checkpoint `wanted`, or else the newest from number `oldest` on. Returns `None` until its output is committed.
+fn select(head: &Head, wanted: Option<u64>, oldest: u64) -> Result<Option<&Checkpoint>, CliError> {
+    let Some(number) = wanted else {
+        // No checkpoint follows the last one of a generation that has stopped.
+        let is_last = |it: &Checkpoint| head.at_rest && it.id.generation == head.generation;
+        return Ok(head.retained().find(|it| head.is_complete(it) && (it.id.number >= oldest || is_last(it))));
+    };
+    let checkpoint = head.retained().find(|checkpoint| checkpoint.id.number == number);
+    let checkpoint = checkpoint.ok_or_else(|| no_checkpoint(format!("checkpoint {number} is not retained")))?;
+    Ok(head.is_complete(checkpoint).then_some(checkpoint))
+}
+
+async fn copy(source: &Source, checkpoint: &Checkpoint, to: Option<&Path>) -> Result<Saved, CliError> {
+    let explain = |error| source.explain(error);
+    let manifest = Manifest::read(source.store.clone(), checkpoint).await.map_err(explain)?;
+    // The name comes from stored data, so it must not become a path unchecked.
+    let name = if TopologyName::new(&manifest.topology).is_ok() { &manifest.topology } else { "topology" };
+    let path = to.map_or_else(|| format!("{name}-{}.savepoint", checkpoint.id.number).into(), Path::to_owned);
+    let mut file = Output(create(&path)?);
+    write_savepoint(source.store.clone(), checkpoint, &mut file).await.map_err(explain)?;
+    let bytes = file.0.keep().map_err(|source| unwritable(&path, source))?;
+    Ok(Saved {
+        topology: name.to_owned(),
+        number: checkpoint.id.number,
+        taken_at_ms: checkpoint.taken_at_ms,
+        path,
+        bytes,
+    })
+}
+
+/// Begins a file that only its owner can read, because it contains the topology's data.
+fn create(path: &Path) -> Result<PartialFile, CliError> {
+    PartialFile::begin(path, true).map_err(|source| unwritable(path, source))
+}
+
+fn unwritable(path: &Path, source: io::Error) -> CliError {
+    match source.kind() {
+        io::ErrorKind::AlreadyExists => CliError::Exists(path.to_owned()),
+        _ => CliError::File { what: "write", path: path.to_owned(), source },
+    }
+}
+
+struct Output(PartialFile);
+
+impl io::Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Saved {
+    topology: String,
+    number: u64,
+    taken_at_ms: u64,
+    path: PathBuf,
+    bytes: u64,
+}
+
+impl View for Saved {
+    fn text(&self, _: bool) -> String {
+        let Self { topology, number, path, .. } = self;
+        let (taken, size) = (utc(self.taken_at_ms), size(self.bytes));
+        format!("saved checkpoint {number} of {topology}, taken at {taken}, to {} ({size})\n", path.display())
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "topology": self.topology, "checkpoint": self.number, "taken_at_ms": self.taken_at_ms,
+            "file": self.path.display().to_string(), "bytes": self.bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a head in `generation` that retains checkpoints 9, 8 and 3 of generation 1.
+    fn head(generation: u64, at_rest: bool) -> Head {
+        let checkpoint = |number: u64| {
+            json!({
+                "id": { "lineage": 1, "generation": 1, "number": number },
+                "topology_version": 1, "taken_at_ms": 0, "duration_ms": 0, "bytes": 0, "manifest": {},
+            })
+        };
+        let head = json!({
+            "lineage": 1, "generation": generation, "token": 0, "owner": "", "former_owners": [], "at_rest": at_rest,
+            "latest": checkpoint(9), "previous": checkpoint(8), "pinned": checkpoint(3),
+        });
+        serde_json::from_str(&head.to_string()).unwrap()
+    }
+
+    fn selected(head: &Head, wanted: Option<u64>, oldest: u64) -> Option<u64> {
+        select(head, wanted, oldest).unwrap().map(|checkpoint| checkpoint.id.number)
+    }
+
+    #[test]
+    fn only_a_checkpoint_with_committed_output_is_copied() {
+        assert_eq!(selected(&head(1, false), None, 0), Some(8));
+        assert_eq!(selected(&head(1, true), None, 0), Some(9));
+        assert_eq!(selected(&head(1, false), Some(9), 0), None);
+        assert_eq!(selected(&head(1, false), Some(3), 11), Some(3));
+        assert!(select(&head(1, false), Some(7), 0).unwrap_err().to_string().contains("not retained"));
+    }
+
+    #[test]
+    fn an_inactive_topology_waits_for_a_new_checkpoint_unless_it_has_stopped() {
+        assert_eq!(selected(&head(1, false), None, 9), None);
+        assert_eq!(selected(&head(1, false), None, 8), Some(8));
+        assert_eq!(selected(&head(1, true), None, 11), Some(9));
+        assert_eq!(selected(&head(2, true), None, 11), None, "a later generation may have read more");
+    }
+}

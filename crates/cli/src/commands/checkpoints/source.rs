@@ -1,0 +1,117 @@
+//! Finds the store that holds a topology's checkpoints.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use squall::store::{DirectoryStore, Store, StoreError};
+use squall::{S3Store, Secret};
+use squall_proto::v1;
+use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_runtime::checkpoint::format::Head;
+use squall_types::topology::{CheckpointStore, Topology};
+
+use super::masters::MastersStore;
+use super::no_checkpoint;
+use crate::client::{Client, Session};
+use crate::error::CliError;
+
+/// Selects the checkpoints of a topology on the cluster, or those of a local run.
+#[derive(clap::Args)]
+pub struct SourceArgs {
+    /// Topology name
+    #[arg(required_unless_present = "state", conflicts_with = "state")]
+    pub(super) name: Option<String>,
+    /// Use the state directory of a local run that has stopped
+    #[arg(long, value_name = "DIR")]
+    state: Option<PathBuf>,
+    /// For checkpoints in S3: use this machine's role instead of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long, conflicts_with = "state")]
+    instance_credentials: bool,
+}
+
+/// A topology on the cluster, which may still commit checkpoints.
+#[derive(Clone, Copy)]
+pub(super) struct Running {
+    pub interval: Duration,
+    pub is_active: bool,
+}
+
+/// An open store.
+pub(super) struct Source {
+    pub store: Arc<dyn Store>,
+    /// `masters`, an S3 URL or a directory.
+    pub location: String,
+    pub running: Option<Running>,
+    masters: Option<Arc<MastersStore>>,
+}
+
+impl SourceArgs {
+    pub(super) async fn open(&self, session: &mut Session) -> Result<Source, CliError> {
+        if let Some(path) = &self.state {
+            return directory(path);
+        }
+        let name = self.name.as_deref().unwrap_or_default();
+        let call = |link| {
+            let request = v1::GetTopologyRequest { name: name.to_owned() };
+            async move { TopologiesClient::new(link).get(request).await }
+        };
+        let topology = session.client.look(call).await?;
+        let settings = serde_json::from_str::<Topology>(&topology.description).ok().and_then(|it| it.checkpoints);
+        let settings = settings.ok_or_else(|| no_checkpoint(format!("topology {name} does not use checkpoints")))?;
+        let is_active = topology.summary.is_some_and(|summary| summary.state() == v1::TopologyState::Active);
+        let running = Some(Running { interval: settings.interval, is_active });
+        if let (CheckpointStore::S3(s3), Some(url)) = (&settings.store, settings.store.url()) {
+            return Ok(Source { store: self.s3(url, s3)?.open(), location: url.to_owned(), running, masters: None });
+        }
+        let masters = Arc::new(MastersStore::new(name, Client::new(&session.settings)?));
+        Ok(Source { store: masters.clone(), location: "masters".to_owned(), running, masters: Some(masters) })
+    }
+
+    /// Combines the topology's bucket with the caller's credentials.
+    ///
+    /// The description's references are never resolved here, or its author could read this machine's files.
+    fn s3(&self, url: &str, settings: &Value) -> Result<S3Store, CliError> {
+        let mut store = S3Store::new(url);
+        if let Some(endpoint) = settings["endpoint"].as_str() {
+            store = store.endpoint(endpoint);
+        }
+        if let Some(region) = settings["region"].as_str() {
+            store = store.region(region);
+        }
+        if self.instance_credentials {
+            return Ok(store.instance_credentials(true));
+        }
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(|_| Secret::env(name));
+        let (Some(id), Some(secret)) = (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) else {
+            let advice = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --instance-credentials";
+            return Err(
+                StoreError::permanent(format!("the checkpoints are in {}; {advice}", url.escape_debug())).into()
+            );
+        };
+        Ok(variable("AWS_SESSION_TOKEN").into_iter().fold(store.access_key(id, secret), S3Store::session_token))
+    }
+}
+
+fn directory(path: &Path) -> Result<Source, CliError> {
+    // Opening would create the directory and its lock file.
+    if !path.join("checkpoints").is_dir() {
+        return Err(no_checkpoint(format!("{} is not a state directory with checkpoints", path.display())));
+    }
+    let store = Arc::new(DirectoryStore::open(path)?);
+    Ok(Source { store, location: path.display().to_string(), running: None, masters: None })
+}
+
+impl Source {
+    /// Returns the list of checkpoints, or `None` if the topology has never started.
+    pub(super) async fn head(&self) -> Result<Option<Head>, CliError> {
+        let head = Head::read(&*self.store).await.map_err(|error| self.explain(error))?;
+        Ok(head.map(|(_, head)| head))
+    }
+
+    /// Converts an error of the store, and keeps the code and exit status of a failed call to the masters.
+    pub(super) fn explain(&self, error: StoreError) -> CliError {
+        self.masters.as_ref().and_then(|masters| masters.take_failure()).unwrap_or_else(|| error.into())
+    }
+}

@@ -1,0 +1,215 @@
+//! `squall checkpoints`, `squall savepoint` and `--from`, with all three stores.
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+use squall::store::Swap;
+use squall::{S3Store, Secret};
+use squall_test_servers::{S3, wait_for};
+use squall_tests::whole::Whole;
+use tempfile::TempDir;
+
+const SQUALL: &str = env!("CARGO_BIN_EXE_squall");
+
+/// Writes each number once. A number is repeated only if the state was lost.
+const UNIQUE: &str = r#"name = "unique"
+parallelism = 1
+[params]
+output = "first.jsonl"
+follow = false
+tasks = 2
+[checkpoints]
+interval = "200ms"
+[spout.numbers]
+type = "file"
+path = "in.jsonl"
+follow = "${follow}"
+fields = { n = "int" }
+[bolt.seen]
+type = "dedupe"
+input = "numbers"
+tasks = "${tasks}"
+key = ["n"]
+within = "24h"
+[sink.out]
+type = "file"
+input = "seen"
+path = "${output}"
+"#;
+
+/// A working directory with `unique.toml`, and the flags that reach a cluster.
+struct Project {
+    folder: TempDir,
+    connect: String,
+}
+
+impl Project {
+    fn new(connect: String) -> Self {
+        let project = Self { folder: tempfile::tempdir().unwrap(), connect };
+        project.append("unique.toml", UNIQUE);
+        project
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn append(&self, name: &str, text: &str) {
+        let mut file = std::fs::File::options().create(true).append(true).open(self.path(name)).unwrap();
+        file.write_all(text.as_bytes()).unwrap();
+    }
+
+    fn feed(&self, numbers: Range<i64>) {
+        self.append("in.jsonl", &numbers.map(|n| format!("{{\"n\":{n}}}\n")).collect::<String>());
+    }
+
+    /// Runs a command that must exit with `code`, and returns its stdout and stderr.
+    fn run(&self, line: &str, code: i32) -> String {
+        let mut command = Command::new(SQUALL);
+        command.env_clear().env("HOME", "/nowhere").current_dir(self.folder.path()).stdin(Stdio::null());
+        command.env("AWS_ACCESS_KEY_ID", S3::ACCESS_KEY_ID).env("AWS_SECRET_ACCESS_KEY", S3::SECRET_ACCESS_KEY);
+        let output = command.args(self.connect.split_whitespace()).args(line.split(' ')).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "squall {line}: {text}");
+        text
+    }
+
+    fn refused(&self, line: &str, expected: &str) {
+        let text = self.run(line, 1);
+        assert!(text.contains(expected), "squall {line}: {text}");
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("-o json {line}"), 0)).unwrap()
+    }
+
+    /// Waits until `output` has the last of `numbers`, and asserts that it has exactly those.
+    fn assert_writes(&self, output: &str, numbers: Range<i64>) {
+        let mut written = wait_for(output, || {
+            let text = std::fs::read_to_string(self.path(output)).unwrap_or_default();
+            let rows = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?["n"].as_i64());
+            let written: Vec<_> = rows.collect();
+            let distinct: BTreeSet<_> = written.iter().collect();
+            let is_complete = numbers.clone().all(|n| distinct.contains(&n));
+            if is_complete { Ok(written) } else { Err(format!("{} rows", written.len())) }
+        });
+        written.sort_unstable();
+        assert!(written.iter().copied().eq(numbers), "{output} has {} rows from {}", written.len(), written[0]);
+    }
+}
+
+#[test]
+fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_does_not_fit() {
+    let project = Project::new(String::new());
+    project.refused("checkpoints --state state", "SQ2947");
+    project.feed(0..3_000);
+    project.run("run unique.toml --state state", 0);
+    let latest = project.json("checkpoints --state state")["checkpoints"][0].clone();
+    assert_eq!((&latest["kept_as"], &latest["output_committed"]), (&"latest".into(), &true.into()), "{latest}");
+    assert!(project.run("checkpoints --state state", 0).starts_with("CHECKPOINT  KEPT-AS"));
+    assert_eq!(project.json("savepoint --state state")["file"], format!("unique-{}.savepoint", latest["number"]));
+    project.run("savepoint --state state --to a", 0);
+    project.refused("savepoint --state state --to a", "already exists");
+    project.refused("savepoint --state state --checkpoint 999999", "is not retained");
+
+    project.feed(0..3_100);
+    project.run("run unique.toml --from a --param tasks=3 --param output=second.jsonl", 0);
+    project.assert_writes("second.jsonl", 3_000..3_100);
+
+    project.refused("run unique.toml --from a --state state", "SQ2945");
+    project.refused("run unique.toml --from unique.toml", "is not a file that `squall savepoint` wrote");
+    let bytes = std::fs::read(project.path("a")).unwrap();
+    std::fs::write(project.path("cut"), &bytes[..bytes.len() - 1]).unwrap();
+    project.refused("run unique.toml --from cut", "SQ2941");
+    project.append("rekeyed.toml", &UNIQUE.replace(r#"["n"]"#, r#"["n", "m"]"#).replace(" }", r#", m = "int" }"#));
+    project.refused("run rekeyed.toml --from a", "bolt \"seen\" cannot restore");
+    project.append("renamed.toml", &UNIQUE.replace("seen", "other"));
+    project.refused("run renamed.toml --from a", "--drop-unmatched");
+    project.run("run renamed.toml --from a --drop-unmatched --param output=third.jsonl", 0);
+    project.assert_writes("third.jsonl", 0..3_100);
+
+    for file in std::fs::read_dir(project.path("state/checkpoints")).unwrap() {
+        std::fs::write(file.unwrap().path(), "damaged").unwrap();
+    }
+    project.refused("run unique.toml --state state", "SQ2941");
+    project.refused("savepoint --state state --to b", "SQ2941");
+    assert!(!project.path("b").exists());
+}
+
+/// Checks the cells, the files and the errors of the S3 client.
+async fn check_s3_client(s3: &S3) {
+    let open = |bucket: &str, secret: &str| {
+        let store = S3Store::new(format!("s3://{bucket}/client test")).endpoint(s3.endpoint());
+        store.access_key(Secret::literal(S3::ACCESS_KEY_ID), Secret::literal(secret)).open()
+    };
+    let stores = [(); 4].map(|()| open(S3::BUCKET, S3::SECRET_ACCESS_KEY));
+    assert_eq!(stores[0].get("a/b").await.unwrap(), None);
+    for expected in [None, Some(1), Some(2)] {
+        let swaps = stores.iter().zip(0u8..).map(|(store, number)| store.swap("a/b", expected, vec![number].into()));
+        let swaps = futures_util::future::try_join_all(swaps).await.unwrap();
+        let cell = stores[0].get("a/b").await.unwrap().unwrap();
+        let winners: Vec<u8> = (0..4).filter(|number| swaps[usize::from(*number)] != Swap::Conflict).collect();
+        assert_eq!((cell.version, &cell.value[..]), (expected.unwrap_or(0) + 1, &winners[..]));
+    }
+    stores[0].put_file("a", vec![1; 1 << 20].into()).await.unwrap();
+    stores[0].put_file("empty", Vec::new().into()).await.unwrap();
+    assert_eq!(stores[1].get_file("a").await.unwrap().unwrap().len(), 1 << 20);
+    stores[1].delete_files(&["a".to_owned(), "missing".to_owned()]).await.unwrap();
+    assert_eq!(stores[2].list_files().await.unwrap(), ["empty"]);
+    assert_eq!(stores[2].get_file("a").await.unwrap(), None);
+
+    let denied = open(S3::BUCKET, "hunter2").get("a/b").await.unwrap_err();
+    assert!(denied.is_permanent() && denied.to_string().starts_with("permission denied"), "{denied}");
+    let missing = open("missing", S3::SECRET_ACCESS_KEY).get("a/b").await.unwrap_err();
+    assert!(missing.to_string().contains("does not exist"), "{missing}");
+}
+
+#[test]
+fn savepoints_move_state_from_the_masters_to_s3_and_to_a_local_run() {
+    let s3 = S3::start();
+    tokio::runtime::Runtime::new().unwrap().block_on(check_s3_client(&s3));
+    let secrets = tempfile::tempdir().unwrap();
+    let key = secrets.path().join("key");
+    std::fs::write(&key, S3::SECRET_ACCESS_KEY).unwrap();
+    let cluster = Whole::with_worker(&["--secrets-folders", secrets.path().to_str().unwrap()], None);
+    let master = cluster.members().iter().find(|member| member.role == "master").unwrap();
+    let project = Project::new(format!("--connect {} --timeout 120s", master.address));
+    let submit = "--max-slots 1 --param follow=true";
+    let stop = |savepoint: &str| {
+        project.run("deactivate unique --wait", 0);
+        project.run(&format!("savepoint unique --to {savepoint}"), 0);
+        let listed = project.json("checkpoints unique");
+        project.run("kill unique --wait", 0);
+        listed
+    };
+
+    project.feed(0..3_000);
+    project.run(&format!("submit unique.toml {submit} --wait"), 0);
+    project.assert_writes("first.jsonl", 0..3_000);
+    let on_masters = stop("a");
+    assert_eq!(on_masters["store"], "masters");
+    assert!(on_masters["checkpoints"][0]["bytes"].as_u64().unwrap() > 30_000, "{on_masters}");
+
+    let (url, endpoint) = (format!("s3://{}/unique", S3::BUCKET), s3.endpoint());
+    let keys = format!("access_key_id = '{}'\nsecret_access_key = {{ file = {key:?} }}\n", S3::ACCESS_KEY_ID);
+    project.append("unique.toml", &format!("[checkpoints.s3]\nurl = '{url}'\nendpoint = '{endpoint}'\n{keys}"));
+    project.feed(0..3_100);
+    project.run(&format!("submit unique.toml {submit} --from a --param tasks=3 --param output=second.jsonl --wait"), 0);
+    project.assert_writes("second.jsonl", 3_000..3_100);
+    let on_s3 = stop("b");
+    assert!(on_s3["store"] == url && on_s3["lineage"] != on_masters["lineage"], "{on_s3}");
+
+    project.run(&format!("submit unique.toml {submit} --param output=third.jsonl"), 0);
+    wait_for("the used prefix is refused", || {
+        let status = project.run("status", 0);
+        if status.contains("holds the checkpoints of another topology") { Ok(()) } else { Err(status) }
+    });
+
+    project.feed(0..3_200);
+    project.run("run unique.toml --from b --param tasks=1 --param output=fourth.jsonl", 0);
+    project.assert_writes("fourth.jsonl", 3_100..3_200);
+}
