@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::blobs::BlobStore;
 use crate::certificate_health::CertificateHealth;
+use crate::checkpoint_files;
 use crate::denials::Denials;
 use crate::env::Env;
 use crate::fault::{Answer, Fault};
@@ -64,6 +65,7 @@ pub(crate) struct Core {
     /// Probes workers and their slots.
     pub prober: Prober,
     pub blobs: BlobStore,
+    pub checkpoint_files: checkpoint_files::Disk,
     /// Denied calls that the leader has not recorded yet.
     pub denials: Arc<Denials>,
     pub certificates: CertificateHealth,

@@ -10,6 +10,7 @@
 pub mod blobs;
 mod bootstrap;
 mod certificate_health;
+mod checkpoint_files;
 mod clocks;
 mod cluster_time;
 pub mod config;

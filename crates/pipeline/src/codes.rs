@@ -6,8 +6,8 @@ use squall::Code;
 pub const INVALID_FILE: Code = Code::new(9001);
 /// A query is invalid.
 pub const INVALID_SQL: Code = Code::new(9002);
-/// A file or a flag asks for a feature that does not exist yet.
-pub const UNSUPPORTED_FEATURE: Code = Code::new(9003);
+/// `--state` cannot resume a stateful file whose checkpoints are off.
+pub const STATE_NEEDS_CHECKPOINTS: Code = Code::new(9003);
 /// A file cannot run on this cluster.
 pub const NOT_FOR_CLUSTER: Code = Code::new(9004);
 /// A run rejected rows that no sink received.

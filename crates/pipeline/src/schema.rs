@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::connectors::{ConnectorType, Registry};
-use crate::keys::{CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys, ViewKeys};
+use crate::keys::{
+    CheckpointKeys, CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys, ViewKeys,
+};
 use crate::operators::OPERATORS;
 use crate::options::schema_of;
 
@@ -50,6 +52,9 @@ pub fn schema() -> Value {
         "type": "object",
         "additionalProperties": { "type": ["string", "number", "boolean"] },
     });
+    properties["checkpoints"] = schema_of::<CheckpointKeys>();
+    properties["checkpoints"]["additionalProperties"] = json!(false);
+    accept_placeholders(&mut properties["checkpoints"]);
     properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
     properties["bolt"] = named("Queries and other operators.", [sql].into_iter().chain(operators).collect());
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
@@ -67,6 +72,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
     let Registry { sources, sinks, tables } = Registry::new();
     let own = [
         ("keys top", schema_of::<TopKeys>()),
+        ("keys checkpoints", schema_of::<CheckpointKeys>()),
         ("keys common", schema_of::<CommonKeys>()),
         ("keys spout", schema_of::<SpoutKeys>()),
         ("keys event_time", schema_of::<EventTimeKeys>()),

@@ -1,9 +1,9 @@
-//! Installs and runs Kafka and PostgreSQL for tests.
+//! Installs and runs the servers that tests need, such as Kafka, PostgreSQL, SeaweedFS and Prometheus.
 //!
 //! Each server gets its own loopback ports and temporary directory, and stops when it is dropped or the test process
-//! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and are kept
-//! in `~/.cache/squall-tools`. If a server cannot be installed or started, the test panics with the cause; it is never
-//! skipped.
+//! dies. Missing programs are installed with apt, which needs root. Kafka's jars come from Maven Central and
+//! SeaweedFS from conda-forge; both are kept in `~/.cache/squall-tools`. If a server cannot be installed or started,
+//! the test panics with the cause; it is never skipped.
 
 mod alertmanager;
 mod certificates;
@@ -14,6 +14,7 @@ mod port;
 mod postgres;
 mod process;
 mod prometheus;
+mod s3;
 mod unpack;
 
 use std::fmt::Display;
@@ -26,6 +27,7 @@ pub use kafka::Kafka;
 pub use port::Port;
 pub use postgres::Postgres;
 pub use prometheus::{Prometheus, promtool};
+pub use s3::S3;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

@@ -12,6 +12,7 @@ use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration;
 
+use super::checkpoints::FromArgs;
 use super::pipeline::{self, Prepared, pair};
 use super::placement::{executor, named, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
@@ -44,11 +45,13 @@ pub struct TopologyArgs {
     /// Override a topology setting
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
+    #[command(flatten)]
+    from: FromArgs,
     /// Start with the spouts paused
     #[arg(long)]
     inactive: bool,
     /// Upgrade the existing topology of the same name
-    #[arg(long)]
+    #[arg(long, conflicts_with = "from")]
     update: bool,
     /// With --update: stop the old version before starting the new one, which discards keyed state
     #[arg(long, requires = "update")]
@@ -134,6 +137,7 @@ impl TopologyArgs {
         if self.ignore_failures {
             prepared.submission.set("squall.rollback_on_failures", false.into());
         }
+        self.from.add_to(&mut prepared.submission)?;
         Ok(prepared)
     }
 

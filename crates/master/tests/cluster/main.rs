@@ -6,6 +6,7 @@ mod addresses;
 mod alone;
 mod audit;
 mod calls;
+mod checkpoint_files;
 mod clocks;
 mod deployments;
 mod events;

@@ -3,6 +3,7 @@
 //! A check continues after an error. A component whose input is invalid is checked as far as possible without the
 //! input's columns, so that one mistake is reported once.
 
+mod checkpoints;
 mod components;
 mod graph;
 mod paths;
@@ -13,7 +14,6 @@ use std::collections::BTreeSet;
 use squall_sql::Catalog;
 
 use self::graph::{Declared, Section};
-use crate::codes;
 use crate::connectors::Registry;
 use crate::document::params::Params;
 use crate::document::{self, Entry, Item, Node};
@@ -31,10 +31,7 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 7] = ["params", "spout", "bolt", "sink", "view", "table", "test"];
-/// Top-level keys that are reserved for missing features, each with an alternative.
-const UNSUPPORTED: [(&str, &str); 1] =
-    [("checkpoints", "remove the section; `squall check` shows each sink's guarantee without checkpoints")];
+const SECTIONS: [&str; 8] = ["params", "checkpoints", "spout", "bolt", "sink", "view", "table", "test"];
 
 /// The state of one check.
 struct Checker<'a> {
@@ -65,6 +62,7 @@ impl Pipeline {
         let reader = Reader { problems, ..Reader::default() };
         let mut checker = Checker { text, registry: Registry::new(), reader, catalog };
         let top = checker.top_level(&root);
+        let checkpoints = checker.checkpoints(&root);
         let (components, tables, declared) = checker.components(&root);
         let Checker { mut reader, catalog, .. } = checker;
         let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
@@ -80,8 +78,19 @@ impl Pipeline {
         match top.filter(|_| problems.is_empty()) {
             Some(top) => {
                 let streams = catalog.streams;
-                let pipeline =
-                    Self { top, components, tables, streams, fixtures, root, params, secrets, coerced, quotable };
+                let pipeline = Self {
+                    top,
+                    checkpoints,
+                    components,
+                    tables,
+                    streams,
+                    fixtures,
+                    root,
+                    params,
+                    secrets,
+                    coerced,
+                    quotable,
+                };
                 pipeline.validate_topology()?;
                 Ok(pipeline)
             }
@@ -131,14 +140,10 @@ impl Checker<'_> {
     fn top_level(&mut self, root: &Node) -> Option<TopKeys> {
         let problems = &mut self.reader.problems;
         for Entry { key, span, node } in root.entries() {
-            if let Some((_, help)) = UNSUPPORTED.iter().find(|(name, _)| name == key) {
-                problems
-                    .at(span, format!("`[{key}]` is not supported yet"))
-                    .code(codes::UNSUPPORTED_FEATURE)
-                    .help(*help);
-            } else if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
+            if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
                 let problem = problems.at(span, format!("`{key}` must be a table, not {}", node.item.kind()));
-                problem.help(if key == "params" { "write [params]".to_owned() } else { format!("write [{key}.NAME]") });
+                let name = if matches!(key.as_str(), "params" | "checkpoints") { "" } else { ".NAME" };
+                problem.help(format!("write [{key}{name}]"));
             }
         }
         if let Some(name) = root.get("name").filter(|name| name.as_text().is_some_and(|name| !is_valid_name(name))) {
@@ -151,8 +156,7 @@ impl Checker<'_> {
                 problems.general(format!("the topology has no {section}")).help(help);
             }
         }
-        let root = root.filtered(|key| UNSUPPORTED.iter().all(|(name, _)| *name != key));
-        self.reader.read(&root, &SECTIONS.map(String::from))
+        self.reader.read(root, &SECTIONS.map(String::from))
     }
 
     /// Returns the valid components and tables, and the names of all, valid or not.
