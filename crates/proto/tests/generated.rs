@@ -10,7 +10,7 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 10] = [
+const MASTERS: [&str; 11] = [
     "squall/v1/common.proto",
     "squall/v1/stats.proto",
     "squall/v1/topologies.proto",
