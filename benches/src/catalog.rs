@@ -7,8 +7,8 @@ use crate::error::Error;
 use crate::harness::Figures;
 use crate::plans::{self, Size};
 use crate::{
-    allocations, awaiting, carriage, cluster, connectors, derive, frames, idle, latency, line, masters, memory, null,
-    rare, remote, words,
+    allocations, awaiting, carriage, checkpoints, cluster, connectors, derive, frames, idle, latency, line, masters,
+    memory, null, rare, remote, words,
 };
 
 /// A bench: how it is called, what it is compared with, and what is asked of its figures.
@@ -67,6 +67,7 @@ impl Bench {
 pub fn benches() -> Vec<Bench> {
     let mut benches = Vec::new();
     benches.extend(word_counts());
+    benches.extend(checkpoints());
     benches.extend(nulls());
     benches.push(derive());
     benches.extend([10.0, 100.0, 10_000.0, 100_000.0].map(latency));
@@ -116,6 +117,22 @@ fn word_counts() -> Vec<Bench> {
         Bench::new("word-count-long-keys", 6.0, words::run_long_keys)
             .told("mwords_s", "M words/s")
             .told("cpu_s_per_m", "CPU-s/M words"),
+    ]
+}
+
+fn checkpoints() -> [Bench; 2] {
+    let scales = |bench: Bench, metric| bench.lower(metric, "ms", json!({ "ratio_max": 12.0 }), Value::Null);
+    let state = Bench::new("checkpoint-10m-keys", 0.0, checkpoints::run);
+    [
+        Bench::new("word-count-checkpoints", 10.0, words::run_checkpoints)
+            .higher("mwords_s", "M words/s", json!({ "ratio_min": 1.0 }), Value::Null)
+            .told("cpu_s_per_m", "CPU-s/M words"),
+        scales(scales(state, "checkpoint_ms"), "restore_ms").told("state_mb", "MB").lower(
+            "peak_over_state",
+            "times",
+            json!({ "max": 1.5 }),
+            Value::Null,
+        ),
     ]
 }
 

@@ -8,6 +8,7 @@ mod bare;
 mod bare_grpc;
 mod carriage;
 mod catalog;
+mod checkpoints;
 mod cluster;
 mod connectors;
 mod derive;

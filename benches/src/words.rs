@@ -1,14 +1,17 @@
 //! Word count: sentences, split, counted by word in keyed state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, Delivery, Next, Result, Spout, SpoutCollector, StateHandle, Timestamp,
-    TopologyBuilder, Tuple,
+    Bolt, BoltContext, Checkpoints, Collector, Declarer, Delivery, Discovery, Next, RecordBatch, Result, Runner,
+    Source, SourceCollector, SourceSettings, SplitHandle, Spout, SpoutCollector, SpoutContext, StateHandle, Timestamp,
+    TopologyBuilder, Tuple, Value,
 };
 
 use crate::error::Error;
 use crate::harness::{Bench, Figures, block_on, figures};
+use crate::meter::cpu_seconds;
 use crate::pair::Pair;
 use crate::tally::Tally;
 
@@ -76,6 +79,51 @@ impl Spout for Sentences {
     }
 }
 
+/// The five sentences as a source, which checkpoints need. The position is the number of sentences sent.
+struct Replayable {
+    tally: Tally,
+    /// Each task has its own copy, so that tasks share no reference count.
+    text: [Value; 5],
+    split: Option<(SplitHandle, usize)>,
+}
+
+impl Source for Replayable {
+    type Position = usize;
+
+    fn fields(&self) -> Vec<String> {
+        vec!["text".to_owned()]
+    }
+
+    fn open(&mut self, _: &mut SpoutContext<'_>) -> Result {
+        Ok(())
+    }
+
+    fn discover(&mut self) -> Result<Discovery<usize>> {
+        let split = |task: u32| squall::Split::new(task.to_string(), 0).ordinal(task);
+        Ok(Discovery::complete((0..PARALLELISM).map(split).collect()))
+    }
+
+    fn assign(&mut self, split: SplitHandle, _: &str, from: usize) -> Result {
+        self.split = Some((split, from));
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, usize>) -> Result<Next> {
+        const BATCH: usize = 1_024;
+        let Some((split, sent)) = &mut self.split else { return Ok(Next::Done) };
+        if self.tally.stopped() {
+            self.tally.sent(words_in(&five_sentences(), *sent) as u64);
+            self.split = None;
+            return Ok(Next::Done);
+        }
+        let mut batch = RecordBatch::with_capacity(1, BATCH);
+        (*sent..*sent + BATCH).for_each(|number| batch.push([self.text[number % SENTENCES.len()].clone()]));
+        *sent += BATCH;
+        out.batch(*split, *sent, batch);
+        Ok(Next::More)
+    }
+}
+
 /// Words in so many sentences, said over and over in their order.
 fn words_in(text: &Text, sentences: usize) -> usize {
     let words: Vec<_> = text.iter().map(|sentence| sentence.split(' ').count()).collect();
@@ -133,6 +181,10 @@ fn topology(text: Text, spouts: u32, delivery: Delivery, chained: bool, tally: &
     let of = tally.clone();
     let sentences = move || Sentences { tally: of.clone(), text: text.clone(), next: 0, sent: 0 };
     topology.spout("sentences", sentences).parallelism(spouts);
+    with_bolts(topology, chained, tally)
+}
+
+fn with_bolts(mut topology: TopologyBuilder, chained: bool, tally: &Tally) -> TopologyBuilder {
     let split = topology.bolt("split", || Split).parallelism(PARALLELISM).shuffle("sentences");
     if !chained {
         split.unchained();
@@ -169,7 +221,39 @@ pub fn run_one_spout(seconds: f64) -> Result<Figures, Error> {
     Ok(compared(run(Delivery::AtMostOnce)?, run(Delivery::AtLeastOnce)?))
 }
 
-fn compared(mut figures: Figures, base: Figures) -> Figures {
+/// Compares checkpoints every second, in a state directory, with acks.
+///
+/// # Errors
+/// Fails if the counts differ from the words sent.
+pub fn run_checkpoints(seconds: f64) -> Result<Figures, Error> {
+    let (tally, mut topology) = (Tally::default(), TopologyBuilder::new("word-count"));
+    topology.checkpoints(Checkpoints::default());
+    let of = tally.clone();
+    let source = move || Replayable { tally: of.clone(), text: SENTENCES.map(Value::from), split: None };
+    topology.source("sentences", SourceSettings::default(), source).parallelism(PARALLELISM);
+    let folder = tempfile::tempdir().map_err(|error| Error::System("a folder", error))?;
+    let runner = Runner::new(with_bolts(topology, true, &tally).build()?).state_dir(folder.path());
+    // Each sample is the time, the CPU time and the millions of words. The first ends the warm-up.
+    let mut samples: Vec<[f64; 3]> = Vec::new();
+    crate::checkpoints::succeed(runner.every(Duration::from_millis(500), |progress| {
+        let words = progress.snapshot.component("count").map_or(0, |it| it.total.executed);
+        let time = progress.running_for.as_secs_f64();
+        if !tally.stopped() {
+            samples.push([time, cpu_seconds().unwrap_or(f64::NAN), words as f64 / 1e6]);
+        }
+        if time - samples[0][0] >= seconds / 2.0 {
+            tally.stop();
+        }
+    }))?;
+    tally.check("words")?;
+    let [first, .., last] = samples[..] else { return Err(Error::Shape("the run ended during its warm-up")) };
+    let [time, cpu_s, millions] = [0, 1, 2].map(|at| last[at] - first[at]);
+    let own = figures([("cpu_s_per_m", cpu_s / millions), ("mwords_s", millions / time)]);
+    Ok(compared(own, run(Delivery::AtLeastOnce, true, seconds / 2.0)?))
+}
+
+/// Adds the figures of `base` under names that end in `_base`.
+pub fn compared(mut figures: Figures, base: Figures) -> Figures {
     figures.extend(base.into_iter().map(|(name, value)| (format!("{name}_base"), value)));
     figures
 }

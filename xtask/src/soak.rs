@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::steps::Steps;
+use crate::workspace::SHARED_FEATURES;
 use crate::{chaos, install, sim, tools, upgrade};
 
 /// One part of the soak.
@@ -9,6 +10,8 @@ use crate::{chaos, install, sim, tools, upgrade};
 pub enum Step {
     /// Five minutes of faults on a real cluster, from a fresh seed.
     Chaos,
+    /// Fifty kills, freezes and partitions of a topology whose output must be exactly once.
+    Checkpoints,
     /// Fresh seeds of both simulations.
     Seeds,
     /// Injected bugs, which the simulations must detect.
@@ -17,6 +20,12 @@ pub enum Step {
     Install,
     /// A rolling upgrade from the last release.
     Upgrade,
+}
+
+fn checkpoints() -> Result<(), Error> {
+    crate::testing::build_programs()?;
+    let tests = tools::nextest()?.args(["--package=squall-tests", SHARED_FEATURES, "--test=it", "--profile=soak"]);
+    tests.args(["--run-ignored=all", "--no-capture", "pipelines::soak::"]).run()
 }
 
 /// Runs the given steps, or all if none is given.
@@ -28,6 +37,13 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
             steps.run("chaos", || chaos::run(&chaos::Options::SOAK));
         } else {
             steps.skip("chaos", tools::NEEDS_ROOT);
+        }
+    }
+    if wanted(Step::Checkpoints) {
+        if tools::can_create_hosts()? {
+            steps.run("checkpoints", checkpoints);
+        } else {
+            steps.skip("checkpoints", tools::NEEDS_ROOT);
         }
     }
     if wanted(Step::Seeds) {

@@ -1,10 +1,15 @@
 //! Topology files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
 
+mod proof;
+mod soak;
+
 use std::collections::BTreeSet;
 use std::fs;
 
 use squall_test_servers::{Kafka, Postgres, wait_for};
 use squall_tests::whole::{SlotProcess, Whole, kill};
+
+use self::proof::Proof;
 
 const WINDOWS: &str = r#"
 name = "windows"
@@ -130,6 +135,7 @@ impl Site {
 async fn kafka_to_postgres() {
     let mut site = Site { kafka: Kafka::start(), postgres: Postgres::start(), cluster: Whole::start(1, 3) };
     windows_match_a_batch_query(&site).await;
+    output_is_exactly_once_through_kills_and_an_update(&site).await;
     no_record_is_lost_with_a_slot_or_a_worker(&site).await;
     status_names_a_dead_server(&mut site);
 }
@@ -161,6 +167,33 @@ async fn windows_match_a_batch_query(site: &Site) {
     site.wait_for_result(stored, &expected);
     site.wait_for_status("recovery", |status| !status.contains("CREATE TABLE"));
     site.cluster.json(&["kill", "windows"]).unwrap();
+}
+
+async fn output_is_exactly_once_through_kills_and_an_update(site: &Site) {
+    let cluster = &site.cluster;
+    let mut proof = Proof::start(cluster, &site.kafka, &site.postgres);
+    // One of the three slots is the coordinator's.
+    for number in 0..3 {
+        proof.send_wave(cluster);
+        kill(cluster.running(proof::NAME).await.iter().cycle().nth(number).unwrap().pid);
+    }
+    proof.send_wave(cluster);
+
+    let refusal = cluster.json(&["plan", "submit", &proof.file("sum(id)", "max(id)"), "--update"]).unwrap_err();
+    assert!(refusal.contains("SQ5031") && refusal.contains("windows"), "{refusal}");
+    let edited = proof.file("id >= 0", "id > -1");
+    let plan = cluster.json(&["plan", "submit", &edited, "--update"]).unwrap();
+    let levels: Vec<_> = plan["guarantees"].as_object().unwrap().values().map(|it| &it["level"]).collect();
+    assert_eq!(levels, ["exactly once"; 5]);
+    cluster.json(&["submit", &edited, "--update"]).unwrap();
+    proof.send_wave(cluster);
+    wait_for("the update", || {
+        let events = String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned();
+        if events.contains("upgrade-switched") { Ok(()) } else { Err(events) }
+    });
+    proof.send_wave(cluster);
+    proof.verify(cluster);
+    cluster.json(&["kill", proof::NAME]).unwrap();
 }
 
 async fn no_record_is_lost_with_a_slot_or_a_worker(site: &Site) {

@@ -1,0 +1,173 @@
+//! The exactly-once proof under a long series of kills, freezes and partitions.
+//!
+//! `SQUALL_SOAK_FAULTS` sets the number of faults, and `SQUALL_SOAK_SEED` repeats a schedule. Every host can always
+//! reach Kafka and PostgreSQL, so a process that is cut off from the cluster can still try to commit.
+
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
+
+use squall_test_servers::{Kafka, Postgres, wait_for};
+use squall_tests::whole::{Signal, SlotProcess, Whole, kill, signal};
+use squall_tests::{Rng, program};
+
+use super::proof::{NAME, Proof};
+
+/// Each host runs a master and a worker.
+const HOSTS: [u8; 3] = [1, 2, 3];
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    KillSlot,
+    FreezeSlot,
+    /// Cuts a host off from the others.
+    Partition,
+    PowerCut,
+    /// Cuts the link between two hosts, which both still reach the third.
+    CutLink,
+    KillLeader,
+    KillAllSlots,
+    /// Kills a slot, and another during the recovery.
+    KillTwice,
+    PowerCutEverywhere,
+}
+
+/// The faults take turns, so that a short run has different ones.
+const FAULTS: [Fault; 9] = [
+    Fault::KillSlot,
+    Fault::FreezeSlot,
+    Fault::Partition,
+    Fault::PowerCut,
+    Fault::CutLink,
+    Fault::KillLeader,
+    Fault::KillAllSlots,
+    Fault::KillTwice,
+    Fault::PowerCutEverywhere,
+];
+
+/// A process of the `forward` example. Dropping it kills the process.
+struct Forwarder(Child);
+
+impl Drop for Forwarder {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+struct Field {
+    cluster: Whole,
+    /// The loopback addresses of the servers.
+    servers: [String; 2],
+    forwarders: Vec<Forwarder>,
+    rng: Rng,
+}
+
+impl Field {
+    /// Starts one end of the bridge between each server and the hosts' own loopback interfaces.
+    fn forward(&mut self, host: Option<u8>) {
+        for (number, address) in self.servers.iter().enumerate() {
+            let mut command = match host {
+                Some(host) => self.cluster.hosts().machine(host).on_network(),
+                None => Command::new("env"),
+            };
+            command.arg(program("forward")).arg(if host.is_some() { "from-tcp" } else { "to-tcp" }).arg(address);
+            command.arg(self.cluster.folder().join(format!("server-{number}"))).stdin(Stdio::piped());
+            self.forwarders.push(Forwarder(command.spawn().unwrap()));
+        }
+    }
+
+    fn slots(&self) -> Vec<SlotProcess> {
+        wait_for("a running slot", || {
+            let running = self.cluster.slots(NAME)?.into_iter().filter(|slot| slot.pid > 0);
+            Some(running.collect::<Vec<_>>()).filter(|slots| !slots.is_empty()).ok_or("none".to_owned())
+        })
+    }
+
+    fn any_slot(&mut self) -> i32 {
+        let slots = self.slots();
+        self.rng.pick(&slots).pid
+    }
+
+    /// Lets a fault last. About half of the faults outlast the failure detectors.
+    fn linger(&mut self) {
+        sleep(self.rng.between(Duration::from_millis(200), Duration::from_secs(12)));
+    }
+
+    fn power_cut(&mut self, hosts: &[u8]) {
+        hosts.iter().for_each(|host| self.cluster.power_off(*host));
+        self.linger();
+        for host in hosts {
+            self.cluster.power_on(*host);
+            self.forward(Some(*host));
+        }
+    }
+
+    fn partition(&mut self, these: &[u8], those: &[u8]) {
+        self.cluster.hosts().part(these, those);
+        self.linger();
+        self.cluster.hosts().reunite(these, those);
+    }
+
+    async fn inject(&mut self, fault: Fault) {
+        let mut hosts = HOSTS;
+        hosts.rotate_left(self.rng.below(HOSTS.len()));
+        match fault {
+            Fault::KillSlot => kill(self.any_slot()),
+            Fault::FreezeSlot => {
+                let pid = self.any_slot();
+                signal(pid, Signal::STOP);
+                self.linger();
+                signal(pid, Signal::CONT);
+            }
+            Fault::Partition => self.partition(&hosts[..1], &hosts[1..]),
+            Fault::CutLink => self.partition(&hosts[..1], &hosts[1..2]),
+            Fault::PowerCut => self.power_cut(&hosts[..1]),
+            Fault::PowerCutEverywhere => self.power_cut(&hosts),
+            Fault::KillLeader => {
+                let leader = self.cluster.leader().await;
+                self.cluster.revive(&leader);
+            }
+            Fault::KillAllSlots => self.slots().iter().for_each(|slot| kill(slot.pid)),
+            Fault::KillTwice => {
+                kill(self.any_slot());
+                sleep(self.rng.between(Duration::from_millis(100), Duration::from_secs(2)));
+                kill(self.any_slot());
+            }
+        }
+    }
+}
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn output_is_exactly_once_after_mixed_faults() {
+    let seed = setting("SQUALL_SOAK_SEED").unwrap_or_else(|| SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
+    let faults = setting("SQUALL_SOAK_FAULTS").unwrap_or(50) as usize;
+    println!("SQUALL_SOAK_SEED={seed}");
+    let (kafka, postgres) = (Kafka::start(), Postgres::start());
+    let both: &[&str] = &["master", "worker"];
+    let (cluster, servers) = (Whole::on_hosts(&[both; 3], &[]), [kafka.brokers(), postgres.address()]);
+    let mut field = Field { cluster, servers, forwarders: Vec::new(), rng: Rng::new(seed) };
+    [None].into_iter().chain(HOSTS.map(Some)).for_each(|host| field.forward(host));
+    wait_for("three workers", || {
+        let workers = field.cluster.json(&["workers"])?;
+        if workers["workers"].as_array().is_some_and(|all| all.len() == 3) { Ok(()) } else { Err(workers.to_string()) }
+    });
+
+    let mut proof = Proof::start(&field.cluster, &kafka, &postgres);
+    proof.send_wave(&field.cluster);
+    for (number, fault) in (1..=faults).zip(FAULTS.into_iter().cycle()) {
+        // A lost host leaves the topology on fewer workers. This is refused during a migration, which is harmless.
+        let _ = field.cluster.squall(&["rebalance", NAME, "--evenly"]);
+        sleep(field.rng.between(Duration::ZERO, Duration::from_millis(800)));
+        field.inject(fault).await;
+        let healed = Instant::now();
+        proof.send_wave(&field.cluster);
+        println!("fault {number}: {fault:?}; new records were committed after {:.1?}", healed.elapsed());
+    }
+    proof.verify(&field.cluster);
+}
