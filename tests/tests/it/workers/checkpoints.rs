@@ -31,7 +31,8 @@ impl<'a> Tally<'a> {
         let file = self.cluster.folder().join("tally.json");
         std::fs::write(&file, description.to_string()).expect("the folder is writable");
         let (file, dir) = (file.display().to_string(), format!("dir={}", self.dir.display()));
-        self.cluster.squall(&[&["submit", &program, "--description", &file, "--set", &dir], more].concat())
+        let submit = ["submit", &program, "--description", &file, "--set", &dir, "--set", "batch=1"];
+        self.cluster.squall(&[&submit, more].concat())
     }
 
     fn submit(&self, checkpoints: bool, more: &[&str]) {
@@ -74,9 +75,8 @@ impl<'a> Tally<'a> {
         let mut before = 0;
         for _ in 0..3 {
             let more = || async move {
-                let describe = |error: String| format!("{error}; status: {:?}", self.cluster.json(&["status"]));
                 let rows = self.rows()?;
-                if rows > before { Ok(rows) } else { Err(describe(format!("still {rows} rows"))) }
+                if rows > before { Ok(rows) } else { Err(format!("still {rows} rows")) }
             };
             before = until(&format!("exact output after {after}"), SOON, more).await;
         }
@@ -100,6 +100,16 @@ impl<'a> Tally<'a> {
         self.happens("topology-forgotten", 1).await;
         assert!(self.rows().expect("the last commit is complete") > 0);
         assert!(!self.events().contains("state-lost"));
+    }
+}
+
+impl Drop for Tally<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for line in [&["status"][..], &["events"], &["logs", "tally"]] {
+                eprintln!("---- {line:?}\n{}", String::from_utf8_lossy(&self.cluster.squall(line).stdout));
+            }
+        }
     }
 }
 
@@ -145,13 +155,14 @@ async fn output_stays_exact_through_updates_rollbacks_and_migrations_over_tls() 
         .await;
     tally.submit(true, &["--update", "--keep-old", "0s", "--wait"]);
     tally.happens("upgrade-finished", 1).await;
+    tally.happens("move-finished", 1).await;
     tally.advances("turning checkpoints on").await;
 
     let refused = tally.try_submit(false, &["--update"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("SQ2922"), "{refused:?}");
 
     tally.run(&["rebalance", "tally", "--parallelism", "count=2"]);
-    tally.happens("move-finished", 1).await;
+    tally.happens("move-finished", 2).await;
     tally.advances("a rebalance").await;
 
     tally.submit(true, &["--update", "--keep-old", "1h", "--wait"]);

@@ -55,11 +55,15 @@ pub(super) struct Lead {
 impl Lead {
     /// Follows the slot's orders.
     pub(super) async fn run(self, mut orders: Orders) -> Infallible {
-        let (mut closing_since, mut taken_over) = (None, Revision::ZERO);
+        let (mut closing_since, mut killed_at, mut taken_over) = (None, None, Revision::ZERO);
         loop {
             let current = orders.borrow_and_update().clone();
             let Some(wanted) = current else { return pending().await };
-            let duty = Duty::of(&wanted, &self.context.setup.membership.own, self.status.borrow().upgraded);
+            let (own, upgraded) = (&self.context.setup.membership.own, self.status.borrow().upgraded);
+            // A kill gets a new step when the leader shortens its wait, and needs no second last checkpoint.
+            killed_at = if let Some(Part::Rest(step)) = wanted.part { killed_at.or(Some(step)) } else { None };
+            let has_ended = killed_at.is_some_and(|step| step <= upgraded);
+            let duty = if has_ended { Duty::Idle } else { Duty::of(&wanted, own, upgraded) };
             self.status.send_modify(|status| {
                 (status.done, status.leads) = (wanted.placement.version, duty == Duty::Run);
                 status.misread.clear();
