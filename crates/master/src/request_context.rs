@@ -15,4 +15,6 @@ pub(crate) struct RequestContext {
     pub origin: Line,
     /// Set if there is no leader and the response must come from local state.
     pub stale: bool,
+    /// Whether this master uses TLS.
+    pub tls: bool,
 }

@@ -163,7 +163,13 @@ impl Node {
             clock: Arc::new(Machine),
             random: Arc::new(Machine),
             cells: Arc::new(Cells::new(name.clone(), peers.clone(), store.cells())),
-            packages: Packages::new(store.packages(), peers, config.token_file.clone(), user.is_some()),
+            packages: Packages::new(
+                store.packages(),
+                peers,
+                // A token would take precedence over the certificate, and its role cannot fetch savepoints.
+                config.token_file.clone().filter(|_| config.tls_files().is_none()),
+                user.is_some(),
+            ),
             user,
             limits,
             unlimited,

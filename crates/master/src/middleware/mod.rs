@@ -159,7 +159,7 @@ impl Middleware {
             None => admit(&asked, None, UnixMillis::ZERO),
         };
         let Principal { caller, actor } = admitted.map_err(|turned| self.turned_away(call, turned, &origin, core))?;
-        Ok(RequestContext { caller, actor, origin, stale: false })
+        Ok(RequestContext { caller, actor, origin, stale: false, tls: self.security.tls })
     }
 
     /// Has it put on record that a call was turned away, once there is a cluster to do so.

@@ -3,11 +3,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use squall_control::{Refusal, State};
 use squall_proto::internal::{self, packages_server::Packages};
 use squall_proto::v1::{self, blobs_server::Blobs};
-use squall_types::cluster::{BlobId, RaftId, WorkerName};
+use squall_types::cluster::{BlobId, RaftId, Role, WorkerName};
 use squall_types::codes;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -16,8 +16,12 @@ use crate::blobs::{BlobError, Download};
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
 use crate::middleware::FORWARDED;
+use crate::request_context::RequestContext;
 use crate::services::read;
 use crate::tokens::{Caller, Denied};
+
+/// The first bytes of a savepoint.
+const SAVEPOINT_MAGIC: &[u8] = b"SQSP";
 
 /// Answers what operators and workers ask about packages.
 #[derive(Clone)]
@@ -57,7 +61,7 @@ impl Blobs for BlobsService {
 
     async fn get(&self, request: Request<v1::GetBlobRequest>) -> Result<Response<Chunks>, Status> {
         let forwarded = request.metadata().contains_key(FORWARDED);
-        let caller = read::context(&request)?.caller;
+        let RequestContext { caller, tls, .. } = read::context(&request)?;
         let request = request.into_inner();
         let id: BlobId = read::parsed("id", &request.id)?;
         self.may_have(&caller, id).await?;
@@ -68,12 +72,14 @@ impl Blobs for BlobsService {
                 return Err(unknown(id).into());
             }
         }
-        match self.0.blobs.get(id, request.offset).await {
-            Err(BlobError::Missing(_) | BlobError::Damaged(_)) if !forwarded => {
-                Ok(Response::new(Box::pin(copies::elsewhere(&self.0, id, request.offset).await?)))
+        if let Some(denied) = savepoint_denial(&caller, tls) {
+            // The content decides, because a savepoint is stored for a while before and after a topology refers to it.
+            let first = self.open(id, 0, forwarded).await?.next().await.transpose()?;
+            if first.is_some_and(|chunk| chunk.data.starts_with(SAVEPOINT_MAGIC)) {
+                return Err(Fault::from(denied).into());
             }
-            download => Ok(Response::new(chunks(download.map_err(Fault::from)?))),
         }
+        Ok(Response::new(self.open(id, request.offset, forwarded).await?))
     }
 
     async fn list(&self, request: Request<v1::ListBlobsRequest>) -> Result<Response<v1::ListBlobsResponse>, Status> {
@@ -99,6 +105,17 @@ impl Blobs for BlobsService {
 }
 
 impl BlobsService {
+    /// Streams a package from this master's disk or, unless the request was forwarded, from another master.
+    async fn open(&self, id: BlobId, offset: u64, forwarded: bool) -> Result<Chunks, Status> {
+        match self.0.blobs.get(id, offset).await {
+            Err(BlobError::Missing(_) | BlobError::Damaged(_)) if !forwarded => {
+                let remote: Chunks = Box::pin(copies::elsewhere(&self.0, id, offset).await?);
+                Ok(remote)
+            }
+            download => Ok(chunks(download.map_err(Fault::from)?)),
+        }
+    }
+
     /// A worker may have what it is to run, and no more.
     async fn may_have(&self, caller: &Caller, id: BlobId) -> Answer<()> {
         let Caller::Worker(worker) = caller else { return Ok(()) };
@@ -110,6 +127,13 @@ impl BlobsService {
         let runs = runs(&self.0.read(), worker, id);
         if runs { Ok(()) } else { Err(Denied::NotItsPackage { who: caller.to_string(), package: id }.into()) }
     }
+}
+
+/// Returns the reason why a caller may not download savepoints, if there is one.
+///
+/// Without TLS, workers fetch savepoints with a `read` token, so that role cannot be refused.
+fn savepoint_denial(caller: &Caller, tls: bool) -> Option<Denied> {
+    if tls && matches!(caller, Caller::User { .. }) { caller.may(Role::Operate).err() } else { None }
 }
 
 /// Returns `true` if one of the worker's slots needs this package or attachment.
@@ -159,6 +183,15 @@ impl Packages for FetchService {
 mod tests {
     use super::*;
     use crate::testing::{History, blob, slot, worker};
+
+    #[test]
+    fn a_savepoint_needs_the_operate_role() {
+        let user = |role| Caller::User { name: "ada".parse().unwrap(), role };
+        assert!(savepoint_denial(&user(Role::Read), true).is_some());
+        assert!(savepoint_denial(&user(Role::Read), false).is_none());
+        assert!(savepoint_denial(&user(Role::Operate), true).is_none());
+        assert!(savepoint_denial(&Caller::Worker(worker("w1")), true).is_none());
+    }
 
     #[test]
     fn a_worker_may_have_what_its_slots_run_and_nothing_else() {

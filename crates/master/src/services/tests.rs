@@ -55,7 +55,7 @@ prop_compose! {
 }
 
 fn context() -> RequestContext {
-    RequestContext { caller: Caller::Anyone, actor: None, origin: Line::lossy("here"), stale: false }
+    RequestContext { caller: Caller::Anyone, actor: None, origin: Line::lossy("here"), stale: false, tls: false }
 }
 
 /// What is read of one call, if its bytes are one.
