@@ -73,7 +73,7 @@ impl Patch {
         Ok(())
     }
 
-    /// Writes and syncs the bytes that `file` lacks. It must not be in append mode.
+    /// Writes and syncs the bytes. `file` must not be in append mode.
     pub fn apply(&self, mut file: &File, warn: Warn<'_>) -> Result<(), SinkError> {
         let io = |error| io_error(&self.path, &error);
         let metadata = file.metadata().map_err(io)?;
@@ -82,8 +82,7 @@ impl Patch {
         }
         let (length, size) = (metadata.len(), self.bytes.len() as u64);
         let present = length.saturating_sub(self.offset).min(size) as usize;
-        let (head, rest) = self.bytes.split_at(present);
-        if length >= self.offset && has_at(file, self.offset, head).map_err(io)? {
+        if length >= self.offset && was_begun_at(file, self.offset, &self.bytes[..present]).map_err(io)? {
             if length > self.end() && metadata.ino() == self.inode {
                 return Err(SinkError::fatal(format!(
                     "{} has {length} bytes, but the checkpoint ends at byte {}, so rows could be written twice; see \
@@ -92,7 +91,8 @@ impl Patch {
                     self.end()
                 )));
             }
-            file.write_all_at(rest, self.offset + present as u64).map_err(io)?;
+            // Bytes that are present are written too, because after a failed sync they may only be in the page cache.
+            file.write_all_at(&self.bytes, self.offset).map_err(io)?;
         } else if length < size || !has_at(file, length - size, &self.bytes).map_err(io)? {
             let path = self.path.display();
             warn(&format!("{path} was truncated or replaced; appending the rows of the last checkpoint"));
@@ -107,6 +107,13 @@ fn has_at(file: &File, offset: u64, expected: &[u8]) -> io::Result<bool> {
     let mut found = vec![0; expected.len()];
     file.read_exact_at(&mut found, offset)?;
     Ok(found == expected)
+}
+
+/// Like [`has_at`], but also accepts zeros, which a power cut can leave in place of bytes that were not synced.
+fn was_begun_at(file: &File, offset: u64, expected: &[u8]) -> io::Result<bool> {
+    let mut found = vec![0; expected.len()];
+    file.read_exact_at(&mut found, offset)?;
+    Ok(found.iter().zip(expected).all(|(found, expected)| found == expected || *found == 0))
 }
 
 #[cfg(test)]
@@ -132,6 +139,16 @@ mod tests {
         let error = patch.apply(file.as_file(), &|_| {}).unwrap_err();
         assert!(error.is_fatal() && error.to_string().contains("SQ9011"), "{error}");
         assert!(fs::read_to_string(file.path()).unwrap().ends_with("later\n"));
+    }
+
+    #[test]
+    fn a_patch_replaces_the_zeros_that_a_power_cut_left() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "old\n").unwrap();
+        let patch = Patch::new(file.path(), file.as_file(), b"", b"a\nb\n").unwrap();
+        fs::write(file.path(), "old\na\n\0\0").unwrap();
+        patch.apply(file.as_file(), &|warning| panic!("{warning}")).unwrap();
+        assert_eq!(fs::read_to_string(file.path()).unwrap(), "old\na\nb\n");
     }
 
     #[test]
