@@ -49,13 +49,29 @@ impl Directory {
     fn put_file(&self, file: &Path, data: &[u8]) -> io::Result<()> {
         let folder = self.path.join(FILES);
         if !folder.is_dir() {
-            fs::create_dir_all(&folder)?;
+            create_private(&folder)?;
             sync(&self.path)?;
         }
         let temporary = file.with_extension(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
         // A full disk must not stay full because of the failed write.
         write(&folder, file, &temporary, data).inspect_err(|_| drop(fs::remove_file(&temporary)))
     }
+}
+
+/// Creates a folder that only its owner can read, because checkpoints contain the topology's data.
+fn create_private(folder: &Path) -> io::Result<()> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(folder)
+}
+
+/// Creates a directory and its missing parents, so that they survive a power cut.
+fn create_durably(directory: &Path) -> io::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let missing = directory.ancestors().take_while(|ancestor| !ancestor.exists()).count();
+    fs::create_dir_all(&directory)?;
+    directory.ancestors().skip(1).take(missing).try_for_each(sync)
 }
 
 /// Returns the names in a directory's folder of checkpoint files.
@@ -85,7 +101,7 @@ impl DirectoryStore {
         let failed = |error: io::Error| {
             StoreError::permanent(format!("cannot use {} as the state directory: {error}", path.display()))
         };
-        fs::create_dir_all(&path).map_err(failed)?;
+        create_durably(&path).map_err(failed)?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.join("lock")).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {
@@ -271,6 +287,8 @@ mod tests {
         let mut on_disk = list(directory.path()).unwrap();
         on_disk.sort();
         assert_eq!(on_disk, ["b", "notes.txt"]);
+        #[cfg(unix)]
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&directory.path().join(FILES).metadata().unwrap()) & 0o077, 0);
     }
 
     #[test]

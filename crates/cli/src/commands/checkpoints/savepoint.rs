@@ -105,6 +105,10 @@ async fn copy(source: &Source, checkpoint: &Checkpoint, to: Option<&Path>) -> Re
     let mut file = Output(create(&path)?);
     write_savepoint(source.store.clone(), checkpoint, &mut file).await.map_err(explain)?;
     let bytes = file.0.keep().map_err(|source| unwritable(&path, source))?;
+    // The savepoint may soon be the only copy, so its name must survive a power cut.
+    if let Err(error) = sync_parent(&path) {
+        write_stderr(&format!("warning: cannot sync the folder of {}: {error}\n", path.display()));
+    }
     Ok(Saved {
         topology: name.to_owned(),
         number: checkpoint.id.number,
@@ -117,6 +121,11 @@ async fn copy(source: &Source, checkpoint: &Checkpoint, to: Option<&Path>) -> Re
 /// Begins a file that only its owner can read, because it contains the topology's data.
 fn create(path: &Path) -> Result<PartialFile, CliError> {
     PartialFile::begin(path, true).map_err(|source| unwritable(path, source))
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::File::open(parent)?.sync_all()
 }
 
 fn unwritable(path: &Path, source: io::Error) -> CliError {
