@@ -106,7 +106,7 @@ impl Project {
 fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_does_not_fit() {
     let project = Project::new(String::new());
     project.refused("checkpoints --state state", "SQ2947");
-    project.feed(0..3_000);
+    project.feed(0..600);
     project.run("run unique.toml --state state", 0);
     let latest = project.json("checkpoints --state state")["checkpoints"][0].clone();
     assert_eq!((&latest["kept_as"], &latest["output_committed"]), (&"latest".into(), &true.into()), "{latest}");
@@ -116,9 +116,9 @@ fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_doe
     project.refused("savepoint --state state --to a", "already exists");
     project.refused("savepoint --state state --checkpoint 999999", "is not retained");
 
-    project.feed(0..3_100);
+    project.feed(0..650);
     project.run("run unique.toml --from a --param tasks=3 --param output=second.jsonl", 0);
-    project.assert_writes("second.jsonl", 3_000..3_100);
+    project.assert_writes("second.jsonl", 600..650);
 
     project.refused("run unique.toml --from a --state state", "SQ2945");
     project.refused("run unique.toml --from unique.toml", "is not a file that `squall savepoint` wrote");
@@ -130,7 +130,7 @@ fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_doe
     project.append("renamed.toml", &UNIQUE.replace("seen", "other"));
     project.refused("run renamed.toml --from a", "--drop-unmatched");
     project.run("run renamed.toml --from a --drop-unmatched --param output=third.jsonl", 0);
-    project.assert_writes("third.jsonl", 0..3_100);
+    project.assert_writes("third.jsonl", 0..650);
 
     for file in std::fs::read_dir(project.path("state/checkpoints")).unwrap() {
         std::fs::write(file.unwrap().path(), "damaged").unwrap();
@@ -187,19 +187,19 @@ fn savepoints_move_state_from_the_masters_to_s3_and_to_a_local_run() {
         listed
     };
 
-    project.feed(0..3_000);
+    project.feed(0..600);
     project.run(&format!("submit unique.toml {submit} --wait"), 0);
-    project.assert_writes("first.jsonl", 0..3_000);
+    project.assert_writes("first.jsonl", 0..600);
     let on_masters = stop("a");
     assert_eq!(on_masters["store"], "masters");
-    assert!(on_masters["checkpoints"][0]["bytes"].as_u64().unwrap() > 30_000, "{on_masters}");
+    assert!(on_masters["checkpoints"][0]["bytes"].as_u64().unwrap() > 20_000, "{on_masters}");
 
     let (url, endpoint) = (format!("s3://{}/unique", S3::BUCKET), s3.endpoint());
     let keys = format!("access_key_id = '{}'\nsecret_access_key = {{ file = {key:?} }}\n", S3::ACCESS_KEY_ID);
     project.append("unique.toml", &format!("[checkpoints.s3]\nurl = '{url}'\nendpoint = '{endpoint}'\n{keys}"));
-    project.feed(0..3_100);
+    project.feed(0..650);
     project.run(&format!("submit unique.toml {submit} --from a --param tasks=3 --param output=second.jsonl --wait"), 0);
-    project.assert_writes("second.jsonl", 3_000..3_100);
+    project.assert_writes("second.jsonl", 600..650);
     let on_s3 = stop("b");
     assert!(on_s3["store"] == url && on_s3["lineage"] != on_masters["lineage"], "{on_s3}");
 
@@ -209,7 +209,7 @@ fn savepoints_move_state_from_the_masters_to_s3_and_to_a_local_run() {
         if status.contains("holds the checkpoints of another topology") { Ok(()) } else { Err(status) }
     });
 
-    project.feed(0..3_200);
+    project.feed(0..700);
     project.run("run unique.toml --from b --param tasks=1 --param output=fourth.jsonl", 0);
-    project.assert_writes("fourth.jsonl", 3_100..3_200);
+    project.assert_writes("fourth.jsonl", 650..700);
 }

@@ -19,8 +19,10 @@ use crate::file::PartialFile;
 use crate::output::{View, size, utc, write_stderr};
 
 const POLL: Duration = Duration::from_millis(100);
-/// The time to wait for a checkpoint, in addition to a few intervals.
+/// The time to wait for a checkpoint, in addition to the intervals.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A topology extends its interval to at most this many times a checkpoint's duration.
+const MAX_STRETCH: u64 = 20;
 
 /// Arguments of `squall savepoint`.
 #[derive(clap::Args)]
@@ -58,7 +60,6 @@ async fn hold(source: &Source, wanted: Option<u64>) -> Result<(Checkpoint, Hold)
     // After a deactivation, the savepoint must cover all input. The next checkpoint may have begun too early for that.
     let is_inactive = source.running.is_some_and(|running| !running.is_active);
     let oldest = if is_inactive { newest + 2 } else { 0 };
-    let patience = source.running.map(|running| PATIENCE.saturating_add(running.interval.saturating_mul(4)));
     let (start, mut has_told) = (Instant::now(), false);
     loop {
         if let Some(checkpoint) = head.as_ref().map(|head| select(head, wanted, oldest)).transpose()?.flatten()
@@ -66,7 +67,7 @@ async fn hold(source: &Source, wanted: Option<u64>) -> Result<(Checkpoint, Hold)
         {
             return Ok((checkpoint.clone(), hold));
         }
-        match patience {
+        match source.running.map(|running| patience(running.interval, head.as_ref())) {
             None => return Err(no_checkpoint("no checkpoint has all its output committed; resume the run first")),
             Some(patience) if start.elapsed() > patience => {
                 let what = format!("no new checkpoint was committed within {} s", patience.as_secs());
@@ -82,6 +83,13 @@ async fn hold(source: &Source, wanted: Option<u64>) -> Result<(Checkpoint, Hold)
         sleep(POLL).await;
         head = source.head().await?;
     }
+}
+
+/// Returns the time after which a topology counts as stuck. It allows for four checkpoints.
+fn patience(interval: Duration, head: Option<&Head>) -> Duration {
+    let slowest = head.into_iter().flat_map(Head::retained).map(|checkpoint| checkpoint.duration_ms).max();
+    let stretched = Duration::from_millis(slowest.unwrap_or(0).saturating_mul(MAX_STRETCH));
+    PATIENCE.saturating_add(interval.max(stretched).saturating_mul(4))
 }
 
 /// Returns checkpoint `wanted`, or else the newest from number `oldest` on. Returns `None` until its output is committed.
@@ -191,6 +199,14 @@ mod tests {
         assert_eq!(selected(&head(1, false), Some(9), 0), None);
         assert_eq!(selected(&head(1, false), Some(3), 11), Some(3));
         assert!(select(&head(1, false), Some(7), 0).unwrap_err().to_string().contains("not retained"));
+    }
+
+    #[test]
+    fn slow_checkpoints_extend_the_wait() {
+        let mut head = head(1, false);
+        assert_eq!(patience(Duration::from_secs(1), Some(&head)), Duration::from_secs(34));
+        head.latest.as_mut().unwrap().duration_ms = 3_000;
+        assert_eq!(patience(Duration::from_secs(1), Some(&head)), Duration::from_secs(270));
     }
 
     #[test]
