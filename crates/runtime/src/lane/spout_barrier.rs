@@ -34,7 +34,8 @@ impl Lane<SpoutHead> {
     pub(super) fn commit_sources(&mut self) {
         if let Some(progress) = self.progress().filter(|progress| progress.committed > self.head.committed) {
             self.head.committed = progress.committed;
-            self.head.cells.iter_mut().for_each(|cell| cell.commit());
+            let now_ns = self.chain.now_ns();
+            self.head.cells.iter_mut().for_each(|cell| cell.commit(now_ns));
         }
     }
 

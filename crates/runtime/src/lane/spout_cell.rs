@@ -109,7 +109,7 @@ pub trait SpoutCell: Send {
     /// Records the spout's position and resumes reading.
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome;
     /// Tells the spout that the checkpoint of the latest [`save`](Self::save) is durable.
-    fn commit(&mut self);
+    fn commit(&mut self, now_ns: u64);
     /// Returns the task's first error. Under checkpoints, it ends the generation.
     fn first_error(&self) -> Option<&str>;
     /// Closes the spout.

@@ -59,6 +59,8 @@ pub struct SpoutTask<S: Spout> {
     drains: bool,
     /// Under checkpoints: the rows since the last barrier, and those before it that are not committed.
     uncommitted: (u64, u64),
+    /// The sums of the times at which those rows were emitted.
+    emitted_ns: (u128, u128),
     first_error: Option<String>,
 }
 
@@ -115,6 +117,7 @@ impl<S: Spout> SpoutTask<S> {
             leaves: false,
             drains: false,
             uncommitted: (0, 0),
+            emitted_ns: (0, 0),
             first_error: None,
         }
     }
@@ -255,7 +258,10 @@ impl<S: Spout> SpoutTask<S> {
             Ok(next) => {
                 let emitted = u64::from(env.outputs.emitted());
                 self.run.emitted += emitted;
-                self.uncommitted.0 += if self.info.checkpoints { emitted } else { 0 };
+                if self.info.checkpoints {
+                    self.uncommitted.0 += emitted;
+                    self.emitted_ns.0 += u128::from(emitted) * u128::from(env.now_ns);
+                }
                 self.due = match next {
                     Next::More if self.pace_ns > 0 => Due::At(env.now_ns + self.pace_ns),
                     Next::More => Due::Now,
@@ -527,12 +533,17 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
 
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
         self.uncommitted.1 += std::mem::take(&mut self.uncommitted.0);
+        self.emitted_ns.1 += std::mem::take(&mut self.emitted_ns.0);
         self.spout.rewindable().map_or(SaveOutcome::Halted, |spout| spout.save(entry))
     }
 
-    fn commit(&mut self) {
+    fn commit(&mut self, now_ns: u64) {
         self.call(|spout| spout.rewindable().into_iter().for_each(Rewindable::commit));
-        self.run.acked += std::mem::take(&mut self.uncommitted.1);
+        // Every row of a checkpoint counts with their mean time from emission to the commit.
+        let rows = std::mem::take(&mut self.uncommitted.1);
+        if let Some(mean_ns) = std::mem::take(&mut self.emitted_ns.1).checked_div(rows.into()) {
+            self.run.acked(now_ns.saturating_sub(mean_ns as u64), rows);
+        }
         self.record_counts();
     }
 
