@@ -12,6 +12,7 @@ use super::progress::Progress;
 use super::summary::Summary;
 use super::{FileArgs, load};
 use crate::client::Output;
+use crate::commands::checkpoints::FromArgs;
 use crate::error::{CliError, PipelineError};
 use crate::output::{View as _, write_stderr};
 
@@ -23,9 +24,11 @@ const REFRESH: Duration = Duration::from_millis(200);
 pub struct RunArgs {
     #[command(flatten)]
     file: FileArgs,
-    /// Save the sources' positions in this folder, and resume from them
+    /// Save checkpoints or the sources' positions in this folder, and resume from them
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
+    #[command(flatten)]
+    from: FromArgs,
     /// Number of cores to use [default: all]
     #[arg(long, value_name = "N")]
     cores: Option<NonZeroUsize>,
@@ -45,11 +48,16 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     options.cores = args.cores.map_or(options.cores, NonZeroUsize::get);
     // The warning about a busy component is advice for Rust code. A short stall here means a loaded machine.
     options.stuck_after = Duration::from_secs(10);
-    let program = pipeline.local(options.cores, args.state.is_some())?.build().map_err(PipelineError::Topology)?;
+    let resumes = args.state.is_some() || args.from.path().is_some();
+    let program = pipeline.local(options.cores, resumes)?.build().map_err(PipelineError::Topology)?;
+    args.from.check(program.topology())?;
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
     if let Some(folder) = &args.state {
         runner = runner.state_dir(folder);
+    }
+    if let Some(path) = args.from.path() {
+        runner = runner.savepoint(path);
     }
     if let Some(time) = args.run_for {
         runner = runner.run_for(time);
@@ -60,7 +68,7 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     let outcome = runner.run();
     progress.finish();
     let outcome = outcome.map_err(PipelineError::Run)?;
-    let summary = Summary::new(&outline, &outcome);
+    let summary = Summary::new(&outline, &outcome, args.state.is_some() && pipeline.has_checkpoints());
     // The reader of the only output has seen enough, as after `| head`.
     if squall_connectors::stdio::pipe_closed() && summary.only_the_sink_failed() {
         return summary.lost_rejects().map_or(Ok(ExitCode::SUCCESS), |error| Err(error.into()));
