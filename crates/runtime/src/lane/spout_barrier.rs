@@ -64,7 +64,11 @@ impl Lane<SpoutHead> {
             match self.head.cells[index].save(&mut entry) {
                 SaveOutcome::Complete => {}
                 SaveOutcome::Partial => saved.all_assigned = false,
-                SaveOutcome::Halted => return None,
+                SaveOutcome::Halted => {
+                    // Sinks do not limit their output while they wait for a barrier, so the other tasks must stop too.
+                    self.head.cells.iter_mut().for_each(|cell| _ = cell.hold());
+                    return None;
+                }
             }
             saved.entries.push(entry);
         }
