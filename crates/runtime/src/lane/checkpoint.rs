@@ -160,7 +160,8 @@ impl<H: Head> Lane<H> {
     /// wait, because bolts often ack there. Returns `false` if the slot stops or a task fails.
     async fn settle(&mut self, checkpoints: &LaneCheckpoints) -> bool {
         let timeout = checkpoints.topology.topology().message_timeout;
-        let until_ns = self.chain.wake().saturating_add(nanos(timeout));
+        // Only the wait for tokens counts, because no tick can ack them while a flush is blocked by a slow receiver.
+        let mut left_ns = nanos(timeout);
         loop {
             while let Some(until) = self.chain.due_timers(TimeDomain::Event) {
                 if checkpoints.participant.has_failed() || !self.fire_timers(TimeDomain::Event, until).await {
@@ -175,14 +176,16 @@ impl<H: Head> Lane<H> {
             if self.chain.run.open_tokens == Some(0) {
                 return true;
             }
-            if self.chain.now_ns() >= until_ns {
+            if left_ns == 0 {
                 let node = &self.chain.nodes[self.chain.run.keeping_node()];
                 let cause = format!("a token was not acked within {timeout:?} of a checkpoint barrier");
                 checkpoints.participant.fail_task(&node.component, node.outputs.task_ids[0], &cause);
                 return false;
             }
             self.send(FlushPolicy::All).await;
+            let until_ns = self.chain.wake().saturating_add(left_ns);
             self.await_callbacks(until_ns).await;
+            left_ns = until_ns.saturating_sub(self.chain.wake());
         }
     }
 
