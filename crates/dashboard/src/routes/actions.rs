@@ -127,7 +127,8 @@ impl Action {
                 Call::Rebalance(v1::RebalanceRequest { mutation, name, parallelism, evenly, ..Default::default() })
             }
             Self::Rollback { version, .. } => {
-                Call::Rollback(v1::RollbackRequest { mutation, name, version: version.unwrap_or(0), in_place: false })
+                let version = version.unwrap_or(0);
+                Call::Rollback(v1::RollbackRequest { mutation, name, version, ..Default::default() })
             }
             Self::Kill { wait_ms, .. } => Call::Kill(v1::KillRequest { mutation, name, wait_ms: *wait_ms }),
             Self::Drain { .. } => Call::Drain(v1::DrainRequest { mutation, worker: name }),
