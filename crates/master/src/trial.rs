@@ -48,7 +48,9 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     let Some((before, after)) = view.progress_of(old).zip(view.progress_of(new)) else {
         return Verdict::Unknown;
     };
-    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after)) {
+    // In an outage that both versions suffer, the new one acks nothing either.
+    let was_failing = before.components.iter().any(|(name, it)| it.is_spout && baseline(before, name) >= 1.0 - MARGIN);
+    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !was_failing)) {
         return Verdict::Worse(reason);
     }
     let is_steady = |slot: &SlotId| {
@@ -59,7 +61,11 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
         })
     };
     let has_started = now.since(standby.since_at()) >= OBSERVE && state.change(name).is_none();
-    if has_started && new.slots().all(is_steady) && !awaits_success(new, before, after) {
+    // Between generations, a version with checkpoints has no pending rows and looks idle.
+    let is_recovering = view.checkpoints.iter().any(|it| {
+        (it.stats.failures > 0 || !it.stats.waiting_for.is_empty()) && new.slots().any(|slot| *slot == it.slot)
+    });
+    if has_started && !is_recovering && new.slots().all(is_steady) && !awaits_success(new, before, after) {
         Verdict::Passed
     } else {
         Verdict::Unproven
@@ -92,10 +98,11 @@ fn worse(before: &VersionProgress, after: &VersionProgress) -> Option<String> {
         return Some(format!("component {} failed: {}", printable(name), printable(cause)));
     }
     let is_worse = |(name, it): &(&String, &ComponentProgress)| {
-        let (baseline, finished) = (baseline(before, name), it.recent.finished as f64);
+        // Failures can arrive long before acks, for example with a sink that batches, so pending roots count too.
+        let (baseline, total) = (baseline(before, name), it.recent.finished.saturating_add(it.pending) as f64);
         // Twice the square root is at least four standard deviations, so chance alone does not roll a version back.
-        let allowed = (MARGIN * finished).max(2.0 * finished.sqrt()).max(MIN_FAILURES);
-        it.recent.failed as f64 - baseline * finished >= allowed && it.latest.failure_rate() >= baseline + MARGIN
+        let allowed = (MARGIN * total).max(2.0 * total.sqrt()).max(MIN_FAILURES);
+        it.recent.failed as f64 - baseline * total >= allowed && it.latest.failure_rate() >= baseline + MARGIN
     };
     let (name, it) = after.components.iter().filter(is_worse).min_by_key(|(_, it)| it.is_spout)?;
     let (Outcomes { finished, failed }, percent) = (it.recent, baseline(before, name) * 100.0);
@@ -147,6 +154,8 @@ mod tests {
             ("idle", &good, vec![(0, 0, 0); 9], Verdict::Passed),
             ("as flaky", &flaky, vec![(68, 32, 5); 9], Verdict::Passed),
             ("the same outage", &[good.clone(), vec![(0, 100, 5)]].concat(), broken.clone(), Verdict::Passed),
+            ("a long outage", &broken, vec![(0, 100, 5); 40], Verdict::Passed),
+            ("acks come in batches", &good, (1..=9).map(|second| (0, 1, second * 99)).collect(), Verdict::Unproven),
             ("recovered", &good, [vec![(0, 500, 5)], good.clone()].concat(), Verdict::Passed),
             ("few tuples", &good, vec![(1, 1, 0); 3], Verdict::Passed),
             ("just started", &good, vec![(100, 0, 5); 2], Verdict::Unproven),

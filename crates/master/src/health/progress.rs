@@ -44,7 +44,9 @@ pub(crate) fn tuples(state: &State, view: &View, only: Option<&TopologyName>) ->
 fn failing(progress: &VersionProgress) -> Option<String> {
     let is_failing = |it: &ComponentProgress| {
         let has_input = it.pending > 0 || it.since_failure.is_some_and(|since| since < IDLE);
-        it.failing_for >= FAILING && it.since_success >= FAILING && has_input
+        // While most roots are pending, they may still be acked in one batch.
+        let most_have_failed = it.recent.failed >= it.pending;
+        it.failing_for >= FAILING && it.since_success >= FAILING && has_input && most_have_failed
     };
     let (name, it) = progress.components.iter().filter(|(_, it)| is_failing(it)).min_by_key(|(_, it)| it.is_spout)?;
     let (name, seconds) = (printable(name), it.failing_for.as_secs());
@@ -146,6 +148,7 @@ mod tests {
             ("failing, then idle", [vec![(0, 9, 0); 9], vec![(0, 0, 0); 10]].concat(), None),
             ("recovered", [vec![(0, 9, 0); 9], vec![(1, 0, 0)]].concat(), None),
             ("idle, then one pending", [vec![(0, 0, 0); 99], vec![(0, 0, 1); 29]].concat(), None),
+            ("acks come in batches", (1..=9).map(|second| (0, 1, second * 99)).collect(), None),
             ("failing", vec![(0, 9, 0); 4], Some("every tuple of spout words has failed or timed out for 3 s")),
             ("stuck", vec![(0, 0, 7); 31], Some("spout words has 7 pending tuples, and none has been acked for 30 s")),
         ] {
