@@ -6,7 +6,7 @@ use squall_control::{Command, Deployed, Envelope, Stage, State, Submit, Target, 
 use squall_proto::v1;
 use squall_types::cluster::{RequestId, SlotId, TopologyName, TopologyVersion, UnixMillis};
 
-use super::{overrides, state_moves, upgrade};
+use super::{checkpoint_rules, overrides, state_moves, upgrade};
 use crate::fault::{Answer, Fault};
 use crate::soft_state::View;
 
@@ -111,6 +111,7 @@ fn hand_back(
     };
     let mut after = state.clone();
     apply(&mut after, 1, finish.clone())?;
+    checkpoint_rules::admit(&after, name, &Target::Earlier(None), upgrade::UpgradeOptions::back(false))?;
     let (to, warnings) = target(&after, name, None, reset_parallelism)?;
     // The old version was running a moment ago, so the version that is rolled back need not stay on standby.
     let mut upgrade = Upgrade { name: name.clone(), to, assignment: None, keeps: Duration::ZERO };
