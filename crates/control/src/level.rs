@@ -23,6 +23,9 @@ impl Supported {
     /// The first level at which masters understand topologies with checkpoints.
     pub const CHECKPOINTS: FeatureLevel = FeatureLevel::new(7);
 
+    /// The first level at which masters parse durations such as `1.5s`, `1m30s` and `1d` in a description.
+    pub const COMPOUND_DURATIONS: FeatureLevel = FeatureLevel::new(7);
+
     /// The first level at which masters store cells.
     pub const CELLS: FeatureLevel = FeatureLevel::new(6);
 

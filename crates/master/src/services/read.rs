@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
+use serde_json::Value;
 use squall_control::{Options, Rebalance, State, Submit, Supported};
 use squall_proto::v1;
 use squall_types::ComponentId;
@@ -81,6 +82,32 @@ pub(crate) fn attachments(state: &State, description: &str) -> Answer<()> {
         state.require_level(Supported::ATTACHMENTS)?;
     }
     Ok(())
+}
+
+/// Checks that all masters can parse the durations in a description. Otherwise only some would apply the submission.
+pub(crate) fn durations(state: &State, description: &str) -> Answer<()> {
+    if state.level() < Supported::COMPOUND_DURATIONS {
+        let written: Value = serde_json::from_str(description).unwrap_or_default();
+        if has_compound_duration(&written, &checked(topology(description)?)?.describe()) {
+            state.require_level(Supported::COMPOUND_DURATIONS)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `true` if `written` has a duration such as `1.5s`, `1m30s` or `1d`. Only durations are spelled differently
+/// in `canonical`, and never in these forms.
+fn has_compound_duration(written: &Value, canonical: &Value) -> bool {
+    match (written, canonical) {
+        (Value::Object(entries), _) => entries.iter().any(|(key, it)| has_compound_duration(it, &canonical[key])),
+        (Value::Array(items), Value::Array(all)) => items.iter().zip(all).any(|(a, b)| has_compound_duration(a, b)),
+        (Value::String(text), Value::String(other)) if text != other => {
+            let text = text.strip_prefix("stop after ").unwrap_or(text);
+            let unit = text.trim_start_matches(|it: char| it.is_ascii_digit());
+            squall_types::duration::parse(text).is_ok() && !["ns", "us", "ms", "s", "m", "h"].contains(&unit)
+        }
+        _ => false,
+    }
 }
 
 pub(crate) fn topology(description: &str) -> Answer<Topology> {

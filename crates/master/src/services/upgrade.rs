@@ -60,8 +60,9 @@ impl UpgradeOptions {
     }
 }
 
-/// Checks a submission's platform and carries rebalances over to it. Returns warnings for the caller.
+/// Checks a submission's durations and platform, and carries rebalances over to it. Returns warnings for the caller.
 pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -> Answer<Vec<String>> {
+    super::read::durations(state, &submit.description)?;
     crate::platforms::check(state, submit)?;
     let running = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism);
     running.map_or(Ok(Vec::new()), |running| super::overrides::carry_over(running, submit))
