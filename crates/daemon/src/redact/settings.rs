@@ -9,7 +9,7 @@ use super::{GONE, is_secret, map_words, text};
 /// The amount to remove from settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redaction {
-    /// Removes every value, and keeps the names.
+    /// Removes every value except the definitions of views, and keeps the names.
     AllValues,
     /// Removes the values that look secret by their name or their content.
     LikelySecrets,
@@ -52,14 +52,16 @@ impl Redaction {
     }
 
     fn value(self, name: &str, value: &mut Value) {
+        // A live view's definition has only titles and column names, and the dashboard needs them intact.
+        if name == "squall.view" {
+            return;
+        }
         let is_named_secret = is_secret(name) || name.eq_ignore_ascii_case("key");
         if self == Self::AllValues || is_named_secret && !is_reference(value) {
             *value = GONE.into();
             return;
         }
         match value {
-            // A live view's definition has only titles and column names, and the dashboard needs them intact.
-            _ if name == "squall.view" => {}
             Value::String(it) => *it = map_words(&text(it), |word| if is_random(word) { GONE } else { word }.into()),
             // In `["--password", "x"]` and `["Authorization", "x"]`, an item names the next one.
             Value::Array(items) => {
@@ -162,6 +164,12 @@ mod tests {
             assert_eq!(Redaction::LikelySecrets.setting(name, value), value);
             assert_eq!(Redaction::AllValues.setting(name, value), GONE);
         }
+    }
+
+    #[test]
+    fn every_role_sees_the_definition_of_a_view() {
+        let view = r#"{"kind":"bar","x":"key"}"#;
+        assert_eq!(Redaction::AllValues.setting("squall.view", view), view);
     }
 
     #[test]
