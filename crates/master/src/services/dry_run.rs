@@ -246,11 +246,13 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
     let concern = |stuck: &plan::Stuck| {
         let why = stuck.why.to_string();
         let (cause, next_step) = why.split_once("; ").unwrap_or((&why, ""));
+        let (executor, name) = (stuck.executor, &stuck.topology);
+        let component = state.topology(name).map(|it| convert::component(it, executor)).unwrap_or_default();
         v1::Concern {
             health: v1::Health::Amber.into(),
             subject: format!("worker {}", stuck.slot.worker),
             code: codes::UNPLACED.to_string(),
-            cause: format!("executor {} of {} would stay on the worker: {cause}", stuck.executor, stuck.topology),
+            cause: format!("executor {component}{executor} of {name} would stay on the worker: {cause}"),
             next_step: next_step.to_owned(),
         }
     };
