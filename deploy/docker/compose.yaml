@@ -1,6 +1,7 @@
 # Three masters and three workers on one machine, in plain text on a private network. Not for production.
 # docker compose -f deploy/docker/compose.yaml up --build
 # docker compose -f deploy/docker/compose.yaml exec master-1 squall status
+# The dashboard is at http://127.0.0.1:7401.
 
 x-squall: &squall
   build:
@@ -31,7 +32,7 @@ services:
     <<: *master
     environment: { SQUALL_NAME: master-1, SQUALL_ADVERTISE: "master-1:7400", SQUALL_CONNECT: "master-1:7400" }
     volumes: ["./master.toml:/etc/squall/master.toml:ro", "master-1:/var/lib/squall"]
-    ports: ["127.0.0.1:7400:7400"]
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
   master-2:
     <<: *master
     environment: { SQUALL_NAME: master-2, SQUALL_ADVERTISE: "master-2:7400" }

@@ -10,6 +10,8 @@ masters:
   storageClass: ""
   resources:
     requests: { cpu: 250m, memory: 128Mi }
+  # More host names for the dashboard, such as an Ingress's. The Service's names in cluster.local are always allowed.
+  dashboardHosts: []
 
 workers:
   replicas: 3

@@ -59,3 +59,12 @@ fn readiness_probes_do_not_block_bootstrap_and_each_role_has_a_disruption_budget
         }
     }
 }
+
+#[test]
+fn the_dashboard_accepts_the_names_of_the_service() {
+    let rendered = render(&["masters.dashboardHosts={squall.example}"]).unwrap();
+    let rest = manifest(&rendered, "StatefulSet", "master").split_once("SQUALL_DASHBOARD_HOSTS").unwrap().1;
+    let hosts = values(rest, "value")[0];
+    assert!(hosts.starts_with("\"squall.example,test-squall-master,test-squall-master."), "{hosts}");
+    assert!(!manifest(&rendered, "StatefulSet", "worker").contains("SQUALL_DASHBOARD_HOSTS"));
+}

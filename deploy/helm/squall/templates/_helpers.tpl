@@ -7,6 +7,18 @@
 {{- end -}}
 {{- end -}}
 
+{{- /* The DNS names of the masters' Service and of this pod, and the names from the values. */ -}}
+{{- define "squall.dashboardHosts" -}}
+{{- $service := printf "%s-master" (include "squall.name" .) -}}
+{{- $hosts := .Values.masters.dashboardHosts | default (list) -}}
+{{- $namespace := .Release.Namespace -}}
+{{- range $host := list $service (printf "$(POD_NAME).%s" $service) -}}
+{{- $long := printf "%s.%s" $host $namespace -}}
+{{- $hosts = concat $hosts (list $host $long (printf "%s.svc" $long) (printf "%s.svc.cluster.local" $long)) -}}
+{{- end -}}
+{{- join "," $hosts -}}
+{{- end -}}
+
 {{- define "squall.labels" -}}
 app.kubernetes.io/name: squall
 app.kubernetes.io/instance: {{ .Release.Name }}

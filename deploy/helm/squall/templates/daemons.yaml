@@ -70,6 +70,10 @@ spec:
               value: "$(POD_NAME).{{ $name }}-{{ $role }}:{{ $grpc }}"
             - name: SQUALL_MASTERS
               value: {{ include "squall.masters" $root | quote }}
+            {{- if eq $role "master" }}
+            - name: SQUALL_DASHBOARD_HOSTS
+              value: {{ include "squall.dashboardHosts" $root | quote }}
+            {{- end }}
             {{- if eq $role "worker" }}
             - name: SQUALL_SLOTS_COUNT
               value: {{ $values.slots | quote }}
