@@ -7,6 +7,7 @@ mod dist;
 mod error;
 mod fix;
 mod install;
+mod python;
 mod shell;
 mod sim;
 mod soak;

@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::shell::Cmd;
 
 const NEXTEST_VERSION: &str = "0.9.132";
+const PYTHON_LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 
 /// The reason shown for tests that [`can_create_hosts`] rules out.
 pub const NEEDS_ROOT: &str = "needs root on Linux, with permission to create namespaces";
@@ -46,6 +47,18 @@ pub fn can_create_hosts() -> Result<bool, Error> {
 /// Ensures that Python can create the virtual environment for the gRPC client tests.
 pub fn python() -> Result<(), Error> {
     require(&Cmd::at(Path::new("python3"), &["-c", "import ensurepip, venv"]), "python3-venv")
+}
+
+/// Returns a Python interpreter that has Ruff and mypy. They are installed once into the user's cache.
+pub fn python_linters() -> Result<PathBuf, Error> {
+    let root = cache().join("python-linters");
+    let program = root.join("bin/python");
+    if !Cmd::at(&program, &["-m", "pip", "--version"]).succeeds() {
+        python()?;
+        Cmd::at(Path::new("python3"), &["-m", "venv", "--clear"]).arg(root).run()?;
+    }
+    Cmd::at(&program, &["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]).args(PYTHON_LINTERS).run()?;
+    Ok(program)
 }
 
 /// Ensures that the browser tests find Chromium, on the PATH or at `$CHROMIUM`.

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
-use crate::{deploy, structure, testing, ui};
+use crate::{deploy, python, structure, testing, ui};
 
 /// One thing that must hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -16,6 +16,8 @@ pub enum Step {
     Lint,
     /// The web UI is formatted, and passes its linter and type check.
     Ui,
+    /// The Python scripts pass their linter and type check.
+    Python,
     /// The documentation builds without a warning.
     Docs,
     /// Units for systemd, if systemd is here.
@@ -24,7 +26,7 @@ pub enum Step {
     Tests,
 }
 
-const STEPS: [Step; 7] = [Step::Format, Step::Structure, Step::Lint, Step::Ui, Step::Docs, Step::Deploy, Step::Tests];
+const STEPS: [Step; 8] = [Step::Format, Step::Structure, Step::Lint, Step::Ui, Step::Python, Step::Docs, Step::Deploy, Step::Tests];
 
 impl Step {
     fn name(self) -> &'static str {
@@ -33,6 +35,7 @@ impl Step {
             Self::Structure => "structure",
             Self::Lint => "lint",
             Self::Ui => "ui",
+            Self::Python => "python",
             Self::Docs => "docs",
             Self::Deploy => "deploy",
             Self::Tests => "tests",
@@ -47,6 +50,7 @@ impl Step {
                 .args(["--keep-going", "--", "-D", "warnings"])
                 .run(),
             Self::Ui => ui::check(),
+            Self::Python => python::check(),
             Self::Docs => {
                 let doc = Cmd::cargo(&["doc", "--lib", "--no-deps", "--workspace", "--locked"]);
                 doc.env("RUSTDOCFLAGS", "-D warnings").run()
@@ -62,6 +66,7 @@ impl Step {
             Self::Format => "cargo xtask fix",
             Self::Structure => "cargo xtask verify --only structure   (names each file and what to do)",
             Self::Lint | Self::Ui => "cargo xtask fix   (then fix the remaining warnings by hand)",
+            Self::Python => "cargo xtask verify --only python   (names each line to fix)",
             Self::Docs => "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --workspace",
             Self::Deploy => "systemd-analyze verify deploy/systemd/UNIT   (with squall in /usr/bin)",
             Self::Tests => "cargo xtask test",
@@ -93,6 +98,6 @@ mod tests {
     fn only_and_skip_choose_and_keep_the_order() {
         assert_eq!(chosen(&[], &[]), STEPS);
         assert_eq!(chosen(&[Step::Tests, Step::Format], &[]), [Step::Format, Step::Tests]);
-        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..6]);
+        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..7]);
     }
 }
