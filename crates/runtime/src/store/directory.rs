@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use squall_types::cluster::checkpoint_files::is_valid_name;
+use squall_types::cluster::checkpoint_files::{HEAD_KEY, is_valid_name};
 use squall_types::codes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -95,7 +95,7 @@ impl DirectoryStore {
     /// Opens the directory, creating it if needed.
     ///
     /// # Errors
-    /// Fails if the directory is not writable or another run is using it.
+    /// Fails if the directory is not writable, another run is using it, or it has lost its list of checkpoints.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StoreError> {
         let path = path.into();
         let failed = |error: io::Error| {
@@ -106,6 +106,16 @@ impl DirectoryStore {
         match lock.try_lock() {
             Ok(()) => {
                 delete_unfinished(&path).map_err(failed)?;
+                // The head is written before any file. Without it, a run would start empty and delete the files.
+                let has_files = list(&path).map_err(failed)?.iter().any(|name| is_valid_name(name));
+                if has_files && !path.join(file_name(HEAD_KEY)).try_exists().map_err(failed)? {
+                    let message = format!(
+                        "{} has checkpoint files, but no list of them; restore the whole directory with its .cell \
+                         files, or delete it to start over",
+                        path.display()
+                    );
+                    return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_DAMAGED));
+                }
                 Ok(Self(Arc::new(Directory { path, lock: Mutex::new(lock), writes: AtomicU64::new(0) })))
             }
             Err(TryLockError::Error(error)) => Err(failed(error)),
@@ -272,6 +282,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = DirectoryStore::open(directory.path()).unwrap();
         assert!(store.list_files().await.unwrap().is_empty());
+        store.swap(HEAD_KEY, None, "head".into()).await.unwrap();
         for name in ["a", "b", "b"] {
             store.put_file(name, name.into()).await.unwrap();
         }
@@ -289,6 +300,15 @@ mod tests {
         assert_eq!(on_disk, ["b", "notes.txt"]);
         #[cfg(unix)]
         assert_eq!(std::os::unix::fs::MetadataExt::mode(&directory.path().join(FILES).metadata().unwrap()) & 0o077, 0);
+    }
+
+    #[tokio::test]
+    async fn checkpoint_files_without_a_head_are_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = DirectoryStore::open(directory.path()).unwrap();
+        store.put_file("a", "a".into()).await.unwrap();
+        drop(store);
+        assert_eq!(DirectoryStore::open(directory.path()).unwrap_err().code(), codes::CHECKPOINT_DAMAGED);
     }
 
     #[test]
