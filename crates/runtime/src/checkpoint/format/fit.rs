@@ -84,6 +84,20 @@ impl Manifest {
         Ok(dropped)
     }
 
+    /// Checks that `topology` has every sink that staged output in this checkpoint.
+    pub(crate) fn check_staged(&self, topology: &Checked) -> Result<(), StoreError> {
+        let is_removed = |task: &&TaskEntry| topology.index_of(&task.component.as_str().into()).is_none();
+        let Some(task) = self.tasks.iter().filter(|task| !task.staged.is_empty()).find(is_removed) else {
+            return Ok(());
+        };
+        let message = format!(
+            "sink {:?} was removed or renamed, but may not have committed its output of checkpoint {}; keep the sink \
+             until the topology has stopped without a failure",
+            task.component, self.id.number
+        );
+        Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))
+    }
+
     fn check_component(&self, old: &ComponentEntry, topology: &Checked, index: usize) -> Result<(), StoreError> {
         let (before, now) = (self.key_groups, topology.topology().key_groups);
         let regrouped = (before != now).then(|| format!("it has {before} key groups, but the topology has {now}"));

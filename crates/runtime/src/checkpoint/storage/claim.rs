@@ -76,9 +76,17 @@ impl Storage {
     /// Fails if the store fails, or the latest checkpoint is damaged or does not fit `topology`.
     pub async fn latest(&self, topology: &Checked) -> Result<Option<Manifest>, StoreError> {
         loop {
-            let Some(latest) = self.read_latest().await? else { return Ok(None) };
+            let Some((_, Head { latest: Some(latest), at_rest, .. })) = Head::read(&**self.store()).await? else {
+                return Ok(None);
+            };
             match Manifest::read(self.store().clone(), &latest).await {
-                Ok(manifest) => return manifest.check(topology).map(|_| Some(manifest)),
+                Ok(manifest) => {
+                    manifest.check(topology)?;
+                    if !at_rest {
+                        manifest.check_staged(topology)?;
+                    }
+                    return Ok(Some(manifest));
+                }
                 // A running coordinator may have replaced and deleted it in the meantime.
                 Err(_) if self.read_latest().await?.as_ref() != Some(&latest) => {}
                 Err(error) => return Err(error),
@@ -109,6 +117,15 @@ impl Storage {
                 let manifest = Manifest::read(store.clone(), latest).await?;
                 for component in manifest.check(topology)? {
                     tracing::warn!(component, "dropping the saved state of a component that no longer exists");
+                }
+                if !head.at_rest
+                    && let Err(error) = manifest.check_staged(topology)
+                {
+                    // Version 0 is a local run. On a cluster, a refusal would leave a rollback with nothing running.
+                    if manifest.topology_version == 0 {
+                        return Err(error.into());
+                    }
+                    tracing::error!(%error, "dropping the staged output of a sink that no longer exists");
                 }
                 restored = Some(manifest);
             }

@@ -256,3 +256,15 @@ async fn status_warns_before_a_checkpoint_is_refused_for_its_size() {
         assert_eq!(claim.size_warning().map(|issue| issue.code), warns.then_some(codes::CHECKPOINT_NEAR_LIMIT));
     }
 }
+
+#[tokio::test]
+async fn a_sink_can_be_removed_only_after_it_has_committed_its_output() {
+    let (storage, renamed) = (Storage::new(memory()), topology(2, |bolt| bolt.id = "renamed".into()));
+    commit(&storage, &mut claim(&storage, 0).await.unwrap(), 0).await.unwrap();
+    assert_eq!(storage.latest(&renamed).await.unwrap_err().code(), codes::CHECKPOINT_INCOMPATIBLE);
+    assert!(matches!(storage.claim(&renamed, 0).await, Err(ClaimError::Store(_))));
+
+    claim(&storage, 0).await.unwrap().set_at_rest(true).await.unwrap();
+    assert!(storage.latest(&renamed).await.unwrap().is_some());
+    assert!(storage.claim(&renamed, 0).await.is_ok());
+}
