@@ -84,6 +84,12 @@ impl Manifest {
         Ok(dropped)
     }
 
+    /// Returns the components of `topology` that did not exist at this checkpoint, and therefore start empty.
+    pub(crate) fn added(&self, topology: &Checked) -> Vec<String> {
+        let names = topology.components().iter().map(|component| component.id.to_string());
+        names.filter(|name| self.components.iter().all(|old| old.name != *name)).collect()
+    }
+
     /// Checks that `topology` has every sink that staged output in this checkpoint.
     pub(crate) fn check_staged(&self, topology: &Checked) -> Result<(), StoreError> {
         let is_removed = |task: &&TaskEntry| topology.index_of(&task.component.as_str().into()).is_none();

@@ -179,6 +179,7 @@ async fn a_bolt_whose_state_no_longer_fits_is_named() {
     });
     assert!(manifest.check(&migrating).unwrap().is_empty());
     assert_eq!(manifest.check(&topology(2, |bolt| bolt.id = "renamed".into())).unwrap(), ["count"]);
+    assert_eq!(manifest.added(&topology(2, |bolt| bolt.id = "renamed".into())), ["renamed"]);
 
     manifest.tasks[0].state = manifest.tasks[0].staged.clone();
     assert!(refusal(&manifest, topology(3, |_| {})).contains("needs 2 tasks, not 3"));

@@ -118,6 +118,9 @@ impl Storage {
                 for component in manifest.check(topology)? {
                     tracing::warn!(component, "dropping the saved state of a component that no longer exists");
                 }
+                for component in manifest.added(topology) {
+                    tracing::warn!(component, "the checkpoint lacks this component, so it starts with empty state");
+                }
                 if !head.at_rest
                     && let Err(error) = manifest.check_staged(topology)
                 {
