@@ -11,7 +11,7 @@ use crate::soft_state::View;
 
 /// A checkpoint is overdue.
 const LATE: Code = Code::new(2903);
-/// The topology has rolled back and has committed nothing since.
+/// The topology has rolled back and has committed nothing since, or keeps failing between commits.
 const ROLLED_BACK: Code = Code::new(2902);
 /// The next generation cannot start.
 const WAITING: Code = Code::new(2921);
@@ -40,7 +40,7 @@ fn rolled_back(name: &TopologyName, stats: &v1::CheckpointStats) -> Option<v1::C
         1 => "once".to_owned(),
         failures => format!("{failures} times"),
     };
-    let cause = format!("the topology failed {times} since its last checkpoint: {}", printable(&stats.last_error));
+    let cause = format!("the topology failed {times} and has not recovered: {}", printable(&stats.last_error));
     let advice = if stats.next_step.is_empty() { "fix the cause if it persists" } else { &stats.next_step };
     let next_step = format!("{}; Squall keeps retrying, and squall logs {name} has details", printable(advice));
     let concern = if stats.permanent || stats.failures >= FAILING { red } else { amber };

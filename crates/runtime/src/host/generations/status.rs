@@ -12,6 +12,10 @@ use crate::slot::PEER_LOST;
 
 /// The longest cause that is reported. The slot's log has the rest.
 const MAX_CAUSE_BYTES: usize = 1 << 10;
+/// Component failures that are less than this far apart form a streak.
+const STREAK_GAP: Duration = Duration::from_secs(30);
+/// The length at which a streak is reported as a failure loop.
+const LOOPING: u32 = 3;
 
 /// The origin of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +67,29 @@ pub(super) struct Failures {
     pub last: Option<Failure>,
 }
 
+/// Component failures in quick succession. A commit does not end a streak, because it may cover no new row.
+#[derive(Default)]
+struct Streak {
+    count: u32,
+    last: Option<(Instant, Failure)>,
+}
+
+impl Streak {
+    fn recent(&self, now: Instant) -> Option<&Failure> {
+        self.last.as_ref().filter(|(at, _)| now.duration_since(*at) < STREAK_GAP).map(|(_, failure)| failure)
+    }
+
+    fn record(&mut self, failure: Failure, now: Instant) {
+        self.count = if self.recent(now).is_some() { self.count.saturating_add(1) } else { 1 };
+        self.last = Some((now, failure));
+    }
+
+    /// Returns the latest failure if the topology is in a failure loop.
+    fn looping(&self, now: Instant) -> Option<&Failure> {
+        self.recent(now).filter(|_| self.count >= LOOPING)
+    }
+}
+
 /// The coordinator's progress.
 #[derive(Default)]
 pub(super) struct Status {
@@ -80,6 +107,7 @@ pub(super) struct Status {
     /// The statistics of the last generation that ended.
     earlier: Option<CheckpointStats>,
     failures: Failures,
+    streak: Streak,
     rollbacks: u64,
 }
 
@@ -98,6 +126,9 @@ impl Status {
             self.rollbacks += u64::from(failure.is_some());
         }
         if let Some(failure) = failure {
+            if failure.origin == Origin::Component {
+                self.streak.record(failure.clone(), Instant::now());
+            }
             self.failures.count = self.failures.count.saturating_add(1);
             let by_component =
                 u32::from(matches!(failure.origin, Origin::Component | Origin::Store { permanent: true }));
@@ -108,7 +139,7 @@ impl Status {
 
     /// Records that this slot does not coordinate, or no longer does.
     pub(super) fn step_down(&mut self) {
-        (self.leads, self.waiting, self.earlier, self.failures) = Default::default();
+        (self.leads, self.waiting, self.earlier, self.failures, self.streak) = Default::default();
     }
 
     /// Records the reason why the next generation has not started yet.
@@ -139,6 +170,13 @@ impl Status {
             (stats.failures, stats.last_error, stats.next_step) = (count, last.brief(), last.next_step.to_owned());
             stats.permanent = last.origin == Origin::Store { permanent: true };
         }
+        if let Some(last) = self.streak.looping(Instant::now())
+            && !stats.permanent
+            && self.streak.count > stats.failures
+        {
+            (stats.failures, stats.last_error) = (self.streak.count, last.brief());
+            last.next_step.clone_into(&mut stats.next_step);
+        }
         if let Some((since, reason)) = &self.waiting {
             (stats.waiting_for, stats.waiting_ms) = (reason.clone(), millis(since.elapsed()));
         }
@@ -148,4 +186,23 @@ impl Status {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::duty::tests::slot;
+    use super::*;
+
+    #[test]
+    fn a_failure_loop_is_reported_despite_commits_until_it_ends() {
+        let mut status = Status { leads: true, ..Status::default() };
+        for reported in [0, 0, 3, 4] {
+            status.end(Some(Failure::in_slot(&slot(0), "bad row")));
+            // A commit has this effect.
+            status.failures = Failures::default();
+            assert_eq!(status.stats().unwrap().failures, reported);
+        }
+        assert!(status.stats().unwrap().last_error.contains("bad row"));
+        assert!(status.streak.looping(Instant::now() + STREAK_GAP).is_none());
+    }
 }
