@@ -151,9 +151,11 @@ impl Tail {
                 return Ok(self.begin(Arc::new(file), position, shared));
             }
         }
+        // Only a source with checkpoints accepts copies, and only it promises to lose no row.
+        let next = if shared.accepts_copies { self.position.after_loss()? } else { Position::default() };
         let path = &self.path;
         shared.logger.warn(&format!("{path} was truncated, replaced or deleted; reading it from the start"));
-        (self.position, self.released) = (Position::default(), true);
+        (self.position, self.released) = (next, true);
         Ok(Outcome::Moved)
     }
 
@@ -227,6 +229,7 @@ impl Tail {
         if !self.position.verify(&file, &metadata)? {
             return self.restart(file, &metadata, shared);
         }
+        self.position.has_unread = metadata.len() > self.position.size;
         if let Step::Chunk(chunk) = step {
             (self.position.cursor, self.last_record) = (chunk.end(), Instant::now());
             self.position.unterminated = chunk.unterminated().filter(|_| !shared.follow);
