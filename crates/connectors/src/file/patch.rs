@@ -70,6 +70,10 @@ impl Patch {
             }
             return if self.is_segment { finish(&self.path).map_err(io) } else { Ok(()) };
         }
+        if self.is_segment {
+            let path = self.path.display();
+            warn(&format!("{path} is missing; its rows are lost unless a reader has taken the finished file"));
+        }
         Ok(())
     }
 

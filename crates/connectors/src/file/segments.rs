@@ -120,7 +120,9 @@ mod tests {
         assert_eq!(files(folder.path()), [("n\n1\n2\n".to_owned(), false)]);
 
         fs::remove_file(finished_path(&second.path)).unwrap();
-        open(folder.path()).commit(&second, warn).unwrap();
+        let warnings = std::cell::Cell::new(0);
+        open(folder.path()).commit(&second, &|_| warnings.set(warnings.get() + 1)).unwrap();
+        assert_eq!(warnings.get(), 1);
         assert_eq!(files(folder.path()), []);
     }
 }
