@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-/// The interval is at least this many times the longest pause, which keeps pauses under 5% of the time.
+/// The interval is at least this many times the pause, which keeps pauses under 5% of the time. The shorter of the last
+/// two pauses counts, so that a single stall does not delay the next checkpoint.
 const PAUSE_FACTOR: u64 = 20;
 
 /// A report from a participant.
@@ -85,6 +86,7 @@ pub struct Coordinator {
     finished: BTreeSet<usize>,
     began_ns: u64,
     pause_ns: u64,
+    previous_pause_ns: u64,
     requested: bool,
     stopping: bool,
     /// Set once a last barrier has been sent.
@@ -103,6 +105,7 @@ impl Coordinator {
             finished: BTreeSet::new(),
             began_ns: 0,
             pause_ns: 0,
+            previous_pause_ns: 0,
             requested: false,
             stopping: false,
             ending: None,
@@ -178,7 +181,8 @@ impl Coordinator {
 
     /// Returns when the next periodic checkpoint begins, or `None` while one is in progress.
     pub fn deadline_ns(&self) -> Option<u64> {
-        let interval_ns = self.interval_ns.max(self.pause_ns.saturating_mul(PAUSE_FACTOR));
+        let pause_ns = self.pause_ns.min(self.previous_pause_ns);
+        let interval_ns = self.interval_ns.max(pause_ns.saturating_mul(PAUSE_FACTOR));
         (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(interval_ns))
     }
 
@@ -199,6 +203,7 @@ impl Coordinator {
             return None;
         }
         self.ending = last.then_some(if finished { Ended::Finished } else { Ended::Stopped });
+        self.previous_pause_ns = self.pause_ns;
         (self.checkpoint, self.began_ns, self.pause_ns, self.requested) = (self.checkpoint + 1, now_ns, 0, false);
         self.await_all(Phase::Saving);
         Some(Action::Barrier { checkpoint: self.checkpoint, last })

@@ -32,16 +32,18 @@ fn barrier(checkpoint: u64, last: bool) -> Option<Action> {
 }
 
 #[test]
-fn checkpoints_follow_the_interval_unless_the_pause_is_long() {
+fn checkpoints_follow_the_interval_unless_two_pauses_are_long() {
     let mut coordinator = started();
     assert_eq!((coordinator.poll(99), coordinator.poll(100)), (None, barrier(5, false)));
     assert_eq!(coordinator.deadline_ns(), None);
     complete(&mut coordinator, 5, 1);
     assert_eq!((coordinator.poll(150), coordinator.poll(200)), (None, barrier(6, false)));
     complete(&mut coordinator, 6, 30);
-    assert_eq!((coordinator.poll(250), coordinator.deadline_ns()), (None, Some(800)));
+    assert_eq!((coordinator.poll(250), coordinator.deadline_ns()), (None, Some(300)));
     coordinator.report(1, Event::Request);
     assert_eq!(coordinator.poll(250), barrier(7, false));
+    complete(&mut coordinator, 7, 40);
+    assert_eq!((coordinator.poll(300), coordinator.deadline_ns()), (None, Some(850)));
 }
 
 #[test]
