@@ -146,7 +146,8 @@ impl SingleFile<'_> {
             IfExists::Overwrite => output.truncate(0).map_err(io),
             IfExists::Append => {
                 self.check_header(output)?;
-                if output.end_of_lines().map_err(io)? < output.length {
+                // A restored patch may complete the last line. A new patch adds the line feed itself.
+                if !self.keeps_tail && output.end_of_lines().map_err(io)? < output.length {
                     output.append(&[], b"\n").map_err(io)?;
                 }
                 Ok(())
@@ -173,5 +174,23 @@ impl SingleFile<'_> {
             "{} {cause}; remove it, change `path`, or {help}",
             self.path.display()
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appending_under_checkpoints_leaves_an_incomplete_line_to_the_restored_patch() {
+        for (keeps_tail, expected) in [(true, "a\nb"), (false, "a\nb\n")] {
+            let temporary = tempfile::NamedTempFile::new().unwrap();
+            let (path, if_exists) = (temporary.path(), IfExists::Append);
+            fs::write(path, "a\nb").unwrap();
+            let mut output = Output::new(File::options().read(true).append(true).open(path).unwrap()).unwrap();
+            let file = SingleFile { path, if_exists, may_truncate: false, keeps_tail, is_csv: false, header: &[] };
+            file.take_over(&mut output).unwrap();
+            assert_eq!(fs::read_to_string(path).unwrap(), expected);
+        }
     }
 }
