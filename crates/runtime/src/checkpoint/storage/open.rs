@@ -59,8 +59,10 @@ impl Storage {
             } else if location.started {
                 return Ok((version, head));
             } else {
-                // An earlier topology of the same name may have left files.
-                self.delete_lineages(|lineage| lineage != head.lineage).await?;
+                // An earlier topology of the same name may have left files. In an external store, they may be in use.
+                if self.setup.external.is_none() {
+                    self.delete_lineages(|lineage| lineage != head.lineage).await?;
+                }
                 let started = Location { url: self.url(), started: true, ..location };
                 self.write_location(Some(location_version), &started).await?;
             }
@@ -80,14 +82,11 @@ impl Storage {
         store.swap(HEAD_KEY, None, head.encode()?).await.map(drop)
     }
 
-    /// Deletes the files of some lineages, unless the store is external.
+    /// Deletes the files of some lineages.
     pub(super) async fn delete_lineages(&self, is_unused: impl Fn(Lineage) -> bool) -> Result<(), StoreError> {
-        if self.setup.external.is_some() {
-            return Ok(());
-        }
-        let mut names = self.home.list_files().await?;
+        let mut names = self.store().list_files().await?;
         names.retain(|name| CheckpointId::of_file(name).is_some_and(|id| is_unused(id.lineage)));
-        if names.is_empty() { Ok(()) } else { self.home.delete_files(&names).await }
+        if names.is_empty() { Ok(()) } else { self.store().delete_files(&names).await }
     }
 
     /// Returns the head with this topology as its owner, or `None` if it is the owner already.

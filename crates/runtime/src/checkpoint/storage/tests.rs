@@ -268,3 +268,11 @@ async fn a_sink_can_be_removed_only_after_it_has_committed_its_output() {
     assert!(storage.latest(&renamed).await.unwrap().is_some());
     assert!(storage.claim(&renamed, 0).await.is_ok());
 }
+
+#[tokio::test]
+async fn a_fresh_claim_deletes_the_old_lineage_from_an_external_store() {
+    let storage = external(memory(), &memory(), "s3://b/a", false);
+    commit(&storage, &mut claim(&storage, 0).await.unwrap(), 1).await.unwrap();
+    storage.claim_fresh(&topology(2, |_| {}), 0).await.unwrap();
+    assert_eq!(stored(&storage).await, []);
+}
