@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -68,6 +69,10 @@ impl FileSinkOptions {
         self.path.to_string_lossy().ends_with('/')
     }
 
+    fn is_device(&self) -> bool {
+        !self.is_folder() && self.path.starts_with("/dev") && !self.path.starts_with("/dev/shm")
+    }
+
     fn encoder(&self, input: &[Column]) -> Result<Encoder, OptionError> {
         Encoder::new(&self.encode.for_path(&self.path), input).map_err(option_error)
     }
@@ -97,8 +102,10 @@ impl SinkConnector for FileSinkOptions {
     fn commits(&self) -> Commits {
         if self.is_folder() {
             Commits::AfterCheckpoints("a file appears when it is rolled")
-        } else if self.path.starts_with("/dev") && !self.path.starts_with("/dev/shm") {
+        } else if self.is_device() {
             Commits::Immediately("a device cannot tell which rows it has received")
+        } else if self.path.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
+            Commits::Immediately("a named pipe cannot tell which rows it has received")
         } else {
             Commits::AfterCheckpoints("rows are appended after each checkpoint")
         }
@@ -220,7 +227,8 @@ impl Sink for FileSink {
     type Staged = Option<Patch>;
 
     fn is_transactional(&self) -> bool {
-        matches!(self.options.commits(), Commits::AfterCheckpoints(_))
+        // The answer must not change with the file system, so a named pipe is written after checkpoints too.
+        !self.options.is_device()
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
@@ -315,5 +323,19 @@ impl Sink for FileSink {
         closed.map_err(|error| io_error(&self.options.path, &error))?;
         self.target = None;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_pipe_is_not_exactly_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = FileSinkOptions::new(folder.path().join("out.jsonl"));
+        assert!(matches!(options.commits(), Commits::AfterCheckpoints(_)));
+        assert!(std::process::Command::new("mkfifo").arg(&options.path).status().unwrap().success());
+        assert!(matches!(options.commits(), Commits::Immediately(_)));
     }
 }
