@@ -66,3 +66,13 @@ fn conditions_are_checked_in_place_and_take_parameters_only_as_values() {
     assert!(unknown.contains("19:39") && unknown.contains("`hihg` is not available"), "{unknown}");
     assert_eq!(error("$limit", "${limit}").matches("is not substituted in SQL").count(), 2);
 }
+
+#[test]
+fn a_backtest_takes_no_checkpoints() {
+    for section in ["", "[checkpoints]\ninterval = '5s'\n"] {
+        let mut pipeline = parse(&format!("{RULES}{section}"), &[]).unwrap();
+        assert!(pipeline.has_checkpoints());
+        let (topology, _) = pipeline.backtest(&[("s".to_owned(), "h.csv".into())], 1).unwrap();
+        assert!(topology.build().unwrap().topology().topology().checkpoints.is_none());
+    }
+}
