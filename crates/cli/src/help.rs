@@ -7,7 +7,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "new", "up"]),
     ("Use topology files", &["run", "check", "test", "backtest", "schema"]),
     ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
-    ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "events"]),
+    ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "alerts", "events"]),
     ("Manage state", &["checkpoints", "savepoint"]),
     ("Run daemons", &["master", "worker", "node", "config"]),
     ("Manage the cluster", &["workers", "drain", "undrain", "forget", "masters", "blobs"]),

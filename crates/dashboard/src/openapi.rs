@@ -3,6 +3,7 @@
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
+use squall_api::alerts::Alerts;
 use squall_api::model::{Event, Versions};
 
 use crate::failure::Failure;
@@ -51,6 +52,8 @@ impl Builder {
         let history = self.call::<History>("get", "/topologies/{name}/history", "Returns an hour of metrics.");
         query(history, "component", "string", "Selects a component instead of the whole topology.");
         self.call::<Versions>("get", "/topologies/{name}/versions", "Lists a topology's versions.");
+        let alerts = self.call::<Alerts>("get", "/alerts", "Lists the alerts that are firing.");
+        query(alerts, "topology", "string", "Selects one topology instead of all.");
         self.post::<Action, Preview>("/actions/preview", "Predicts the effect of an action, and changes nothing.");
         self.post::<ActionRequest, Done>("/actions", "Applies an action. Requires the operate role.");
     }

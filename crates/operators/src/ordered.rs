@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
-    Bolt, BoltContext, BoltDeclarer, Collector, Declarer, OnError, Result, StateHandle, TimeDomain, Timer, TimerHandle,
-    Timestamp, TopologyBuilder, Tuple, Value,
+    ALERT_SETTING, AlertList, Bolt, BoltContext, BoltDeclarer, Collector, Declarer, OnError, Result, StateHandle,
+    TimeDomain, Timer, TimerHandle, Timestamp, TopologyBuilder, Tuple, Value,
 };
 use squall_sql::StreamSchema;
 use squall_sql::stage::layout_version;
@@ -27,6 +27,9 @@ pub(crate) trait Logic: Send + Sync + 'static {
 
     /// The name of the counter that [`Step::count`] adds to.
     const COUNTER: &'static str;
+
+    /// Whether `squall alerts` lists the operator's open episodes.
+    const LISTS_ALERTS: bool = false;
 
     /// Processes a row. An error rejects the row, and must leave the state unchanged.
     fn row(&self, state: &mut Self::State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String>;
@@ -54,6 +57,16 @@ pub(crate) trait Logic: Send + Sync + 'static {
     /// Records that a row was heard at `time`, on the clock of the deadlines. Called only with [`Silence`].
     fn heard(&self, state: &mut Self::State, time: i64, step: &mut Step<'_>) {
         let _ = (state, time, step);
+    }
+
+    /// Writes the rows that opened the key's current episodes. They rebuild the alert list, and are not emitted.
+    fn open_episodes(&self, state: &Self::State, step: &mut Step<'_>) {
+        let _ = (state, step);
+    }
+
+    /// Applies an output row to the alert list.
+    fn update_list(&self, list: &AlertList, row: &[Value]) {
+        let _ = (list, row);
     }
 }
 
@@ -111,13 +124,16 @@ fn add_bolt<'a, L: Logic>(
     on_error: OnError,
     plan: Arc<Plan<L>>,
 ) -> BoltDeclarer<'a> {
-    builder.bolt(id, move || OrderedBolt {
+    let bolt = builder.bolt(id, move || OrderedBolt {
         plan: Arc::clone(&plan),
         on_error,
         handles: None,
         task: Task::default(),
         key: Vec::new(),
-    })
+        alerts: None,
+        has_listed: false,
+    });
+    if L::LISTS_ALERTS { bolt.config(ALERT_SETTING, true) } else { bolt }
 }
 
 struct Plan<L> {
@@ -185,6 +201,9 @@ struct OrderedBolt<L: Logic> {
     handles: Option<Handles<L::State>>,
     task: Task,
     key: Vec<Value>,
+    alerts: Option<AlertList>,
+    /// Whether `alerts` has the episodes of the state that the task started with.
+    has_listed: bool,
 }
 
 impl<L: Logic> Plan<L> {
@@ -304,8 +323,25 @@ impl<L: Logic> OrderedBolt<L> {
             }
         }
         task.output.chunks_exact(plan.output.len()).for_each(|row| out.emit(row));
+        if let Some(list) = &self.alerts {
+            task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
+        }
         task.output.clear();
         task.rejected.drain(..).for_each(|(row, reason)| out.reject_row(&plan.input, &row, reason));
+    }
+
+    /// Fills the alert list from the state. `prepare` cannot, because restored or migrated state arrives after it.
+    fn list_open_episodes(&mut self, out: &mut Collector<'_>) {
+        let (Some(list), Some(handles)) = (&self.alerts, &self.handles) else { return };
+        let (plan, task) = (&*self.plan, &mut self.task);
+        for group in out.state_groups(&handles.state) {
+            for (key, entry) in group.iter() {
+                plan.logic.open_episodes(&entry.state, &mut task.step(key));
+                task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
+                task.output.clear();
+            }
+        }
+        list.complete();
     }
 }
 
@@ -320,6 +356,9 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let timers = [context.timers("order")?, context.timers("clock")?];
         self.handles = Some(Handles { state: context.keyed_state("state")?, timers });
         self.task.name = context.component().to_string();
+        if L::LISTS_ALERTS {
+            self.alerts = Some(AlertList::new(context, self.plan.output.clone()));
+        }
         self.task.counter = context.counter(L::COUNTER);
         self.task.not_before = self.plan.silence.map_or(i64::MIN, |it| (context.now() + it.grace).micros());
         Ok(())
@@ -367,7 +406,10 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         self.flush(out)
     }
 
-    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        if !std::mem::replace(&mut self.has_listed, true) {
+            self.list_open_episodes(out);
+        }
         self.task.now = None;
         self.task.counter.add(std::mem::take(&mut self.task.count));
         Ok(())

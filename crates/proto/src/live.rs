@@ -8,6 +8,15 @@ use crate::{Failure, v1};
 /// The component setting that holds a view's definition. A component with this setting is a view.
 pub const VIEW_SETTING: &str = "squall.view";
 
+/// The component setting that marks an `alert` bolt. Each of its tasks sends its firing alerts on the views stream.
+pub const ALERT_SETTING: &str = "squall.alert";
+
+/// The start of the name of a task's alert list on the views stream. No component can have such a name.
+pub const ALERT_LIST_PREFIX: &str = "__alerts/";
+
+/// The highest number of alerts in a list.
+pub const MAX_ALERTS: usize = 1_000;
+
 /// The text metric that holds the reason for a component's latest rejected record.
 pub const REJECTION_METRIC: &str = "squall.last_rejection";
 
@@ -23,6 +32,16 @@ pub const NO_SUCH_STREAM: Code = Code::new(7103);
 /// Returns the indices of the components that are views.
 pub fn view_components(topology: &Checked) -> impl Iterator<Item = usize> {
     (0..topology.components().len()).filter(|index| topology.component(*index).config.contains_key(VIEW_SETTING))
+}
+
+/// Returns the indices of the components that are `alert` bolts.
+pub fn alert_components(topology: &Checked) -> impl Iterator<Item = usize> {
+    (0..topology.components().len()).filter(|index| topology.component(*index).config.contains_key(ALERT_SETTING))
+}
+
+/// Returns the name of a task's alert list on the views stream.
+pub fn alert_list_name(task: u32) -> String {
+    format!("{ALERT_LIST_PREFIX}{task}")
 }
 
 /// Validates a tap, and returns the index of its component and of its stream within the component.

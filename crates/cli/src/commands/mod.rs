@@ -1,5 +1,6 @@
 //! Defines the command line and dispatches each command to its module.
 
+mod alerts;
 mod blobs;
 mod certs;
 mod checkpoints;
@@ -96,6 +97,8 @@ pub enum Command {
     Logs(logs::LogsArgs),
     /// Print a live sample of the rows that a component emits
     Tap(tap::TapArgs),
+    /// List the alerts that are firing
+    Alerts(alerts::AlertsArgs),
     /// List a topology's versions
     Versions(topologies::NameArgs),
     /// Roll back a topology to an earlier version
@@ -215,6 +218,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Kill(args) => topologies::kill(&args, session).await,
         Command::Logs(args) => logs::run(&args, session).await,
         Command::Tap(args) => tap::run(&args, session).await,
+        Command::Alerts(args) => alerts::run(&args, session).await,
         Command::Versions(args) => topologies::versions(&args, session).await,
         Command::Rollback(args) => topologies::rollback(&args, session).await,
         Command::Checkpoints(args) => checkpoints::list(&args, session).await,

@@ -1,6 +1,7 @@
 //! The HTTP routes. [`crate::openapi`] describes them.
 
 mod actions;
+mod alerts;
 mod extract;
 mod reads;
 mod session;
@@ -30,6 +31,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/api/v1/topologies/{name}", get(reads::topology))
         .route("/api/v1/topologies/{name}/history", get(reads::history))
         .route("/api/v1/topologies/{name}/versions", get(reads::versions))
+        .route("/api/v1/alerts", get(alerts::list))
         .route("/api/v1/actions", post(actions::apply))
         .route("/api/v1/actions/preview", post(actions::preview))
         .route("/api/v1/stream", get(streams::state))

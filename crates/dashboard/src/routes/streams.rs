@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::Value;
 use squall_api::model::{Event, Slot};
+use squall_proto::live::ALERT_LIST_PREFIX;
 use squall_proto::v1;
 
 use super::extract::{Name, Params};
@@ -102,6 +103,9 @@ pub(super) async fn views(viewer: Admitted, Name(name): Name) -> Response {
     respond(viewer, |viewer, events| async move {
         let mut updates = viewer.app.backend.views(&viewer.credentials, name.clone()).await?;
         while let Some(v1::ViewUpdate { view, columns, rows, received, updated_ms }) = updates.try_next().await? {
+            if view.starts_with(ALERT_LIST_PREFIX) {
+                continue;
+            }
             let (rows, updated_ms) =
                 (rows.iter().map(|row| values(row)).collect(), Some(updated_ms).filter(|at| *at > 0));
             events.send("view", &ViewUpdate { view, columns, rows, received, updated_ms }).await?;

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use squall_control::Deployed;
 use squall_proto::internal::slot_live_client::SlotLiveClient;
 use squall_proto::internal::{SlotViews, TapSlot};
-use squall_proto::live::{DEFAULT_TAP_RATE, tapped_stream, view_components};
+use squall_proto::live::{DEFAULT_TAP_RATE, alert_components, alert_list_name, tapped_stream, view_components};
 use squall_proto::v1::live_server::Live;
 use squall_proto::{slot, v1};
 use squall_types::cluster::{SlotId, TopologyName};
@@ -104,7 +104,7 @@ impl Feed for v1::TapRequest {
 }
 
 impl Feed for v1::ViewsRequest {
-    /// The views that run in the slot. It may still hold the last rows of others that have moved away.
+    /// The views and alert lists in the slot. It may still hold the last rows of others that have moved away.
     type Part = BTreeSet<String>;
     type Item = v1::ViewUpdate;
 
@@ -112,10 +112,15 @@ impl Feed for v1::ViewsRequest {
         let checked = topology.shape().checked();
         let name = |view: usize| (checked.tasks_of(view).first(), checked.component(view).id.to_string());
         let mut views: BTreeMap<_, _> = view_components(checked).map(name).collect();
+        let rules: Vec<_> = alert_components(checked).collect();
         let mut parts = BTreeMap::<SlotId, Self::Part>::new();
         for (executor, slot) in topology.assignment().into_iter().flat_map(|assignment| &assignment.places) {
             if let Some(view) = views.remove(&executor.first) {
                 parts.entry(slot.clone()).or_default().insert(view);
+            }
+            if rules.iter().any(|rule| checked.tasks_of(*rule).contains(executor.first)) {
+                let tasks = u32::from(executor.first.get())..=u32::from(executor.last.get());
+                parts.entry(slot.clone()).or_default().extend(tasks.map(alert_list_name));
             }
         }
         Ok(parts)

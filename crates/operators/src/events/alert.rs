@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall::{Column, DataType, Value};
+use squall::{AlertList, Column, DataType, Value};
 use squall_sql::{Expr, StreamSchema};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -229,6 +229,7 @@ impl Logic for Alert {
     type State = State;
 
     const COUNTER: &'static str = "fired";
+    const LISTS_ALERTS: bool = true;
 
     fn row(&self, state: &mut State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String> {
         if self.reads_previous {
@@ -304,5 +305,24 @@ impl Logic for Alert {
     fn heard(&self, state: &mut State, time: i64, step: &mut Step<'_>) {
         resolve(&mut state.silent, NO_DATA, time, step);
         state.heard = Some((time, state.heard.map_or(state.rows, |(_, rows)| rows) + 1));
+    }
+
+    fn open_episodes(&self, state: &State, step: &mut Step<'_>) {
+        for (episode, reason) in [(&state.firing, CONDITION), (&state.silent, NO_DATA)] {
+            if let Some(episode) = episode {
+                episode.emit(reason, "firing", episode.started_at, step);
+            }
+        }
+    }
+
+    fn update_list(&self, list: &AlertList, row: &[Value]) {
+        let [head @ .., Value::Str(state), Value::Timestamp(started_at), _, id, _, _, _] = row else { return };
+        if &**state == "firing" {
+            let mut listed = row.to_vec();
+            listed[head.len() + 1] = Value::Int(started_at.micros().div_euclid(1_000));
+            list.insert(started_at.micros(), id.clone(), listed);
+        } else {
+            list.remove(started_at.micros(), id.clone());
+        }
     }
 }

@@ -2,10 +2,12 @@
 //!
 //! Readers pull. A lane never waits for a reader, and all buffers are bounded, so a slow reader only sees fewer rows.
 
+mod alerts;
 mod cell;
 mod taps;
 mod view;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +18,13 @@ use squall_proto::{Failure, v1};
 use squall_types::{Retry, codes};
 use tokio::time::{Instant, sleep};
 
-pub use squall_proto::live::VIEW_SETTING;
+pub use alerts::AlertList;
+pub use squall_proto::live::{ALERT_SETTING, VIEW_SETTING};
 pub(crate) use taps::Taps;
 pub use view::{View, ViewBolt};
 
 use crate::Monitor;
+use alerts::SharedAlerts;
 use taps::OpenTap;
 use view::SharedView;
 
@@ -30,11 +34,12 @@ const POLL: Duration = Duration::from_millis(50);
 /// A tap that samples nothing reports its skipped rows at this interval.
 const REPORT_SKIPPED: Duration = Duration::from_secs(1);
 
-/// The taps and the view of one component in one slot.
+/// The taps, the view and the firing alerts of one component in one slot.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     pub taps: Taps,
     view: SharedView,
+    alerts: SharedAlerts,
 }
 
 /// Opens a tap on a stream. The first batch is empty, and dropping the stream closes the tap.
@@ -80,6 +85,8 @@ fn too_many(request: &v1::TapRequest) -> Failure {
 }
 
 /// Streams the content of the views that run in this slot: once at the start, then after each change.
+///
+/// The stream also has the alert list of each task of an `alert` bolt, once, as soon as the task has its state.
 pub fn views(monitor: &Monitor) -> BoxStream<'static, v1::ViewUpdate> {
     let (topology, metrics, _) = monitor.parts();
     let follow = |index: usize| {
@@ -97,6 +104,20 @@ pub fn views(monitor: &Monitor) -> BoxStream<'static, v1::ViewUpdate> {
         });
         updates.boxed()
     };
-    let views = stream::select_all(squall_proto::live::view_components(topology).map(follow));
+    let alerts = squall_proto::live::alert_components(topology).map(|index| alert_lists(metrics[index].live().clone()));
+    let views = stream::select_all(squall_proto::live::view_components(topology).map(follow).chain(alerts));
     views.chain(stream::pending()).boxed()
+}
+
+fn alert_lists(live: Arc<Live>) -> BoxStream<'static, v1::ViewUpdate> {
+    let batches = stream::unfold((live, BTreeSet::new()), |(live, mut sent): (Arc<Live>, BTreeSet<u32>)| async move {
+        loop {
+            let lists = live.alerts.unsent(&mut sent);
+            if !lists.is_empty() {
+                return Some((stream::iter(lists), (live, sent)));
+            }
+            sleep(POLL).await;
+        }
+    });
+    batches.flatten().boxed()
 }

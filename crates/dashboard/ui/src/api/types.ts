@@ -20,6 +20,38 @@ export interface ActionRequest {
   request_id?: string | null;
 }
 
+/** An alert that is firing. */
+export interface Alert {
+  /** The ID in the episode's `firing` and `resolved` rows. */
+  alert_id: string;
+  /** The key's columns, as text. */
+  key: { [key: string]: string };
+  /** The rule's labels when the alert fired. */
+  labels: { [key: string]: string };
+  /** The message when the alert fired. */
+  message: string;
+  /** `condition` or `no_data`. */
+  reason: string;
+  /** The bolt's name. */
+  rule: string;
+  /** The time at which the alert fired, in Unix milliseconds. */
+  started_at_ms: number;
+  /** The topology's name. */
+  topology: string;
+}
+
+/** The alerts that are firing. */
+export interface Alerts {
+  /** At most 1,000 alerts, oldest first. */
+  alerts: Alert[];
+  /** Topologies with tasks that did not answer. Their alerts may be missing from the list and the total. */
+  incomplete: string[];
+  /** The number of firing alerts, including those that are not listed. */
+  total: number;
+  /** Whether a limit has cut the list. */
+  truncated: boolean;
+}
+
 /** The executors of one topology in one slot. */
 export interface Assignment {
   components: string[];

@@ -8,6 +8,7 @@ import type { Cluster, Failure, Session, TopologyDetail } from "../api/types";
 import { Empty, Loading, PageHeader } from "../components/layout";
 import { Message, Notice } from "../components/notice";
 import { clock, sentence } from "../format";
+import { Alerts } from "../pages/alerts";
 import { Events } from "../pages/events";
 import { Masters } from "../pages/masters";
 import { Overview } from "../pages/overview";
@@ -81,6 +82,7 @@ function Page({ route, live }: { route: Route; live: Live }) {
   }
   if (!cluster || only) return <Loading />;
   if (section === "") return <Overview cluster={cluster} />;
+  if (section === "alerts") return <Alerts />;
   if (section === "workers" && !local) return <Workers cluster={cluster} query={route.query} />;
   if (section === "masters" && !local) return <Masters cluster={cluster} />;
   if (section === "events" && !local) return <Events now={cluster.at_ms} query={route.query} />;

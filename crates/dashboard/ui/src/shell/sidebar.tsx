@@ -13,6 +13,7 @@ import { type Destination, Palette } from "./palette";
 
 const SECTIONS = [
   { title: "Overview", path: "", icon: "overview" },
+  { title: "Alerts", path: "alerts", icon: "warning" },
   { title: "Workers", path: "workers", icon: "workers" },
   { title: "Masters", path: "masters", icon: "masters" },
   { title: "Events", path: "events", icon: "events" },
@@ -28,7 +29,7 @@ interface SidebarProps {
 }
 
 function sectionsOf(session: Session) {
-  return session.mode === "local" ? [] : SECTIONS;
+  return session.mode === "local" ? SECTIONS.filter(({ path }) => path === "alerts") : SECTIONS;
 }
 
 function destinations({ session, cluster, topology }: SidebarProps): Destination[] {

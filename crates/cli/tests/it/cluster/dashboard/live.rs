@@ -25,7 +25,7 @@ type = "table"
 input = "counts"
 "#;
 
-fn api(cluster: &Whole, master: &str) -> Api {
+pub(super) fn api(cluster: &Whole, master: &str) -> Api {
     let ports: Value =
         serde_json::from_slice(&std::fs::read(cluster.folder().join("data/ports.json")).unwrap()).unwrap();
     Api::new(&format!("http://127.0.0.1:{}", ports[format!("{master}-http")]))

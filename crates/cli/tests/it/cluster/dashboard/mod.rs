@@ -1,6 +1,7 @@
 //! The dashboard's API, taps and views, on real processes.
 
 mod access;
+mod alerts;
 mod http;
 mod live;
 mod local;

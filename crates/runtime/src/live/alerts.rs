@@ -1,0 +1,98 @@
+//! Shares the open episodes of an alert bolt's tasks with readers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use squall_proto::live::{MAX_ALERTS, alert_list_name};
+use squall_proto::v1;
+use squall_types::Value;
+
+use super::cell::{row_json, shortened};
+use crate::api::BoltContext;
+
+/// Longer values are truncated.
+const MAX_VALUE_BYTES: usize = 4 << 10;
+/// The size limit of the rows in one task's list.
+const MAX_LIST_BYTES: usize = 1 << 20;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The lists of one component's tasks in one slot, by task ID.
+///
+/// A list outlives its task, so that a finished local run still shows it. The leader ignores tasks that have moved.
+#[derive(Debug, Default)]
+pub(super) struct SharedAlerts(Mutex<BTreeMap<u32, AlertList>>);
+
+impl SharedAlerts {
+    /// Renders the complete lists whose tasks are not in `sent`, and adds those tasks to it.
+    pub fn unsent(&self, sent: &mut BTreeSet<u32>) -> Vec<v1::ViewUpdate> {
+        let lists = lock(&self.0).clone();
+        let mut updates = Vec::new();
+        for (task, list) in lists {
+            if !sent.contains(&task)
+                && let Some(update) = list.render(task)
+            {
+                sent.insert(task);
+                updates.push(update);
+            }
+        }
+        updates
+    }
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    columns: Vec<String>,
+    /// The rows by start time and ID.
+    rows: BTreeMap<(i64, Value), Vec<Value>>,
+    is_complete: bool,
+}
+
+/// The open episodes of one task.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct AlertList(Arc<Mutex<Content>>);
+
+impl AlertList {
+    /// Replaces the task's list with an empty one. Readers wait until it is [complete](Self::complete).
+    pub fn new(context: &BoltContext<'_>, columns: Vec<String>) -> Self {
+        let list = Self(Arc::new(Mutex::new(Content { columns, ..Content::default() })));
+        lock(&context.metrics.live().alerts.0).insert(u32::from(context.task().get()), list.clone());
+        list
+    }
+
+    /// Adds an episode.
+    pub fn insert(&self, started_at: i64, id: Value, row: Vec<Value>) {
+        lock(&self.0).rows.insert((started_at, id), row);
+    }
+
+    /// Removes an episode.
+    pub fn remove(&self, started_at: i64, id: Value) {
+        lock(&self.0).rows.remove(&(started_at, id));
+    }
+
+    /// Records that the list has all of the task's open episodes.
+    pub fn complete(&self) {
+        lock(&self.0).is_complete = true;
+    }
+
+    /// Renders the oldest episodes, or returns `None` if the list is incomplete. `received` counts all episodes.
+    fn render(&self, task: u32) -> Option<v1::ViewUpdate> {
+        let content = lock(&self.0);
+        if !content.is_complete {
+            return None;
+        }
+        let copy = |row: &Vec<Value>| row.iter().map(|value| shortened(value, MAX_VALUE_BYTES)).collect::<Vec<_>>();
+        let oldest: Vec<_> = content.rows.values().take(MAX_ALERTS).map(copy).collect();
+        let (columns, received) = (content.columns.clone(), content.rows.len() as u64);
+        drop(content);
+        let mut bytes = 0;
+        let rows = oldest.iter().map(|row| row_json(row)).take_while(|row| {
+            bytes += row.len();
+            bytes <= MAX_LIST_BYTES
+        });
+        Some(v1::ViewUpdate { view: alert_list_name(task), columns, rows: rows.collect(), received, updated_ms: 0 })
+    }
+}
