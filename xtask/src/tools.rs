@@ -57,7 +57,9 @@ pub fn python_linters() -> Result<PathBuf, Error> {
         python()?;
         Cmd::at(Path::new("python3"), &["-m", "venv", "--clear"]).arg(root).run()?;
     }
-    Cmd::at(&program, &["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]).args(PYTHON_LINTERS).run()?;
+    Cmd::at(&program, &["-m", "pip", "install", "--quiet", "--disable-pip-version-check"])
+        .args(PYTHON_LINTERS)
+        .run()?;
     Ok(program)
 }
 

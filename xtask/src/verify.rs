@@ -26,7 +26,8 @@ pub enum Step {
     Tests,
 }
 
-const STEPS: [Step; 8] = [Step::Format, Step::Structure, Step::Lint, Step::Ui, Step::Python, Step::Docs, Step::Deploy, Step::Tests];
+const STEPS: [Step; 8] =
+    [Step::Format, Step::Structure, Step::Lint, Step::Ui, Step::Python, Step::Docs, Step::Deploy, Step::Tests];
 
 impl Step {
     fn name(self) -> &'static str {

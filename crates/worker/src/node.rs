@@ -189,8 +189,7 @@ impl Node {
                 Ok(())
             });
         }
-        let looks = look_after(prober, looked_after, signs);
-        tasks.spawn(work(parts, link, looks, stop.clone()));
+        tasks.spawn(work(parts, link, look_after(prober, looked_after, signs), stop.clone()));
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
         Ok(Self { address, monitoring: monitored, name, readiness: is_ready, leave, retire, settled, stop, supervisor })
     }

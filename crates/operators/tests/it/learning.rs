@@ -85,7 +85,8 @@ fn unusable_values_get_no_score_and_do_not_change_the_model() {
     let unusable = [Value::Null, f64::NAN.into(), f64::INFINITY.into(), 1e300.into()];
     let mut messy = clean.clone();
     messy.splice(100..100, unusable.map(|x| (1.into(), 1, x)));
-    let check = |run: &dyn Fn(&[(Value, i64, Value)]) -> Completed| {
+    type Row = (Value, i64, Value);
+    let check = |run: &dyn Fn(&[Row]) -> Completed| {
         let (done, mut expected) = (run(&messy), scores(&run(&clean)));
         expected.splice(100..100, [None; 4]);
         assert_eq!(scores(&done), expected);

@@ -75,11 +75,11 @@ fn match_from(specs: &[Spec], rows: &[(i64, i64)], start: usize, within: i64) ->
         let mut own: Vec<_> = (first?..end).filter(|row| fits(spec, before, *row)).take(spec.times).collect();
         let satisfied = *own.get(spec.times - 1)?;
         first = None;
-        for row in satisfied + 1..end {
+        for (row, (value, _)) in rows.iter().enumerate().take(end).skip(satisfied + 1) {
             if specs.get(index + 1).is_some_and(|next| fits(next, own.last().copied(), row)) {
                 first = Some(row);
                 break;
-            } else if Some(rows[row].0) == spec.forbidden {
+            } else if Some(*value) == spec.forbidden {
                 return None;
             } else if own.len() < spec.times + spec.extra && fits(spec, before, row) {
                 own.push(row);

@@ -80,7 +80,7 @@ pub fn backtest(args: &BacktestArgs, output: Output) -> Result<ExitCode, CliErro
     let outcome = Runner::new(program).options(options).run().map_err(PipelineError::Run)?;
     let mut outline = pipeline.outline();
     outline.components.retain(|it| it.role != squall_pipeline::Role::Sink);
-    let summary = Summary::new(&outline, &outcome);
+    let summary = Summary::new(&outline, &outcome, false);
     write_stderr(&if output == Output::Json { format!("{}\n", summary.json()) } else { summary.text(false) });
     if !outcome.is_success() {
         return Ok(ExitCode::FAILURE);

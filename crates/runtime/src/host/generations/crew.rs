@@ -101,7 +101,7 @@ impl Senders {
             }
         };
         join_all(self.0.iter().zip(commands).map(|(sender, commands)| forward(sender, commands))).await;
-        pending().await
+        pending::<()>().await;
     }
 }
 

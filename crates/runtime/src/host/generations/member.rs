@@ -217,7 +217,7 @@ impl Run {
                 sender.send(encode(&Up::Leaving)).await
             };
             let _ = tokio::join!(join, participant.serve(received, reporter.clone()), report, leave);
-            pending().await
+            pending::<()>().await;
         };
         let obey = async {
             loop {

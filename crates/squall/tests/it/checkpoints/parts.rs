@@ -37,9 +37,11 @@ impl Bolt for AddKey {
     }
 }
 
+type WindowCounts = StateHandle<(i64, i64), i64>;
+
 /// Counts the rows of each key in windows of event time. Emits the window's end, the key and the count.
 struct Window {
-    handles: Option<(StateHandle<(i64, i64), i64>, TimerHandle<i64>)>,
+    handles: Option<(WindowCounts, TimerHandle<i64>)>,
     /// Called for each row after the state has changed.
     hook: Hook,
 }
