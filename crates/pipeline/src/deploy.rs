@@ -246,7 +246,7 @@ impl Writer<'_> {
                 if component.is_some_and(|it| it.section() == "bolt")
                     && (SQL_OPTIONS.contains(&key) || key == "steps") => {}
             ("path", Some(path)) if table.is_some_and(is_attached) => {
-                node.item = self.attach(table_attachment(id, path), path)
+                node.item = self.attach(table_attachment(id, path), path);
             }
             ("model", _) if component.is_some_and(|it| it.type_name == OnnxOptions::TYPE) => {
                 let path = node.item.to_text().unwrap_or_default();
