@@ -65,11 +65,15 @@ pub(super) fn undo(
     request: &v1::RollbackRequest,
     now: UnixMillis,
 ) -> Undo {
-    // An old version with checkpoints resumes from the newest one, which has the current state.
-    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait && !it.other().has_checkpoints());
-    let Some((standby, new)) = standby.zip(state.topology(name).filter(|it| state_moves::has_state(it))) else {
+    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait);
+    let Some((standby, new)) = standby.zip(state.topology(name)) else { return Undo::Resume(None) };
+    if standby.other().has_checkpoints() {
+        // The old version resumes from the newest checkpoint, which has the current state.
+        return Undo::Resume(state_moves::missing_from_checkpoint(standby.other(), new));
+    }
+    if !state_moves::has_state(new) {
         return Undo::Resume(None);
-    };
+    }
     let reason = if request.discard_state || request.in_place {
         "as requested".to_owned()
     } else if let Some(slot) = damaged_slot(new, view) {

@@ -34,6 +34,19 @@ pub(crate) fn warnings(state: &State, name: &TopologyName) -> Vec<String> {
     dropped.map(|it| format!("keyed state of {}: {}", it.component, it.text)).collect()
 }
 
+/// Describes the keyed state of `old` that a rollback cannot restore, because the checkpoints of `new` lack it.
+pub(crate) fn missing_from_checkpoint(old: &Deployed, new: &Deployed) -> Option<String> {
+    let dropped = inherited(old, new).into_iter().filter(|it| !it.text.is_empty());
+    let components: Vec<String> = dropped.map(|it| it.component).collect();
+    (!components.is_empty()).then(|| {
+        format!(
+            "the update dropped keyed state of {}, and a rollback does not restore it; to recover it, start from a \
+             savepoint taken before the update",
+            components.join(", ")
+        )
+    })
+}
+
 /// All that a version keeps, with what becomes of it.
 pub(crate) fn lost(topology: &Deployed, text: &str) -> Vec<v1::StateMove> {
     let lost = |(_, component): (usize, String)| state(topology, component, groups(topology), text);
@@ -138,6 +151,8 @@ mod tests {
         let of = |name: &str| history.state.topology(&topology(name)).unwrap();
         let said = |old: &str, new: &str| inherited(of(old), of(new)).remove(0).text;
         assert!(said("old", "new").starts_with(r#"transferred, except for "first": "#), "{}", said("old", "new"));
+        assert!(missing_from_checkpoint(of("old"), of("new")).unwrap().contains("keyed state of count"));
+        assert_eq!(missing_from_checkpoint(of("old"), of("old")), None);
         // Programs of a release before declare none.
         assert_eq!([said("old", "old"), said("old", "before"), said("before", "new")], ["", "", ""]);
     }
