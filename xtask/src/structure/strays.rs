@@ -54,6 +54,8 @@ fn finding(source: &Source, number: usize, name: &str) -> Finding {
 fn strays(text: &str) -> Vec<(usize, String)> {
     let paths = text.match_indices("std::").map(|(at, path)| at + path.len());
     let modules = paths.flat_map(|at| heads(&text[at..]).into_iter().map(move |(offset, head)| (at + offset, head)));
+    // `std::env::consts` holds only compile-time constants.
+    let modules = modules.filter(|(at, _)| !text[*at..].starts_with("env::consts::"));
     let modules = modules.filter(|(_, head)| MODULES.contains(head)).map(|(at, head)| (at, format!("std::{head}")));
     let clocks = CLOCKS.iter().flat_map(|clock| text.match_indices(clock));
     modules.chain(clocks.map(|(at, clock)| (at, clock.to_owned()))).collect()
@@ -97,6 +99,12 @@ mod tests {
         let metadata = metadata(&[("squall-engine", &[]), ("squall-runtime", &[])]);
         let findings = check(&metadata, &sources(&files(&[(&path, text)])));
         findings.into_iter().map(|it| format!("{} {}", it.place.rsplit_once(':').unwrap().1, it.what)).collect()
+    }
+
+    #[test]
+    fn a_core_may_use_compile_time_constants_but_not_the_environment() {
+        assert_eq!(found("engine", "let os = std::env::consts::OS;"), [""; 0]);
+        assert_eq!(found("engine", "let home = std::env::var(name);").len(), 1);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod columns;
+mod durations;
 mod error_pages;
 mod ids;
 mod marks;

@@ -700,6 +700,8 @@ export interface Worker {
   incarnation: number;
   /** The worker's name. */
   name: string;
+  /** The operating system and CPU architecture. Empty if the worker has not reported them. */
+  platform: string;
   /** The end of a quarantine, in RFC 3339. */
   quarantined_until: string | null;
   /** The revision of the last change. */

@@ -67,6 +67,7 @@ const BACKUP: &str = "/squall.v1.Cluster/Backup";
 const LINK: &str = "/squall.v1.WorkerLink/Link";
 const PACKAGE: &str = "/squall.v1.Blobs/Get";
 const STORE: &str = "/squall.internal.v1.Store/Access";
+const STORE_FILE: &str = "/squall.internal.v1.Store/AccessFile";
 const SEED: &str = "/squall.internal.v1.Formation/Seed";
 const RAFT: &str = "/squall.internal.v1.Raft/Messages";
 
@@ -128,7 +129,7 @@ fn daemons_calls_are_for_the_certificates_of_such_daemons() {
     assert!(ask(LINK, None, Some(&master), STRICT).is_ok(), "masters carry workers' streams");
     assert_eq!(refused(ask(LINK, None, Some(&admin), STRICT)), "SQ6203");
     assert!(ask(PACKAGE, None, Some(&worker), STRICT).is_ok(), "which one, the service asks");
-    for call in CALLS.iter().filter(|call| ![LINK, PACKAGE, STORE].contains(&call.path)) {
+    for call in CALLS.iter().filter(|call| ![LINK, PACKAGE, STORE, STORE_FILE].contains(&call.path)) {
         assert_eq!(refused(ask(call.path, None, Some(&worker), STRICT)), "SQ6203", "{}", call.path);
     }
 }
