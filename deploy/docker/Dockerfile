@@ -7,7 +7,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends nodejs npm
 ENV SQUALL_UI=required
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p squall-cli
+RUN cargo build --release --locked -p squall-cli --features onnx
 
 # This image has glibc 2.36. A program needs a glibc at least as new as the one it was built with, so build topologies
 # on Debian 12 or an older system, or link them statically.

@@ -12,7 +12,7 @@ const FILES: [&str; 7] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "dep
 
 /// Builds the tarball and returns its path.
 pub fn build() -> Result<PathBuf, Error> {
-    let build = Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli"]);
+    let build = Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli", "--features=onnx"]);
     build.vendored_openssl().env("SQUALL_UI", "required").run()?;
     let metadata = Metadata::read()?;
     let name = format!("squall-{}-{ARCH}-{OS}", metadata.package("cli")?.version);

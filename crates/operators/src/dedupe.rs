@@ -66,7 +66,7 @@ impl OperatorOptions for DedupeOptions {
             key,
             output: schema.clone(),
             is_single_task: false,
-            state_version: layout_version(&format!("dedupe by {} in {clock} time", columns.join(", "))),
+            state_version: Some(layout_version(&format!("dedupe by {} in {clock} time", columns.join(", ")))),
             add_bolt: Arc::new(move |builder, id, on_error| {
                 let plan = Arc::clone(&plan);
                 builder.bolt(id, move || DedupeBolt {

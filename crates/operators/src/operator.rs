@@ -1,4 +1,4 @@
-//! The interface of operators that read one stream and keep state by key.
+//! The interface of operators that read one stream. Most keep state by key.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use squall::{Bolt, BoltDeclarer, Collector, Declarer, OnError, Result, TopologyBuilder, Tuple, Value};
 use squall_sql::{Environment, StreamSchema};
 
-use crate::topology::{check_fields, size};
+use crate::topology::{can_chain_to, check_fields, size};
 use crate::{Added, Pinned, QueryOptions};
 
 /// The field that [`ConstantKey`] appends.
@@ -108,7 +108,8 @@ pub struct Operator {
     pub(crate) key: Vec<usize>,
     pub(crate) output: StreamSchema,
     pub(crate) is_single_task: bool,
-    pub(crate) state_version: u32,
+    /// The version of the keyed state, or `None` if the operator has no state.
+    pub(crate) state_version: Option<u32>,
     pub(crate) add_bolt: Arc<AddBolt>,
 }
 
@@ -121,6 +122,11 @@ impl Operator {
     /// Returns `true` if the operator runs as one task, for example because it has no key.
     pub fn is_single_task(&self) -> bool {
         self.is_single_task
+    }
+
+    /// Returns `true` if the output depends on earlier rows.
+    pub fn is_stateful(&self) -> bool {
+        self.state_version.is_some()
     }
 }
 
@@ -145,6 +151,15 @@ pub fn add_operator(
     let mut inputs = settings.resolve(input);
     check_fields(builder, &inputs, &operator.input).map_err(|message| OperatorError::new("input", message))?;
     let (parallelism, tasks) = if operator.is_single_task { (1, 1) } else { size(builder, &inputs, Some(settings)) };
+    let Some(state_version) = operator.state_version else {
+        let is_chained = can_chain_to(builder, &inputs, parallelism);
+        let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
+        inputs.iter().fold(bolt, |bolt, (from, stream)| {
+            let stream = (from.as_str(), stream.as_str());
+            if is_chained { bolt.local_or_shuffle(stream) } else { bolt.custom(stream, Pinned::default) }
+        });
+        return Ok(Added::new(vec![id.to_owned()]));
+    };
     let mut key: Vec<_> = operator.key.iter().map(|column| operator.input[*column].as_str()).collect();
     let mut components = Vec::new();
     if key.is_empty() {
@@ -155,7 +170,7 @@ pub fn add_operator(
         components.push(name);
     }
     let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
-    let bolt = bolt.state_version(operator.state_version, operator.state_version);
+    let bolt = bolt.state_version(state_version, state_version);
     inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.fields((from.as_str(), stream.as_str()), &key));
     components.push(id.to_owned());
     Ok(Added::new(components))

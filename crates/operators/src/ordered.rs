@@ -100,7 +100,7 @@ pub(crate) fn operator<L: Logic>(
         key: plan.key.clone(),
         output,
         is_single_task,
-        state_version,
+        state_version: Some(state_version),
         add_bolt: Arc::new(move |builder, id, on_error| add_bolt(builder, id, on_error, Arc::clone(&plan))),
     }
 }

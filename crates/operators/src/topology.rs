@@ -51,10 +51,7 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
         let setup = setup(builder, query, stage, &inputs, &options);
         // The first rows must wait for the tables to load, which must not block a core.
         let is_blocking = setup.tables.iter().any(Option::is_some);
-        let is_chained = match inputs.as_slice() {
-            [(input, _)] if !is_blocking => find(builder, input).is_some_and(|it| can_chain(it, parallelism)),
-            _ => false,
-        };
+        let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
         let mut bolt = add_bolt(builder, name, setup, &options).parallelism(parallelism).tasks(tasks);
         if is_blocking {
             bolt = bolt.blocking();
@@ -93,8 +90,11 @@ fn find<'a>(builder: &'a TopologyBuilder, id: &str) -> Option<&'a Component> {
     builder.topology().components.iter().find(|component| component.id.as_str() == id)
 }
 
-fn can_chain(input: &Component, parallelism: u32) -> bool {
-    input.parallelism == parallelism && (input.kind == Kind::Spout || input.execution == Execution::Sync)
+/// Returns `true` if a bolt with this parallelism can be chained to its inputs.
+pub(crate) fn can_chain_to(builder: &TopologyBuilder, inputs: &[(String, String)], parallelism: u32) -> bool {
+    let [(input, _)] = inputs else { return false };
+    find(builder, input)
+        .is_some_and(|it| it.parallelism == parallelism && (it.kind == Kind::Spout || it.execution == Execution::Sync))
 }
 
 /// Returns the number of executors and tasks: those in `options`, or else those of the largest input.

@@ -1,14 +1,15 @@
 //! Prepares a pipeline for a cluster, and rebuilds it in a slot.
 //!
 //! The description carries a portable form of the file: parameters are substituted, paths are absolute, and comments
-//! and tests are removed. Literal secrets and table files become parameters whose values come from attachments, so the
-//! description holds no secret.
+//! and tests are removed. Literal secrets, table files and models become parameters whose values come from
+//! attachments, so the description holds no secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use squall::TopologyBuilder;
+use squall_operators::{OnnxOptions, OperatorOptions};
 use squall_types::topology::Config;
 
 use crate::build::Target;
@@ -168,6 +169,13 @@ fn is_attached(table: &Table) -> bool {
     table.connector.local_path().is_some() && !table.keys.shared && table.keys.refresh.is_none()
 }
 
+/// Returns the attachment name of a table's file. The extensions can select the format, so they are kept.
+fn table_attachment(id: &str, path: &Path) -> String {
+    let file = path.file_name().unwrap_or_default().to_string_lossy();
+    let extensions = file.split('.').skip(1).filter(|it| it.len() < 8 && it.chars().all(|c| c.is_ascii_alphanumeric()));
+    format!("table-{id}") + &extensions.take(4).map(|it| format!(".{it}")).collect::<String>()
+}
+
 /// Returns the number of cores of all machines, but at least one executor per worker.
 fn default_parallelism(workers: &[Worker]) -> u32 {
     let mut hosts = BTreeMap::<&str, u32>::new();
@@ -185,7 +193,7 @@ struct Writer<'a> {
     folder: &'a Path,
     /// The parameters that hold secrets, and their values.
     secrets: BTreeMap<String, String>,
-    /// The parameter, attachment name and local path of each attached table.
+    /// The parameter, attachment name and local path of each attached table or model.
     tables: Vec<(String, String, PathBuf)>,
 }
 
@@ -237,13 +245,19 @@ impl Writer<'_> {
             (key, _)
                 if component.is_some_and(|it| it.section() == "bolt")
                     && (SQL_OPTIONS.contains(&key) || key == "steps") => {}
-            ("path", Some(path)) if table.is_some_and(is_attached) => node.item = self.attach(id, path),
+            ("path", Some(path)) if table.is_some_and(is_attached) => {
+                node.item = self.attach(table_attachment(id, path), path)
+            }
+            ("model", _) if component.is_some_and(|it| it.type_name == OnnxOptions::TYPE) => {
+                let path = node.item.to_text().unwrap_or_default();
+                node.item = self.attach(format!("model-{id}.onnx"), Path::new(&path));
+            }
             ("path", Some(path)) => {
                 let is_source = matches!(component.map(|it| &it.kind), Some(Kind::Source { .. }));
                 let is_pattern = is_source && path.to_string_lossy().contains(['*', '?', '[']);
                 node.item = Item::Text(escape_placeholders(&self.absolute(path, is_pattern)));
             }
-            ("fields" | "labels", _) => self.rewrite(None, &mut node),
+            ("fields" | "labels" | "outputs", _) => self.rewrite(None, &mut node),
             (key, _) => self.rewrite(Some(key), &mut node),
         }
         node
@@ -280,14 +294,9 @@ impl Writer<'_> {
         }
     }
 
-    /// Attaches a table's file, and returns the placeholder for its path in the slot.
-    fn attach(&mut self, id: &str, path: &Path) -> Item {
+    /// Attaches a file as `name`, and returns the placeholder for its path in the slot.
+    fn attach(&mut self, name: String, path: &Path) -> Item {
         let param = format!("__table_{}", self.tables.len());
-        // The extensions can select the format, so they are kept.
-        let file = path.file_name().unwrap_or_default().to_string_lossy();
-        let extensions =
-            file.split('.').skip(1).filter(|it| it.len() < 8 && it.chars().all(|c| c.is_ascii_alphanumeric()));
-        let name = format!("table-{id}") + &extensions.take(4).map(|it| format!(".{it}")).collect::<String>();
         let placeholder = Item::Text(format!("${{{param}}}"));
         self.tables.push((param, name, self.folder.join(path)));
         placeholder

@@ -93,7 +93,7 @@ impl Component {
     pub fn is_stateful(&self) -> bool {
         match &self.kind {
             Kind::Query { query, .. } => query.is_stateful(),
-            Kind::Operator(_) => true,
+            Kind::Operator(operators) => operators.live.is_stateful(),
             Kind::Source { .. } | Kind::Sink { .. } | Kind::View(_) => false,
         }
     }

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 use squall_operators::{
-    AlertOptions, AnomalyOptions, DedupeOptions, LearnOptions, Operator, OperatorError, OperatorInput, OperatorOptions,
-    PatternOptions,
+    AlertOptions, AnomalyOptions, DedupeOptions, LearnOptions, OnnxOptions, Operator, OperatorError, OperatorInput,
+    OperatorOptions, PatternOptions,
 };
 
 use crate::document::Node;
@@ -31,10 +31,11 @@ const fn operator<T: OperatorOptions + 'static>() -> OperatorType {
     }
 }
 
-pub(crate) const OPERATORS: [OperatorType; 5] = [
+pub(crate) const OPERATORS: [OperatorType; 6] = [
     operator::<AlertOptions>(),
     operator::<AnomalyOptions>(),
     operator::<DedupeOptions>(),
     operator::<LearnOptions>(),
+    operator::<OnnxOptions>(),
     operator::<PatternOptions>(),
 ];

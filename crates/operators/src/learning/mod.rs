@@ -47,12 +47,7 @@ impl Common<'_> {
         let key = input.key(self.key)?;
         let is_valid = (1..=MAX_FEATURES).contains(&self.features.len());
         OperatorError::require(is_valid, "features", "list 1 to 256 features")?;
-        let number = |option: &str, sql: &str| {
-            let expr = Rows { input, rows: &[] }.compile(option, sql, None)?;
-            let is_number = matches!(expr.data_type(), DataType::Bool | DataType::Int | DataType::Float);
-            let message = format!("expected a number or a boolean, found {}; cast it or compare it", expr.data_type());
-            OperatorError::require(is_number, option, &message).map(|()| expr)
-        };
+        let number = |option: &str, sql: &str| compile_number(input, option, sql);
         let features = self.features.iter().enumerate().map(|(index, sql)| number(&format!("features.{index}"), sql));
         let scorer = Scorer {
             model,
@@ -87,8 +82,16 @@ struct State<S> {
     model: S,
 }
 
+/// Compiles an expression for [`number`].
+pub(crate) fn compile_number(input: &OperatorInput<'_>, option: &str, sql: &str) -> Result<Expr, OperatorError> {
+    let expr = Rows { input, rows: &[] }.compile(option, sql, None)?;
+    let is_number = matches!(expr.data_type(), DataType::Bool | DataType::Int | DataType::Float);
+    let message = format!("expected a number or a boolean, found {}; cast it or compare it", expr.data_type());
+    OperatorError::require(is_number, option, &message).map(|()| expr)
+}
+
 /// Returns the expression's value, or `None` if it is NULL, NaN or too large.
-fn number(expr: &Expr, row: &[Value]) -> Result<Option<f64>, String> {
+pub(crate) fn number(expr: &Expr, row: &[Value]) -> Result<Option<f64>, String> {
     let number = match *expr.eval_ref(row).map_err(|error| error.to_string())? {
         Value::Bool(truth) => Some(f64::from(truth)),
         Value::Int(number) => Some(number as f64),

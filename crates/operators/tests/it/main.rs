@@ -5,6 +5,8 @@ mod common;
 mod dedupe;
 mod errors;
 mod learning;
+#[cfg(feature = "onnx")]
+mod onnx;
 mod oracle;
 mod pattern;
 mod planning;

@@ -7,6 +7,7 @@ mod check;
 mod deploy;
 mod docs;
 mod fixtures;
+mod onnx;
 
 use squall_pipeline::{InvalidFile, Pipeline};
 

@@ -1,0 +1,128 @@
+//! The `onnx` bolt. `../reference/onnx` has the models, onnxruntime's results, and their script.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use squall::Value;
+use squall::testing::{Completed, Mock};
+use squall_operators::OnnxOptions;
+
+use crate::common::{Pipeline, options, refusal, rejected, rows, second};
+
+fn path(model: &str) -> String {
+    format!("{}/tests/reference/onnx/{model}.onnx", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn settings(model: &str, outputs: serde_json::Value) -> serde_json::Value {
+    json!({ "model": path(model), "features": ["n", "x"], "outputs": outputs, "batch_size": 8 })
+}
+
+fn input(data: &[(i64, Value)]) -> Mock {
+    let row = |((n, x), at): (&(i64, Value), i64)| {
+        vec![at.into(), "k".into(), (*n).into(), x.clone(), Value::Null, second(at).into()]
+    };
+    Mock::rows(data.iter().zip(0..).map(row))
+}
+
+/// Runs the bolt over rows with the columns `n` and `x`.
+fn run(settings: serde_json::Value, data: &[(i64, Value)]) -> Completed {
+    Pipeline::new(1, 1).operator("a", &options::<OnnxOptions>(settings), true).run(input(data), Mock::new())
+}
+
+fn column(done: &Completed, index: usize) -> Vec<Value> {
+    rows(done, "q").iter().map(|row| row[index].clone()).collect()
+}
+
+#[test]
+fn scikit_learn_models_equal_onnxruntime() {
+    let results: serde_json::Value = serde_json::from_str(include_str!("../reference/onnx/results.json")).unwrap();
+    let data: Vec<(f64, f64)> = serde_json::from_value(results["rows"].clone()).unwrap();
+    let data: Vec<_> = data.into_iter().map(|(n, x)| (n as i64, Value::Float(x))).collect();
+    for model in ["logistic", "scaled", "tree", "forest", "boosted", "mlp", "linear"] {
+        let expected: BTreeMap<String, Vec<serde_json::Value>> =
+            serde_json::from_value(results[model].clone()).unwrap();
+        let outputs: BTreeMap<_, _> = expected.keys().enumerate().map(|(at, name)| (format!("y{at}"), name)).collect();
+        let done = run(settings(model, json!(outputs)), &data);
+        for (at, (name, expected)) in expected.iter().enumerate() {
+            let found = column(&done, 6 + at);
+            assert_eq!(found.len(), expected.len());
+            for (found, expected) in found.iter().zip(expected) {
+                let is_equal = match found {
+                    Value::Float(found) => expected.is_f64() && (found - expected.as_f64().unwrap()).abs() < 1e-5,
+                    Value::Int(found) => expected.as_i64() == Some(*found),
+                    other => other.as_str().is_some_and(|found| expected == found),
+                };
+                assert!(is_equal, "{model} {name}: {found:?}, but onnxruntime has {expected}");
+            }
+        }
+    }
+}
+
+#[test]
+fn unusable_features_give_null_and_keep_the_order() {
+    let values = [Value::Null, 3.0.into(), f64::NAN.into(), f64::INFINITY.into(), 1e39.into(), (-3.0).into()];
+    let data: Vec<_> = values.into_iter().cycle().take(18).map(|x| (0, x)).collect();
+    let done = run(settings("logistic", json!({ "y": "label" })), &data);
+    assert_eq!(column(&done, 0), (0..18).map(Value::Int).collect::<Vec<_>>());
+    let labels = [None, Some(1), None, None, None, Some(0)].repeat(3);
+    assert_eq!(column(&done, 6).iter().map(Value::as_int).collect::<Vec<_>>(), labels);
+}
+
+#[test]
+fn a_model_for_one_row_runs_and_nan_becomes_null() {
+    let done = run(settings("root_of_one_row", json!({ "y": "Y[0]" })), &[4, -1, 9].map(|n| (n, 0.0.into())));
+    assert_eq!(column(&done, 6), [2.0.into(), Value::Null, 3.0.into()]);
+}
+
+#[test]
+fn only_the_rows_that_fail_are_rejected() {
+    let mut settings = settings("lookup", json!({ "y": "Y[0]" }));
+    settings["features"][1] = json!("0 / (n - 1)");
+    let done = run(settings, &[0, 99, 1, 2].map(|n| (n, Value::Null)));
+    assert_eq!(column(&done, 6), [10.0.into(), 30.0.into()]);
+    let rejected = rejected(&done);
+    assert_eq!(rejected.len(), 2);
+    assert!(rejected.iter().any(|(row, reason)| row.contains("\"n\":99") && reason.starts_with("the model failed")));
+    assert!(rejected.iter().any(|(_, reason)| reason.contains("zero")), "{rejected:?}");
+}
+
+#[test]
+fn windows_after_the_bolt_get_every_row() {
+    let options = options::<OnnxOptions>(settings("logistic", json!({ "y": "label" })));
+    let mut pipeline = Pipeline::new(1, 1).operator("a", &options, true);
+    let mut schema = pipeline.catalog.streams["a"].clone();
+    schema.columns.push(squall::Column::new("y", squall::DataType::Int));
+    pipeline.catalog.streams.insert("q".into(), schema);
+    let sql = "SELECT sum(y) FROM TUMBLE(q, at, INTERVAL '10 seconds') GROUP BY window_start";
+    let done = pipeline.query("w", sql).run(input(&vec![(5, 1.0.into()); 20]), Mock::new());
+    assert_eq!(rows(&done, "w"), [[Value::Int(10)], [Value::Int(10)]]);
+}
+
+#[test]
+fn mistakes_are_reported_with_their_fix() {
+    let refused = |model: &str, key: &str, value: serde_json::Value| {
+        let mut settings = settings(model, json!({ "y": "label" }));
+        settings[key] = value;
+        refusal::<OnnxOptions>(settings)
+    };
+    let model = |name: &str| refused(name, "batch_size", json!(1));
+    let output = |name: &str| refused("logistic", "outputs", json!({ "y": name }));
+    let cases = [
+        (model("zipmap_and_scaler"), "\"Scaler\" (export with options={StandardScaler: {'div': 'div'}}"),
+        (model("zipmap_and_scaler"), "\"ZipMap\" (export with options={'zipmap': False})"),
+        (model("root_of_eight_rows"), "model: the model's input has the shape [8, 2]; export it with"),
+        (model("absent"), "model: cannot read "),
+        (refused("", "model", json!(path("../write_results").replace(".onnx", ".py"))), "not an ONNX model"),
+        (refused("tree", "features", json!(["n"])), "features: the model takes 2 features, but `features` lists 1"),
+        (refused("tree", "features", json!(["n", "k"])), "features.1: expected a number"),
+        (refused("tree", "batch_size", json!(0)), "batch_size: "),
+        (refused("tree", "outputs", json!({})), "outputs: list a column"),
+        (refused("tree", "outputs", json!({ "n": "label" })), "two columns named `n`"),
+        (output("score"), "outputs.y: the model has no output \"score\"; its outputs are [\"label\", \"prob"),
+        (output("probabilities"), "choose from probabilities[0] to probabilities[1]"),
+        (output("probabilities[2]"), "has the shape [N, 2]"),
+    ];
+    for (found, expected) in cases {
+        assert!(found.contains(expected), "{found}");
+    }
+}
