@@ -65,7 +65,7 @@ fn unusable_features_give_null_and_keep_the_order() {
     let done = run(settings("logistic", json!({ "y": "label" })), &data);
     assert_eq!(column(&done, 0), (0..18).map(Value::Int).collect::<Vec<_>>());
     let labels = [None, Some(1), None, None, None, Some(0)].repeat(3);
-    assert_eq!(column(&done, 6).iter().map(Value::as_int).collect::<Vec<_>>(), labels);
+    assert_eq!(column(&done, 6).iter().map(Value::as_i64).collect::<Vec<_>>(), labels);
 }
 
 #[test]
