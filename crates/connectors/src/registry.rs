@@ -7,6 +7,9 @@ use serde::de::DeserializeOwned;
 use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
 use squall_formats::Pushdown;
 
+/// The text metric in which a source that is a server publishes its URL. `squall describe` shows it.
+pub const LISTEN_URL: &str = "listen_url";
+
 /// Calls `visitor` once for each connector of this build.
 pub fn visit(visitor: &mut impl Visitor) {
     visitor.source::<crate::file::FileSourceOptions>();
@@ -19,6 +22,14 @@ pub fn visit(visitor: &mut impl Visitor) {
     visitor.sink::<crate::http::HttpSinkOptions>();
     #[cfg(feature = "http")]
     visitor.sink::<crate::http::AlertmanagerOptions>();
+    #[cfg(feature = "http-ingest")]
+    visitor.source::<crate::ingest::IngestOptions>();
+    #[cfg(feature = "websocket")]
+    visitor.source::<crate::websocket::WebSocketOptions>();
+    #[cfg(feature = "sse")]
+    visitor.source::<crate::sse::SseOptions>();
+    #[cfg(feature = "bluesky")]
+    visitor.source::<crate::bluesky::BlueskyOptions>();
     #[cfg(feature = "kafka")]
     visitor.source::<crate::kafka::KafkaSourceOptions>();
     #[cfg(feature = "kafka")]
@@ -75,6 +86,12 @@ pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync +
 
     /// Returns `true` if the source can read again from a saved position.
     fn is_replayable(&self) -> bool;
+
+    /// Returns `true` if the source relies on its server to send unacknowledged records again, instead of returning to
+    /// a position. Records can then be repeated even with checkpoints.
+    fn is_acked(&self) -> bool {
+        false
+    }
 
     /// Returns `true` if the source must have exactly one task.
     fn is_single_task(&self) -> bool {

@@ -18,6 +18,7 @@ pub(crate) trait AnySource: Send + Sync {
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
     fn is_bounded(&self) -> bool;
     fn is_replayable(&self) -> bool;
+    fn is_acked(&self) -> bool;
     fn is_single_task(&self) -> bool;
     fn local_path(&self) -> Option<&Path>;
     fn add<'a>(
@@ -66,6 +67,10 @@ impl<T: SourceConnector> AnySource for Erased<T> {
 
     fn is_replayable(&self) -> bool {
         self.0.is_replayable()
+    }
+
+    fn is_acked(&self) -> bool {
+        self.0.is_acked()
     }
 
     fn is_single_task(&self) -> bool {

@@ -49,6 +49,11 @@ impl Pipeline {
         } else {
             "rows can be written twice after a crash"
         };
+        let is_acked = |it: &&Component| matches!(&it.kind, Kind::Source { connector, .. } if connector.is_acked());
+        if let Some(source) = self.upstream(sink).find(is_acked) {
+            let reason = format!("`{}` receives unacknowledged messages again after a failure", source.id);
+            return Some(Guarantee { level: "at least once", reasons: vec![repeats.to_owned(), reason] });
+        }
         let (level, reasons) = match connector.commits() {
             Commits::AfterCheckpoints(visibility) if has_checkpoints => ("exactly once", vec![visibility]),
             Commits::AfterCheckpoints(_) => ("at least once", vec![repeats, "enable [checkpoints] for exactly once"]),

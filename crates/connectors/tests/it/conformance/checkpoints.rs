@@ -1,4 +1,4 @@
-//! The cases for a topology with checkpoints, in which every record must arrive exactly once.
+//! The cases for a topology with checkpoints, in which every record must arrive, and exactly once if the subject can.
 
 use std::fs;
 use std::path::Path;
@@ -8,8 +8,9 @@ use crate::job::Job;
 
 pub(super) fn check(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
     killed_repeatedly(subjects);
-    let sinks: Vec<_> = subjects.iter().copied().filter(|subject| subject.component() == "sink").collect();
-    if let Some(server) = server {
+    let sinks: Vec<_> =
+        subjects.iter().copied().filter(|it| it.component() == "sink" && it.is_exactly_once()).collect();
+    if let Some(server) = server.filter(|_| !sinks.is_empty()) {
         commit_repeated_and_marker_ahead(server, &sinks);
     }
 }
@@ -19,13 +20,19 @@ impl Jobs<'_> {
         self.each(|_, job| (job.spec.durable, job.spec.checkpoints) = (true, true))
     }
 
-    /// Asserts that the output has each of the first `count` ids once, and that one record was rejected.
+    /// Asserts that the output has each of the first `count` ids once, and that one record was rejected. A subject that
+    /// is not exactly once may repeat both.
     fn assert_exactly_once(&mut self, count: i64) -> &mut Self {
         self.each(|subject, job| {
             let mut ids = subject.received(job);
             ids.sort_unstable();
+            let mut rejected = job.rejected();
+            if !subject.is_exactly_once() {
+                ids.dedup();
+                rejected.dedup();
+            }
             assert!(ids.iter().copied().eq(0..count), "{} ids instead of {count}\n{}", ids.len(), job.log());
-            assert_eq!(job.rejected().len(), 1, "{:?}", job.rejected());
+            assert_eq!(rejected.len(), 1, "{rejected:?}");
         })
     }
 }
@@ -35,14 +42,19 @@ fn killed_repeatedly(subjects: &[&dyn Subject]) {
     jobs.with_checkpoints().each(|_, job| job.spec.rate = Some(2_000.0));
     jobs.each(|it, job| it.send(job, &[lines(0..50, ""), it.bad_record().0, lines(50..20_000, "")].concat()));
     for _ in 0..3 {
-        jobs.start().each(|_, job| {
+        jobs.start().each(|subject, job| {
             // On a very slow machine, an earlier run may have written everything.
-            let has_committed = |job: &Job| job.metric("sink.written") > Some(0) || job.metric("source.lag") == Some(0);
+            let is_done = |job: &Job| match subject.is_exactly_once() {
+                true => job.metric("source.lag") == Some(0),
+                false => subject.received(job).len() >= 20_000,
+            };
+            let has_committed = |job: &Job| job.metric("sink.written") > Some(0) || is_done(job);
             job.wait_until("a commit", |job| job.metric("source.records").is_some() && has_committed(job));
             job.kill();
         });
     }
-    jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000).stop();
+    jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000);
+    jobs.each(|_, job| job.wait_until("the rejected row", |job| !job.rejected().is_empty())).stop();
     jobs.assert_exactly_once(20_000);
 }
 

@@ -5,6 +5,8 @@
 
 mod checkpoints;
 mod subjects;
+#[cfg(all(feature = "bluesky", feature = "http-ingest", feature = "sse"))]
+mod web;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -46,6 +48,16 @@ trait Subject {
         self.bad_record().0
     }
 
+    /// Returns `false` if a record can be repeated even with checkpoints, as when a broker redelivers it.
+    fn is_exactly_once(&self) -> bool {
+        true
+    }
+
+    /// Returns `false` for a source that notices a frozen server only after it has read all that the server sent.
+    fn probes_while_throttled(&self) -> bool {
+        true
+    }
+
     /// Returns the options that log in with a password, if the connector has a server.
     fn login(&self, _password: &str) -> Option<Value> {
         None
@@ -65,6 +77,11 @@ trait Server {
 
 fn fields() -> Value {
     json!({ "id": "int", "text": "text" })
+}
+
+/// Returns `true` if a metric has reached `count`. It may be higher only for a subject that repeats records.
+fn has_count(subject: &dyn Subject, job: &Job, metric: &str, count: i64) -> bool {
+    job.metric(metric).is_some_and(|found| found == count || found > count && !subject.is_exactly_once())
 }
 
 fn lines(ids: Range<i64>, text: &str) -> String {
@@ -126,7 +143,7 @@ impl<'a> Jobs<'a> {
     }
 
     fn wait_for_acks(&mut self, count: i64) -> &mut Self {
-        self.each(|_, job| job.wait_until("acks", |job| job.metric("acked") == Some(count)))
+        self.each(|subject, job| job.wait_until("acks", |job| has_count(subject, job, "acked", count)))
     }
 
     fn assert_acked_at_most(&mut self, count: i64) -> &mut Self {
@@ -195,7 +212,9 @@ fn back_pressure(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
         server.freeze();
         jobs.each(|subject, job| subject.send(job, &large));
         jobs.wait_for_problem(&["has not answered"]).assert_acked_at_most(1);
-        throttled.wait_for_problem(&[&server.address(), "has not answered"]);
+        let mut probing = Jobs(throttled.0.extract_if(.., |(it, _)| it.probes_while_throttled()).collect());
+        probing.wait_for_problem(&[&server.address(), "has not answered"]);
+        throttled.0.append(&mut probing.0);
     }
     // Sources come first in `subjects`, so the order is that of the baselines.
     for ((subject, job), baseline) in throttled.0.iter().chain(&jobs.0).zip(baselines) {
@@ -239,7 +258,7 @@ fn server_absent_then_killed(server: &dyn Server, subjects: &[&dyn Subject]) {
     jobs.send_to(&["sink"], 100..200);
     jobs.each(|subject, job| {
         let read = if subject.component() == "sink" { 200 } else { 100 };
-        job.wait_until("the input to be read", |job| job.metric("source.records") == Some(read));
+        job.wait_until("the input to be read", |job| has_count(subject, job, "source.records", read));
     });
     server.kill();
     jobs.wait_for_problem(&[&address]).assert_acked_at_most(100);

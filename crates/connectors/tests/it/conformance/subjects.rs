@@ -6,13 +6,13 @@ use super::{Subject, check, fields};
 use crate::job::Job;
 
 /// Returns a job that follows its input file into `sink`.
-fn following(sink: Value) -> Job {
+pub(super) fn following(sink: Value) -> Job {
     let mut job = Job::writing(fields(), sink);
     job.spec.source["follow"] = true.into();
     job
 }
 
-fn parse_ids(lines: &str) -> Vec<i64> {
+pub(super) fn parse_ids(lines: &str) -> Vec<i64> {
     lines.lines().map(|line| line.parse().unwrap()).collect()
 }
 
