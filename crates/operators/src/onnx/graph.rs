@@ -1,8 +1,9 @@
-//! Checks a model's graph, and works around the parts that tract evaluates wrongly.
+//! Checks a model's graph, and works around the parts that tract refuses or evaluates wrongly.
 
 use std::collections::BTreeSet;
 
 use tract_onnx::Onnx;
+use tract_onnx::pb::attribute_proto::AttributeType;
 use tract_onnx::pb::tensor_proto::DataType;
 use tract_onnx::pb::tensor_shape_proto::dimension;
 use tract_onnx::pb::{AttributeProto, GraphProto, NodeProto, type_proto};
@@ -76,6 +77,45 @@ fn attribute<'a>(node: &'a NodeProto, name: &str) -> Option<&'a AttributeProto> 
     node.attribute.iter().find(|attribute| attribute.name == name)
 }
 
+fn empty(name: &str, kind: AttributeType) -> AttributeProto {
+    AttributeProto { name: name.to_owned(), r#type: kind as i32, ..AttributeProto::default() }
+}
+
+/// Makes classifiers with text labels predict a number, and adds a node that maps it to the label. tract refuses them
+/// otherwise.
+pub(super) fn number_text_labels(graph: &mut GraphProto) {
+    for mut node in std::mem::take(&mut graph.node) {
+        let mapper = label_mapper(&mut node);
+        graph.node.push(node);
+        graph.node.extend(mapper);
+    }
+}
+
+fn label_mapper(node: &mut NodeProto) -> Option<NodeProto> {
+    let key = match node.op_type.as_str() {
+        TREES => "classlabels_int64s",
+        "LinearClassifier" => "classlabels_ints",
+        _ => return None,
+    };
+    let (labels, output) =
+        (node.attribute.iter_mut().find(|it| it.name == "classlabels_strings")?, node.output.first_mut()?);
+    let (ints, strings): (Vec<i64>, _) = ((0..).take(labels.strings.len()).collect(), labels.strings.clone());
+    *labels = AttributeProto { ints: ints.clone(), ..empty(key, AttributeType::Ints) };
+    let number = format!("{output}.squall_number");
+    Some(NodeProto {
+        op_type: "CategoryMapper".to_owned(),
+        name: format!("{output}.squall_text"),
+        input: vec![number.clone()],
+        output: vec![std::mem::replace(output, number)],
+        attribute: vec![
+            AttributeProto { ints, ..empty("cats_int64s", AttributeType::Ints) },
+            AttributeProto { strings, ..empty("cats_strings", AttributeType::Strings) },
+            empty("default_string", AttributeType::String),
+        ],
+        ..NodeProto::default()
+    })
+}
+
 /// Gives each two-class tree ensemble a score for both classes.
 ///
 /// Exporters store only the second class's score, under the first class's id. tract derives the right probabilities
@@ -96,13 +136,8 @@ pub(super) fn expand_binary_trees(graph: &mut GraphProto) {
                 _ => {}
             }
         }
-        let weights = attribute(node, "class_weights");
-        node.attribute.push(AttributeProto {
-            name: "base_values".to_owned(),
-            r#type: weights.map_or(0, |it| it.r#type),
-            floats: vec![total - base, base],
-            ..AttributeProto::default()
-        });
+        let floats = vec![total - base, base];
+        node.attribute.push(AttributeProto { floats, ..empty("base_values", AttributeType::Floats) });
     }
 }
 

@@ -63,6 +63,7 @@ impl Model {
             return Err(OperatorError::new("features", message));
         }
         graph::expand_binary_trees(graph);
+        graph::number_text_labels(graph);
         let names: Vec<String> = graph.output.iter().map(|output| output.name.clone()).collect();
 
         let optimize = || -> TractResult<Arc<TypedRunnableModel>> {

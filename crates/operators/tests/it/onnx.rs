@@ -38,7 +38,7 @@ fn scikit_learn_models_equal_onnxruntime() {
     let results: serde_json::Value = serde_json::from_str(include_str!("../reference/onnx/results.json")).unwrap();
     let data: Vec<(f64, f64)> = serde_json::from_value(results["rows"].clone()).unwrap();
     let data: Vec<_> = data.into_iter().map(|(n, x)| (n as i64, Value::Float(x))).collect();
-    for model in ["logistic", "scaled", "tree", "forest", "boosted", "mlp", "linear"] {
+    for model in ["logistic", "scaled", "tree", "forest", "boosted", "mlp", "linear", "named_logistic", "named_mlp"] {
         let expected: BTreeMap<String, Vec<serde_json::Value>> =
             serde_json::from_value(results[model].clone()).unwrap();
         let outputs: BTreeMap<_, _> = expected.keys().enumerate().map(|(at, name)| (format!("y{at}"), name)).collect();

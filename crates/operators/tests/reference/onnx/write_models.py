@@ -55,6 +55,8 @@ def main() -> None:
         "forest": export(RandomForestClassifier(3, max_depth=2, random_state=1), named, plain),
         "boosted": export(GradientBoostingClassifier(n_estimators=4, max_depth=2, random_state=1), binary, plain),
         "mlp": export(MLPClassifier([4], solver="lbfgs", max_iter=2000, random_state=1), binary, plain),
+        "named_logistic": export(LogisticRegression(), named, plain),
+        "named_mlp": export(MLPClassifier([4], solver="lbfgs", max_iter=2000, random_state=1), named, plain),
         "linear": export(LinearRegression(), score, None, np.float64),
     }
     root = [helper.make_node("Sqrt", ["X"], ["Y"])]
