@@ -1,22 +1,52 @@
 //! Sources and sinks for files, HTTP, Kafka and PostgreSQL.
 
-#[cfg(any(feature = "http", feature = "kafka", feature = "postgres"))]
+#[cfg(feature = "bluesky")]
+pub mod bluesky;
+#[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
+mod broker;
+#[cfg(any(feature = "http", feature = "kafka", feature = "postgres", feature = "s3", feature = "mqtt", feature = "nats", feature = "redis"))]
 mod columns;
 pub mod file;
 pub mod generator;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "http-ingest")]
+pub mod ingest;
+#[cfg(any(feature = "http-ingest", feature = "sse", feature = "websocket"))]
+mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;
-#[cfg(any(feature = "kafka", feature = "postgres"))]
+#[cfg(any(feature = "kafka", feature = "postgres", feature = "s3"))]
+#[cfg_attr(not(any(feature = "kafka", feature = "postgres")), allow(dead_code, reason = "S3 uses only `Marker`"))]
 mod marker;
-#[cfg(any(feature = "kafka", feature = "postgres"))]
+#[cfg(feature = "mqtt")]
+pub mod mqtt;
+#[cfg(feature = "nats")]
+pub mod nats;
+#[cfg(feature = "s3")]
+mod object;
+#[cfg(any(feature = "kafka", feature = "postgres", feature = "s3", feature = "mqtt", feature = "nats", feature = "redis"))]
 mod outage;
+#[cfg(feature = "s3")]
+mod parquet;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(feature = "redis")]
+pub mod redis;
 pub mod registry;
+#[cfg(feature = "s3")]
+pub mod s3;
+#[cfg(feature = "sse")]
+pub mod sse;
 pub mod stdio;
+#[cfg(any(feature = "sse", feature = "websocket"))]
+mod subscription;
 pub mod table;
+#[cfg(feature = "websocket")]
+pub mod websocket;
+
+#[cfg(feature = "s3")]
+pub use object::{Partition, Period};
 
 /// A sink's target holds output that is newer than the restored checkpoint.
 const OUTPUT_AHEAD: squall::Code = squall::Code::new(9011);

@@ -34,10 +34,26 @@ pub fn visit(visitor: &mut impl Visitor) {
     visitor.source::<crate::kafka::KafkaSourceOptions>();
     #[cfg(feature = "kafka")]
     visitor.sink::<crate::kafka::KafkaSinkOptions>();
+    #[cfg(feature = "mqtt")]
+    visitor.source::<crate::mqtt::MqttSourceOptions>();
+    #[cfg(feature = "mqtt")]
+    visitor.sink::<crate::mqtt::MqttSinkOptions>();
+    #[cfg(feature = "nats")]
+    visitor.source::<crate::nats::NatsSourceOptions>();
+    #[cfg(feature = "nats")]
+    visitor.sink::<crate::nats::NatsSinkOptions>();
+    #[cfg(feature = "redis")]
+    visitor.source::<crate::redis::RedisSourceOptions>();
+    #[cfg(feature = "redis")]
+    visitor.sink::<crate::redis::RedisSinkOptions>();
     #[cfg(feature = "postgres")]
     visitor.sink::<crate::postgres::PostgresSinkOptions>();
     #[cfg(feature = "postgres")]
     visitor.table::<crate::postgres::PostgresTableOptions>();
+    #[cfg(feature = "s3")]
+    visitor.source::<crate::s3::S3SourceOptions>();
+    #[cfg(feature = "s3")]
+    visitor.sink::<crate::s3::S3SinkOptions>();
 }
 
 /// Receives the option type of each connector from [`visit`].

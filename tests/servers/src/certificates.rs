@@ -20,11 +20,12 @@ pub struct Certificates {
     /// The private key of the client certificate.
     pub client_key: PathBuf,
     /// The server's private key, followed by its certificate.
-    pub(crate) server: PathBuf,
+    pub server: PathBuf,
 }
 
 impl Certificates {
-    pub(crate) fn create(dir: &Path) -> Self {
+    /// Writes the files into `dir`.
+    pub fn create(dir: &Path) -> Self {
         let write = |name: &str, pem: String| {
             let path = dir.join(name);
             // PostgreSQL refuses a key that other users can read.

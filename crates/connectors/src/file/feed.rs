@@ -32,11 +32,16 @@ impl<P: Send + 'static> Sender<P> {
     /// Decodes a chunk on the pool. `position` is the position after it.
     pub fn chunk(&self, split: SplitHandle, position: P, chunk: Chunk) -> bool {
         let mut decoder = self.decoder.clone();
-        self.jobs.submit(chunk.memory(), move || {
+        self.submit(chunk.memory(), move || {
             let mut batch = RecordBatch::with_capacity(decoder.width(), chunk.records());
             decoder.chunk(&chunk, &mut batch);
             Event::Batch(split, position, batch)
         })
+    }
+
+    /// Runs `job` on the pool. `bytes` is the memory that it and its result hold.
+    pub fn submit(&self, bytes: usize, job: impl FnOnce() -> Event<P> + Send + 'static) -> bool {
+        self.jobs.submit(bytes, job)
     }
 
     pub fn send(&self, event: Event<P>) -> bool {

@@ -3,12 +3,12 @@
 //! A URL can be a credential, as Slack's are, so messages name only its host.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Certificate, Client, Method, StatusCode, Url, redirect};
+use reqwest::{Certificate, Client, ClientBuilder, Method, StatusCode, Url, redirect};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Secret, SinkError};
@@ -18,7 +18,7 @@ use crate::registry::OptionError;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait that `Retry-After` can cause.
-const MAX_WAIT: Duration = Duration::from_secs(3_600);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(3_600);
 /// The most characters of a response that appear in a message.
 const EXCERPT: usize = 200;
 /// Shorter parts of the URL and headers stay visible in a response, because they also occur in ordinary text.
@@ -50,10 +50,7 @@ impl EndpointOptions {
     /// Checks all but the values that are read from a variable or file.
     pub(super) fn check(&self) -> Vec<OptionError> {
         let mut errors = Vec::from_iter(self.url.is_literal().then(|| self.parse_url().err()).flatten());
-        for (name, value) in &self.headers {
-            let value = if value.is_literal() { value.clone() } else { Secret::literal("") };
-            errors.extend(header(name, &value).err());
-        }
+        errors.extend(check_headers(&self.headers));
         if self.timeout.is_some_and(|timeout| timeout.is_zero() || timeout > MAX_WAIT) {
             errors.push(OptionError::new("timeout", "`timeout` must be above 0s and at most 1h"));
         }
@@ -69,31 +66,59 @@ impl EndpointOptions {
     /// Creates the client. It does not connect yet.
     pub(super) fn open(&self) -> Result<Endpoint, SinkError> {
         let url = self.parse_url().map_err(SinkError::fatal)?;
-        let headers: Result<HeaderMap, _> = self.headers.iter().map(|(name, value)| header(name, value)).collect();
-        let headers = headers.map_err(SinkError::fatal)?;
+        let headers = resolve_headers(&self.headers).map_err(SinkError::fatal)?;
         let secrets = secrets(&url, &headers);
-        // This fails only if the process has already chosen a provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = Client::builder()
-            .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
-            .default_headers(headers)
-            .timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
-            // A redirect would send the headers elsewhere, and can turn a POST into a GET that reports success.
-            .redirect(redirect::Policy::none());
-        if let Some(path) = &self.ca_file {
-            let invalid = |cause: String| SinkError::fatal(format!("cannot read ca_file {}: {cause}", path.display()));
-            let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-            let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
-            builder = builder.tls_certs_only(authorities.ok_or_else(|| invalid("it has no PEM certificate".into()))?);
-        } else if url.scheme() == "http" {
-            // Plain HTTP must work on a system without certificates.
-            builder = builder.tls_certs_only([]);
-        }
-        if matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
-            builder = builder.no_proxy();
-        }
-        Ok(Endpoint { client: builder.build().map_err(SinkError::fatal)?, url, secrets, not_before: None })
+        let builder = client(&url, headers, self.ca_file.as_deref()).map_err(SinkError::fatal)?;
+        let client = builder.timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT)).build().map_err(SinkError::fatal)?;
+        Ok(Endpoint { client, url, secrets, not_before: None })
     }
+}
+
+/// Configures a client that sends `headers` to `url`.
+pub(crate) fn client(url: &Url, headers: HeaderMap, ca_file: Option<&Path>) -> Result<ClientBuilder, String> {
+    // This fails only if the process has already chosen a provider.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = Client::builder()
+        .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
+        .default_headers(headers)
+        // A redirect would send the headers elsewhere, and can turn a POST into a GET that reports success.
+        .redirect(redirect::Policy::none());
+    if let Some(path) = ca_file {
+        let invalid = |cause: String| format!("cannot read ca_file {}: {cause}", path.display());
+        let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+        let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+        builder = builder.tls_certs_only(authorities.ok_or_else(|| invalid("it has no PEM certificate".into()))?);
+    } else if url.scheme() == "http" {
+        // Plain HTTP must work on a system without certificates.
+        builder = builder.tls_certs_only([]);
+    }
+    if matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
+        builder = builder.no_proxy();
+    }
+    Ok(builder)
+}
+
+/// Returns the `HOST:PORT` of a URL, which is the only part that messages may show.
+pub(crate) fn host_and_port(url: &Url) -> String {
+    format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(0))
+}
+
+/// Returns the innermost cause of an error. The outer message would show the URL.
+pub(crate) fn root_cause(error: &reqwest::Error) -> String {
+    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    causes.last().map_or_else(|| "the request failed".to_owned(), ToString::to_string)
+}
+
+/// Checks the names of headers, and the values that are not read from a variable or file.
+pub(crate) fn check_headers(headers: &BTreeMap<String, Secret>) -> impl Iterator<Item = OptionError> {
+    headers.iter().filter_map(|(name, value)| {
+        let value = if value.is_literal() { value.clone() } else { Secret::literal("") };
+        header(name, &value).err()
+    })
+}
+
+pub(crate) fn resolve_headers(headers: &BTreeMap<String, Secret>) -> Result<HeaderMap, OptionError> {
+    headers.iter().map(|(name, value)| header(name, value)).collect()
 }
 
 fn header(name: &str, value: &Secret) -> Result<(HeaderName, HeaderValue), OptionError> {
@@ -153,18 +178,13 @@ impl Endpoint {
         if let Some(time) = self.not_before {
             tokio::time::sleep_until(time).await;
         }
-        let host =
-            format!("{}:{}", self.url.host_str().unwrap_or_default(), self.url.port_or_known_default().unwrap_or(0));
+        let host = host_and_port(&self.url);
         let mut builder =
             self.client.request(request.method, self.url.clone()).header(CONTENT_TYPE, request.content_type);
         if let Some(key) = request.idempotency_key {
             builder = builder.header("Idempotency-Key", key);
         }
-        let failed = |error: reqwest::Error| {
-            let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
-            let cause = causes.last().map_or_else(|| "the request failed".to_owned(), ToString::to_string);
-            SinkError::retry(format!("cannot send to {host}: {cause}"))
-        };
+        let failed = |error| SinkError::retry(format!("cannot send to {host}: {}", root_cause(&error)));
         let mut response = builder.body(request.body).send().await.map_err(failed)?;
         let status = response.status();
         let wait = response.headers().get(RETRY_AFTER).and_then(|it| retry_after(it.to_str().ok()?, SystemTime::now()));
@@ -194,7 +214,7 @@ fn blames_content(status: StatusCode) -> bool {
 }
 
 /// Parses `Retry-After`, which is a number of seconds or a date.
-fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
+pub(crate) fn retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     let until = || httpdate::parse_http_date(value).ok()?.duration_since(now).ok();
     value.trim().parse().ok().map(Duration::from_secs).or_else(until).map(|wait| wait.min(MAX_WAIT))
 }

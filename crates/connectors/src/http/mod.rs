@@ -1,7 +1,7 @@
 //! Sinks that send rows over HTTP: to any endpoint, or to Alertmanager.
 
 mod alertmanager;
-mod endpoint;
+pub(crate) mod endpoint;
 mod sink;
 mod template;
 

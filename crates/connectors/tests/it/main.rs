@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+#[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
+mod brokers;
 mod conformance;
 mod file;
 #[cfg(feature = "http")]
@@ -11,3 +13,7 @@ mod job;
 mod kafka;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "s3")]
+mod s3;
+#[cfg(all(feature = "bluesky", feature = "http-ingest", feature = "sse"))]
+mod web;

@@ -3,7 +3,11 @@
 //! A [`Subject`] is one connector in a job whose other end is a file. To cover a new connector, implement the trait and
 //! pass it to [`check`]. Subjects that share a server go through each case together, since restarts are slow.
 
+#[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
+mod brokers;
 mod checkpoints;
+#[cfg(feature = "s3")]
+mod s3;
 mod subjects;
 #[cfg(all(feature = "bluesky", feature = "http-ingest", feature = "sse"))]
 mod web;

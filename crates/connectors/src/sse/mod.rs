@@ -1,0 +1,171 @@
+//! The source for server-sent events.
+
+mod parser;
+
+use std::time::Duration;
+
+use reqwest::header::{self, HeaderMap, HeaderValue};
+use reqwest::{Response, StatusCode};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{Column, Rewind, Secret, SourceSettings, SpoutDeclarer, Timestamp, TopologyBuilder};
+use squall_formats::{DecodeOptions, Pushdown};
+
+use self::parser::Parser;
+use crate::http::endpoint::{MAX_WAIT, root_cause};
+use crate::registry::{OptionError, SourceConnector};
+pub use crate::subscription::ConnectionOptions;
+use crate::subscription::{self, Chunk, Fault, Protocol, Target};
+
+const MEDIA_TYPE: &str = "text/event-stream";
+
+/// Reads a stream of server-sent events. The data of each event is one record.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SseOptions {
+    /// An `http` or `https` URL. A user and password in it are sent with basic authentication.
+    pub url: Secret,
+    /// The event types to read. An event without a type has the type `message`. The default is all types.
+    #[serde(default)]
+    pub events: Vec<String>,
+    /// Declares that every event has an ID, and that the server sends exactly the events after `Last-Event-ID`.
+    #[serde(default)]
+    pub replayable: bool,
+    /// Connects again if nothing has arrived for this long. Set it above the interval of the server's heartbeats.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub idle_timeout: Option<Duration>,
+    /// The credentials and the time limit.
+    #[serde(flatten)]
+    pub connection: ConnectionOptions,
+    /// The format of the events' data.
+    #[serde(flatten)]
+    pub decode: DecodeOptions,
+}
+
+impl SseOptions {
+    /// Creates options that read all events.
+    pub fn new(url: Secret, decode: DecodeOptions) -> Self {
+        let connection = ConnectionOptions::default();
+        Self { url, events: Vec::new(), replayable: false, idle_timeout: None, connection, decode }
+    }
+
+    fn target(&self) -> Target {
+        Target { url: self.url.clone(), schemes: ["http", "https"], options: self.connection.clone() }
+    }
+}
+
+impl SourceConnector for SseOptions {
+    const TYPE: &'static str = "sse";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        let mut errors = self.target().check();
+        if self.idle_timeout.is_some_and(|timeout| timeout.is_zero() || timeout > MAX_WAIT) {
+            errors.push(OptionError::new("idle_timeout", "`idle_timeout` must be above 0s and at most 1h"));
+        }
+        subscription::columns(&self.decode, errors)
+    }
+
+    fn is_bounded(&self) -> bool {
+        false
+    }
+
+    fn is_replayable(&self) -> bool {
+        self.replayable
+    }
+
+    fn is_single_task(&self) -> bool {
+        true
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let protocol = Sse {
+            target: self.target(),
+            events: self.events.clone(),
+            idle_timeout: self.idle_timeout,
+            max_data: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
+        };
+        let factory = subscription::factory(protocol, self.check(), &self.decode, pushdown)?;
+        let rewind = if self.replayable { Rewind::Replayable } else { Rewind::Never };
+        Ok(topology.source(id, settings.rewind(rewind), factory))
+    }
+}
+
+#[derive(Clone)]
+struct Sse {
+    target: Target,
+    events: Vec<String>,
+    idle_timeout: Option<Duration>,
+    max_data: usize,
+}
+
+struct Connection {
+    host: String,
+    response: Response,
+    parser: Parser,
+}
+
+impl Connection {
+    /// Adds the delay that the server has set with `retry`.
+    fn ended(&self, fault: Fault) -> Fault {
+        Fault { wait: self.parser.retry.min(MAX_WAIT), ..fault }
+    }
+}
+
+impl Protocol for Sse {
+    /// The last event ID. It is empty if there is none.
+    type Position = String;
+    type Connection = Connection;
+
+    fn start(&self, _: Timestamp) -> String {
+        String::new()
+    }
+
+    async fn connect(&self, last_id: &String) -> Result<Connection, Fault> {
+        let mut headers = HeaderMap::from_iter([
+            (header::ACCEPT, HeaderValue::from_static(MEDIA_TYPE)),
+            (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+        ]);
+        if !last_id.is_empty() {
+            headers.insert("last-event-id", HeaderValue::from_bytes(last_id.as_bytes()).map_err(Fault::setup)?);
+        }
+        let (host, response) = self.target.get(&[], headers, StatusCode::OK).await?;
+        let content_type = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        if !content_type.is_some_and(|value| value.to_ascii_lowercase().starts_with(MEDIA_TYPE)) {
+            return Err(Fault::setup(format!("the response of {host} is not of type {MEDIA_TYPE}; check the URL")));
+        }
+        Ok(Connection { host, response, parser: Parser::new(self.max_data, last_id.clone()) })
+    }
+
+    async fn read(&self, connection: &mut Connection, last_id: &mut String, chunk: &mut Chunk) -> Result<(), Fault> {
+        let (bytes, host) = (connection.response.chunk().await, &connection.host);
+        let bytes = bytes
+            .map_err(|error| format!("lost the connection to {host}: {}", root_cause(&error)))
+            .and_then(|bytes| bytes.ok_or_else(|| format!("{host} closed the connection")))
+            .map_err(|message| connection.ended(Fault::outage(message)))?;
+        connection.parser.parse(&bytes, &mut |event| {
+            if self.events.is_empty() || self.events.iter().any(|wanted| wanted.as_bytes() == event.kind) {
+                match event.data {
+                    Some(data) => chunk.push(data),
+                    None => chunk.push_oversized(),
+                }
+            }
+        });
+        last_id.clone_from(&connection.parser.last_id);
+        Ok(())
+    }
+
+    fn max_silence(&self) -> Option<Duration> {
+        self.idle_timeout
+    }
+
+    async fn silent(&self, connection: &mut Connection) -> Result<(), Fault> {
+        Err(connection.ended(Fault::no_answer(&connection.host, self.idle_timeout.unwrap_or_default())))
+    }
+}

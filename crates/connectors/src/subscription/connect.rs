@@ -1,0 +1,140 @@
+//! Sends the HTTP request that opens a stream, and classifies its failures.
+//!
+//! A URL can hold a credential, so messages name only its host.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{Response, StatusCode, Url};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{Secret, duration};
+
+use crate::http::endpoint::{self, MAX_WAIT};
+use crate::registry::OptionError;
+
+/// Twice this time is less than the default `idle_after`, so a dead WebSocket is noticed before it counts as idle.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The URL schemes of a protocol, without and with TLS.
+pub(crate) type Schemes = [&'static str; 2];
+
+/// The credentials and the time limit of a connection.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ConnectionOptions {
+    /// More request headers, such as `{ Authorization = { env = "SQUALL_SECRET_TOKEN" } }`.
+    #[serde(default)]
+    pub headers: BTreeMap<String, Secret>,
+    /// A PEM file with the certificate authorities to trust. Defaults to the system's.
+    pub ca_file: Option<PathBuf>,
+    /// The time that the server has to answer. Defaults to `"10s"`.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub timeout: Option<Duration>,
+}
+
+/// A failed connection attempt, or the end of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Fault {
+    pub message: String,
+    /// Whether the configuration is wrong, so that waiting does not help.
+    pub is_setup: bool,
+    /// The least time before the next attempt, as the server has requested.
+    pub wait: Duration,
+}
+
+impl Fault {
+    pub fn outage(message: String) -> Self {
+        Self { message, is_setup: false, wait: Duration::ZERO }
+    }
+
+    pub fn setup(message: impl ToString) -> Self {
+        Self { is_setup: true, ..Self::outage(message.to_string()) }
+    }
+
+    pub fn no_answer(host: &str, time: Duration) -> Self {
+        Self::outage(format!("{host} has not answered for {}", duration::format(time)))
+    }
+}
+
+/// The server of a stream.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub url: Secret,
+    pub schemes: Schemes,
+    pub options: ConnectionOptions,
+}
+
+impl Target {
+    /// Checks all but the values that are read from a variable or file.
+    pub fn check(&self) -> Vec<OptionError> {
+        let mut errors = Vec::from_iter(self.url.is_literal().then(|| self.http_url().err()).flatten());
+        errors.extend(endpoint::check_headers(&self.options.headers));
+        if self.timeout().is_zero() || self.timeout() > MAX_WAIT {
+            errors.push(OptionError::new("timeout", "`timeout` must be above 0s and at most 1h"));
+        }
+        errors
+    }
+
+    pub fn timeout(&self) -> Duration {
+        self.options.timeout.unwrap_or(DEFAULT_TIMEOUT)
+    }
+
+    /// Returns the URL with the scheme `http` or `https`.
+    fn http_url(&self) -> Result<Url, OptionError> {
+        let text = self.url.resolve().map_err(|error| OptionError::new("url", error))?;
+        let parse = || {
+            let mut url = Url::parse(text.trim()).ok()?;
+            let index = self.schemes.iter().position(|scheme| *scheme == url.scheme())?;
+            url.set_scheme(["http", "https"][index]).ok().map(|()| url)
+        };
+        let invalid = || format!("invalid URL; write one such as {}://example.org/stream", self.schemes[1]);
+        parse().ok_or_else(|| OptionError::new("url", invalid()))
+    }
+
+    /// Sends a GET request. Returns the server's `HOST:PORT`, and its response if that has the `expected` status.
+    ///
+    /// Each call reads the secrets and certificates again, so that it uses rotated ones.
+    pub async fn get(
+        &self,
+        query: &[(&str, String)],
+        headers: HeaderMap,
+        expected: StatusCode,
+    ) -> Result<(String, Response), Fault> {
+        let mut url = self.http_url().map_err(Fault::setup)?;
+        if !query.is_empty() {
+            url.query_pairs_mut().extend_pairs(query);
+        }
+        let host = endpoint::host_and_port(&url);
+        let own_headers = endpoint::resolve_headers(&self.options.headers).map_err(Fault::setup)?;
+        let builder = endpoint::client(&url, own_headers, self.options.ca_file.as_deref()).map_err(Fault::setup)?;
+        let failed = |error| {
+            let cause = endpoint::root_cause(&error);
+            // rustls's error is hidden inside an `io::Error`, so only its text is available.
+            Fault {
+                is_setup: cause.contains("certificate"),
+                ..Fault::outage(format!("cannot connect to {host}: {cause}"))
+            }
+        };
+        let request = builder.http1_only().build().map_err(failed)?.get(url).headers(headers).send();
+        let response = tokio::time::timeout(self.timeout(), request).await;
+        let response = response.map_err(|_| Fault::no_answer(&host, self.timeout()))?.map_err(failed)?;
+        if response.status() == expected {
+            return Ok((host, response));
+        }
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let wait = retry_after.and_then(|value| endpoint::retry_after(value, SystemTime::now()));
+        Err(Fault { wait: wait.unwrap_or_default(), ..refusal(&host, response.status()) })
+    }
+}
+
+fn refusal(host: &str, status: StatusCode) -> Fault {
+    match status.as_u16() {
+        408 | 425 | 429 | 500.. => Fault::outage(format!("{host} answered {status}")),
+        401 | 403 => Fault::setup(format!("authentication failed: {host} answered {status}; check the credentials")),
+        _ => Fault::setup(format!("{host} answered {status} instead of opening a stream; check the URL")),
+    }
+}

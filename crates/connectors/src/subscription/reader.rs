@@ -1,0 +1,149 @@
+//! Keeps a connection open, and passes its messages to the decoding pool.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use squall::metrics::Counter;
+use squall::{HealthReporter, SplitHandle};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Chunk, Fault, Protocol};
+use crate::file::feed::{Event, Sender};
+
+/// The time for which a message waits for others to share its batch.
+const LINGER: Duration = Duration::from_millis(2);
+/// A connection without a message for this long counts as caught up.
+const CAUGHT_UP: Duration = Duration::from_millis(100);
+/// The delay before a new connection. It doubles up to the maximum.
+const FIRST_DELAY: Duration = Duration::from_millis(100);
+const MAX_DELAY: Duration = Duration::from_secs(10);
+
+pub(super) struct Reports {
+    pub health: HealthReporter,
+    pub reconnects: Counter,
+}
+
+/// The task has closed.
+pub(super) struct Closed;
+
+pub(super) struct Reader<P: Protocol> {
+    protocol: P,
+    split: SplitHandle,
+    position: P::Position,
+    sender: Sender<P::Position>,
+    reports: Reports,
+    /// The number of messages that have been passed on.
+    messages: u64,
+}
+
+impl<P: Protocol> Reader<P> {
+    pub fn new(
+        protocol: P,
+        split: SplitHandle,
+        position: P::Position,
+        sender: Sender<P::Position>,
+        reports: Reports,
+    ) -> Self {
+        Self { protocol, split, position, sender, reports, messages: 0 }
+    }
+
+    /// Connects again after each failure, without limit.
+    pub async fn run(mut self) -> Result<Infallible, Closed> {
+        let (mut delay, mut has_connected) = (FIRST_DELAY, false);
+        loop {
+            let (fault, is_fatal) = match self.protocol.connect(&self.position).await {
+                Ok(connection) => {
+                    self.reports.health.clear();
+                    self.reports.reconnects.add(u64::from(std::mem::replace(&mut has_connected, true)));
+                    let (opened, before) = (Instant::now(), self.messages);
+                    let fault = self.receive(connection).await?;
+                    self.send(Event::Behind(self.split))?;
+                    // A server that accepts connections and drops them at once still gets the backoff.
+                    if self.messages > before || opened.elapsed() > MAX_DELAY {
+                        delay = FIRST_DELAY;
+                    }
+                    let is_fatal = fault.is_setup;
+                    (fault, is_fatal)
+                }
+                // A server that has worked before may refuse requests only while it is being deployed.
+                Err(fault) => (fault.clone(), fault.is_setup && !has_connected),
+            };
+            if is_fatal {
+                self.reports.health.fatal(&fault.message);
+                delay = MAX_DELAY;
+            } else {
+                self.reports.health.problem(&fault.message);
+            }
+            sleep(delay.max(fault.wait)).await;
+            delay = (delay * 2).min(MAX_DELAY);
+        }
+    }
+
+    /// Reads until the connection fails, and returns the cause.
+    async fn receive(&mut self, mut connection: P::Connection) -> Result<Fault, Closed> {
+        loop {
+            let mut chunk = Chunk::default();
+            let mut result = match timeout(CAUGHT_UP, self.read_message(&mut connection, &mut chunk)).await {
+                Ok(result) => result,
+                Err(_) => {
+                    self.send(Event::CaughtUp(self.split))?;
+                    self.wait(&mut connection, &mut chunk).await
+                }
+            };
+            if result.is_ok() {
+                result = timeout(LINGER, self.fill(&mut connection, &mut chunk)).await.unwrap_or(Ok(()));
+            }
+            self.submit(chunk)?;
+            if let Err(fault) = result {
+                return Ok(fault);
+            }
+        }
+    }
+
+    async fn read(&mut self, connection: &mut P::Connection, chunk: &mut Chunk) -> Result<(), Fault> {
+        self.protocol.read(connection, &mut self.position, chunk).await
+    }
+
+    /// Reads until there is a message. Heartbeats do not count.
+    async fn read_message(&mut self, connection: &mut P::Connection, chunk: &mut Chunk) -> Result<(), Fault> {
+        while chunk.len() == 0 {
+            self.read(connection, chunk).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for data on a quiet connection. Time that is spent in back-pressure does not count as silence.
+    async fn wait(&mut self, connection: &mut P::Connection, chunk: &mut Chunk) -> Result<(), Fault> {
+        let Some(limit) = self.protocol.max_silence() else { return self.read(connection, chunk).await };
+        loop {
+            match timeout(limit, self.read(connection, chunk)).await {
+                Ok(result) => return result,
+                Err(_) => self.protocol.silent(connection).await?,
+            }
+        }
+    }
+
+    async fn fill(&mut self, connection: &mut P::Connection, chunk: &mut Chunk) -> Result<(), Fault> {
+        while !chunk.is_full() {
+            self.read(connection, chunk).await?;
+        }
+        Ok(())
+    }
+
+    /// Blocks the thread while the task is behind, so that TCP slows the server down.
+    fn submit(&mut self, chunk: Chunk) -> Result<(), Closed> {
+        let (split, before, count) = (self.split, self.messages, chunk.len() as u64);
+        if count == 0 {
+            return Ok(());
+        }
+        self.messages += count;
+        let (position, mut decoder) = (self.position.clone(), self.sender.decoder.clone());
+        let memory = chunk.memory(decoder.width());
+        let job = move || Event::Batch(split, position, chunk.decode(&mut decoder, before));
+        self.sender.submit(memory, job).then_some(()).ok_or(Closed)
+    }
+
+    fn send(&self, event: Event<P::Position>) -> Result<(), Closed> {
+        self.sender.send(event).then_some(()).ok_or(Closed)
+    }
+}
