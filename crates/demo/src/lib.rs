@@ -20,5 +20,5 @@ pub use metrics::Metrics;
 pub use results::Results;
 pub use settings::{End, Posts, Settings};
 pub use show::Trend;
-pub use source::{OpenError, check_input, is_piped};
+pub use source::{OpenError, check_input, is_piped, live_options};
 pub use topology::{NAME, Shape, slot_topology, trending};

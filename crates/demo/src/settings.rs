@@ -47,6 +47,11 @@ pub enum Posts {
         /// How much faster than they were written; `None`: as fast as the topology takes them.
         speed: Option<f64>,
     },
+    /// Read from Bluesky's firehose.
+    Live {
+        /// The address of a Jetstream server.
+        url: String,
+    },
 }
 
 /// When an input ends.

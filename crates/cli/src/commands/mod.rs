@@ -5,11 +5,13 @@ mod blobs;
 mod certs;
 mod checkpoints;
 mod config;
+mod connectors;
 mod daemon;
 mod debug;
 mod doctor;
 mod events;
 mod explain;
+mod listeners;
 mod logs;
 mod masters;
 mod new;
@@ -72,6 +74,8 @@ pub enum Command {
     Backtest(pipeline::BacktestArgs),
     /// Print the JSON Schema of topology files
     Schema,
+    /// List the sources, sinks and lookup tables that this binary includes
+    Connectors,
     /// Show cluster health and current problems
     Status(status::StatusArgs),
     /// Show live rates, latencies and queues
@@ -173,6 +177,7 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::Test(args) => pipeline::test(&args, settings(flags)?.output),
         Command::Backtest(args) => pipeline::backtest(&args, settings(flags)?.output),
         Command::Schema => pipeline::schema(),
+        Command::Connectors => connectors::run(settings(flags)?.output),
         Command::Certs(command) => certs::run(&command, settings(flags)?.output),
         Command::Config(command) => config::run(&command, settings(flags)?.output),
         Command::Doctor(args) => {
@@ -243,6 +248,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         | Command::Test(_)
         | Command::Backtest(_)
         | Command::Schema
+        | Command::Connectors
         | Command::Doctor(_)
         | Command::Debug(_)
         | Command::Certs(_)

@@ -10,6 +10,7 @@ use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration::{self, NotADuration};
 
+use super::listeners::{self, Listener};
 use super::placement::{executor, executors, process, processes, unplaced};
 use super::views::{self, Done};
 use crate::client::wait::{self, WaitArgs};
@@ -185,7 +186,8 @@ pub async fn list(session: &mut Session) -> Result<ExitCode, CliError> {
     session.show(&List(answer))
 }
 
-struct Described(v1::Topology);
+/// A topology, and its listeners if they are known.
+struct Described(v1::Topology, Option<Vec<Listener>>);
 
 impl View for Described {
     fn text(&self, wide: bool) -> String {
@@ -226,6 +228,7 @@ impl View for Described {
             + &executors(&it.executors, it.moving)
             + &processes(&it.slots)
             + &beside.unwrap_or_default()
+            + &listeners::text(self.1.as_deref().unwrap_or_default())
     }
 
     fn json(&self) -> Value {
@@ -248,7 +251,7 @@ impl View for Described {
             "slots": it.slots.iter().map(process).collect::<Vec<_>>(),
             "executors": it.executors.iter().map(executor).collect::<Vec<_>>(),
             "concerns": it.concerns.iter().map(views::concern).collect::<Vec<_>>(), "stale": it.stale,
-            "upgrade": it.beside.as_ref().map(model::Upgrade::from),
+            "upgrade": it.beside.as_ref().map(model::Upgrade::from), "listeners": self.1,
         })
     }
 
@@ -278,7 +281,8 @@ pub async fn describe(args: &NameArgs, session: &mut Session) -> Result<ExitCode
         async move { TopologiesClient::new(link).get(request).await }
     };
     let answer = session.client.look(call).await?;
-    session.show(&Described(answer))
+    let listeners = listeners::fetch(session, &args.name, &answer).await;
+    session.show(&Described(answer, listeners))
 }
 
 /// Lets spouts emit.

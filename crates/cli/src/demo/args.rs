@@ -6,13 +6,15 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use squall::{Delivery, Timestamp, duration};
-use squall_demo::{End, Posts, Settings, Shape, is_piped};
+use squall_connectors::bluesky::PUBLIC_URL;
+use squall_connectors::registry::SourceConnector as _;
+use squall_demo::{End, Posts, Settings, Shape, is_piped, live_options};
 
 use crate::client;
 use crate::error::DemoError;
 
 /// Starts a local cluster unless --connect, SQUALL_CONNECT or the client settings name one. Generates posts unless a
-/// file is given.
+/// file or --live is given.
 #[derive(clap::Args)]
 pub struct Args {
     /// Replay posts from a JSON Lines file with `created_at` (RFC 3339) and `text`; `-` reads standard input
@@ -21,8 +23,14 @@ pub struct Args {
     /// Same as the FILE argument
     #[arg(long, value_name = "FILE", group = "input")]
     file: Option<PathBuf>,
+    /// Read posts from Bluesky's public firehose
+    #[arg(long, group = "input")]
+    live: bool,
+    /// Address of the Jetstream server for --live [default: a public server]
+    #[arg(long, value_name = "URL", requires = "live", conflicts_with_all = ["posts", "file"], value_parser = live_url)]
+    live_url: Option<String>,
     /// Replay at this multiple of the original speed [default: as fast as possible]
-    #[arg(long, value_name = "TIMES", requires = "input", value_parser = speed)]
+    #[arg(long, value_name = "TIMES", requires = "input", conflicts_with = "live", value_parser = speed)]
     speed: Option<f64>,
     /// Random seed for generated posts
     #[arg(long, default_value_t = 1, conflicts_with = "input")]
@@ -86,15 +94,25 @@ fn speed(text: &str) -> Result<f64, &'static str> {
     speed.ok_or("expected a speed factor, such as 100")
 }
 
+fn live_url(text: &str) -> Result<String, String> {
+    live_options(text).check().map(|_| text.to_owned()).map_err(|mut errors| errors.swap_remove(0).message)
+}
+
 impl Args {
+    /// Returns the address of the Jetstream server, if the posts are live.
+    pub fn live_url(&self) -> Option<&str> {
+        self.live.then(|| self.live_url.as_deref().unwrap_or(PUBLIC_URL))
+    }
+
     /// What the components are told.
     ///
     /// # Errors
     /// The window can't be cut into slides, or the input's place is none.
     pub fn settings(&self) -> Result<Settings, DemoError> {
-        let posts = match self.path() {
-            Some(path) => Posts::Read { path: path.clone(), speed: self.speed },
-            None => Posts::MadeUp { seed: self.seed, rate: self.rate.0 },
+        let posts = match (self.path(), self.live_url()) {
+            (Some(path), _) => Posts::Read { path: path.clone(), speed: self.speed },
+            (None, Some(url)) => Posts::Live { url: url.to_owned() },
+            (None, None) => Posts::MadeUp { seed: self.seed, rate: self.rate.0 },
         };
         let mut settings = Settings::new(posts, self.window, self.slide, self.top.into())?;
         settings.panic_every = self.panic_every;
@@ -120,6 +138,7 @@ impl Args {
         let posts = match self.path() {
             Some(path) if path.as_os_str() == "-" => "posts from standard input".to_owned(),
             Some(path) => format!("posts from {}", path.display()),
+            None if self.live => "live posts from Bluesky".to_owned(),
             None => format!("generated posts, seed {}", self.seed),
         };
         let (window, slide) = (duration::format(self.window), duration::format(self.slide));

@@ -10,13 +10,20 @@ mod local;
 use std::process::ExitCode;
 
 pub use args::Args;
-use squall_demo::is_piped;
+use squall_demo::{is_piped, live_options};
 
 use crate::client::{self, SettingsFlags};
-use crate::error::CliError;
+use crate::error::{CliError, DemoError};
 
 /// Runs the demo to its end: on a cluster, unless that isn't wanted, or can't read the posts and wasn't asked for.
 pub fn run(args: &Args, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
+    // The source would retry without limit, and show an empty ranking meanwhile.
+    if let Some(url) = args.live_url().filter(|_| !args.describe) {
+        client::on_runtime(async {
+            live_options(url).probe().await.map_err(|cause| DemoError::Live(std::io::Error::other(cause)))?;
+            Ok(ExitCode::SUCCESS)
+        })?;
+    }
     if args.local {
         return Ok(local::run(args)?);
     }

@@ -24,6 +24,9 @@ pub enum DemoError {
     /// The input has bad lines and no post.
     #[error("no line of the input is a valid post")]
     NoPosts,
+    /// The firehose cannot be reached, for this reason.
+    #[error("cannot read Bluesky's firehose")]
+    Live(#[source] io::Error),
     /// The window can't be cut into slides.
     #[error(transparent)]
     Window(#[from] WindowError),
@@ -46,6 +49,7 @@ impl DemoError {
             Self::Pipe { .. } => Code::new(3105),
             Self::Read(_) => Code::new(3103),
             Self::NoPosts => Code::new(3106),
+            Self::Live(_) => Code::new(3107),
             Self::Window(error) => error.code(),
             Self::Topology(error) => error.code(),
             Self::Run(error) => error.code(),
@@ -60,6 +64,7 @@ impl DemoError {
             Self::NoPosts => {
                 "pass JSON objects with `created_at` and `text`, or a Twitter, Mastodon or Jetstream file".to_owned()
             }
+            Self::Live(_) => "run `squall demo` for the offline demo, which generates its posts".to_owned(),
             _ => format!("run `squall explain {}` for details", self.code()),
         }
     }

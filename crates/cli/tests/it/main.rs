@@ -5,6 +5,7 @@
 mod checkpoints;
 mod cluster;
 mod commands;
+mod connectors;
 mod demo;
 mod deploy;
 mod helm;

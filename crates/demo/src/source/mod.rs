@@ -1,4 +1,4 @@
-//! The `posts` component, which generates posts or replays them from a file or a pipe.
+//! The `posts` component, which generates posts, or reads them from a file, a pipe or Bluesky's firehose.
 
 mod generated;
 mod generator;
@@ -10,7 +10,8 @@ mod resumable;
 use std::path::Path;
 use std::time::Duration;
 
-use squall::{Replay, ReplayPolicy, Timestamp, TopologyBuilder};
+use squall::{Replay, ReplayPolicy, Secret, Timestamp, TopologyBuilder};
+use squall_connectors::bluesky::{BlueskyOptions, OnLoss};
 use squall_connectors::file::FileSourceOptions;
 use squall_connectors::stdio::StdinOptions;
 
@@ -28,7 +29,7 @@ const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// Adds the component that `settings` ask for.
 pub fn add(topology: &mut TopologyBuilder, settings: &Settings, parallelism: u32) {
-    const VALID: &str = "the options are constant, and the path is UTF-8";
+    const VALID: &str = "the options are constant, the path is UTF-8 and the URL has been checked";
     let (source, settings) = (source_settings(settings), settings.clone());
     match &settings.posts {
         Posts::MadeUp { .. } if settings.checkpoints => {
@@ -49,7 +50,22 @@ pub fn add(topology: &mut TopologyBuilder, settings: &Settings, parallelism: u32
             let make = move || Replayed::new(options.source(&post::only_posts()).expect(VALID), settings.clone());
             topology.source(POSTS, source, make).tasks(1);
         }
+        Posts::Live { url } => {
+            let options = live_options(url);
+            let make = move || Replayed::new(options.source(&post::only_posts()).expect(VALID), settings.clone());
+            topology.source(POSTS, source, make).tasks(1);
+        }
     }
+}
+
+/// Returns the options of the source that reads posts from the Jetstream server at `url`.
+pub fn live_options(url: &str) -> BlueskyOptions {
+    let mut options = BlueskyOptions::default();
+    options.url = Some(Secret::literal(url));
+    options.collections = vec!["app.bsky.feed.post".to_owned()];
+    options.fields = post::decode_options().fields;
+    options.on_loss = OnLoss::Skip;
+    options
 }
 
 /// Returns the watermark that closes the window that ends at `end`, and no later one.

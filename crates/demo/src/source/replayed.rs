@@ -1,4 +1,4 @@
-//! Wraps the file or standard input source to pace its posts, end it on time and report its bad lines.
+//! Wraps the file, standard input or Bluesky source to pace its posts, end it on time and report its bad lines.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -131,6 +131,15 @@ impl<S: Source> Replayed<S> {
         }
     }
 
+    /// Tells the user, once, why the ranking has stopped.
+    fn disconnected(&mut self) {
+        let note = "lost the connection to Bluesky; the ranking pauses whenever the demo reconnects".to_owned();
+        if !self.bad.notes.contains(&note) {
+            self.bad.notes.push(note);
+            self.reports().notes.set(&serde_json::json!(self.bad.notes).to_string());
+        }
+    }
+
     /// Records that `emitted` more posts have left the queue, and returns the position after them.
     fn advance(&mut self, mut position: Position<S::Position>, emitted: u64) -> Position<S::Position> {
         position.posts += emitted;
@@ -152,7 +161,7 @@ impl<S: Source> Replayed<S> {
     /// Queues the posts of a batch, and reports its bad lines.
     fn accept(&mut self, batch: &RecordBatch, now: Timestamp) {
         for bad in batch.rejected() {
-            let line = bad.position.rsplit(':').next().unwrap_or_default();
+            let line = bad.position.rsplit([':', ' ']).next().unwrap_or_default();
             // The decoder's advice after the semicolon names options that the demo does not have.
             let reason = bad.reason.rsplit_once("; ").map_or(&*bad.reason, |(cause, _)| cause);
             self.bad_line(|| format!("line {line} skipped: {reason}"));
@@ -277,6 +286,7 @@ impl<S: Source> Source for Replayed<S> {
                         self.read = Some(after);
                     }
                     SourceEvent::Finished => self.inner_finished = true,
+                    SourceEvent::Behind if matches!(self.settings.posts, Posts::Live { .. }) => self.disconnected(),
                     _ => continue,
                 }
                 has_news = true;

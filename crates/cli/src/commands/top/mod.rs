@@ -22,7 +22,7 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// How long --once waits for that. Slots speak once a second.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The most that an answer may take.
-const LARGEST: usize = 256 << 20;
+pub(super) const LARGEST: usize = 256 << 20;
 
 /// What is watched, and how.
 #[derive(clap::Args)]
