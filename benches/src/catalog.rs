@@ -80,10 +80,23 @@ pub fn benches() -> Vec<Bench> {
     benches.push(plan(Size { workers: 5_000, topologies: 100, executors: 1_000 }, 2_000.0, 500.0));
     benches.push(Bench::new("connector-kafka", 0.0, connectors::kafka_source).told("mrows_s", "M rows/s"));
     benches.push(Bench::new("connector-postgres", 0.0, connectors::postgres_append).told("mrows_s", "M rows/s"));
+    benches.push(Bench::new("connector-s3-sink", 0.0, crate::s3::sink).told("mrows_s", "M rows/s"));
+    benches.push(Bench::new("connector-s3-source", 0.0, crate::s3::source).told("mrows_s", "M rows/s"));
+    benches.extend(web_sources());
     benches.extend(masters());
     benches.extend(clusters());
     benches.extend([10.0, 100.0, 1_000.0, 10_000.0].map(hops));
     benches
+}
+
+fn web_sources() -> [Bench; 4] {
+    [
+        Bench::new("connector-websocket", 0.0, |_| crate::web::websocket("websocket")),
+        Bench::new("connector-bluesky", 0.0, |_| crate::web::websocket("bluesky")),
+        Bench::new("connector-sse", 0.0, crate::web::sse),
+        Bench::new("connector-http", 0.0, crate::web::ingest),
+    ]
+    .map(|bench| bench.told("mrows_s", "M rows/s"))
 }
 
 fn mode(delivery: Delivery) -> &'static str {

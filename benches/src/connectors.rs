@@ -12,23 +12,23 @@ use squall_test_servers::{Kafka, Postgres};
 use crate::error::Error;
 use crate::harness::{Figures, figures};
 
-const ROWS: u64 = 3_000_000;
-const FIELDS: &str = r#"fields = { id = "int", device = "text", temp = "float", at = "timestamp" }"#;
+pub(crate) const ROWS: u64 = 3_000_000;
+pub(crate) const FIELDS: &str = r#"fields = { id = "int", device = "text", temp = "float", at = "timestamp" }"#;
 
 /// Returns [`ROWS`] lines, each formatted from an ID, a device, a temperature and a time.
-fn lines(format: impl Fn(&mut String, u64, u64, u64, &str) -> std::fmt::Result) -> Result<String, Error> {
+pub(crate) fn lines(format: impl Fn(&mut String, u64, u64, u64, &str) -> std::fmt::Result) -> Result<String, Error> {
     let mut text = String::new();
     let mut line = |id| format(&mut text, id, id % 1_000, id % 97, "2026-01-31T12:00:00Z");
     (0..ROWS).try_for_each(&mut line).map_err(failed)?;
     Ok(text)
 }
 
-fn failed(error: impl ToString) -> Error {
+pub(crate) fn failed(error: impl ToString) -> Error {
     Error::Connector(error.to_string())
 }
 
 /// Runs a topology file in `folder` and returns the elapsed seconds.
-fn run_file(folder: &Path, text: &str) -> Result<f64, Error> {
+pub(crate) fn run_file(folder: &Path, text: &str) -> Result<f64, Error> {
     std::fs::write(folder.join("bench.toml"), format!("name = \"bench\"\n{text}")).map_err(failed)?;
     let (mut squall, began) = (Command::new(squall_tests::binary::squall()), Instant::now());
     let output = squall.args(["run", "bench.toml"]).current_dir(folder).output().map_err(failed)?;
@@ -38,11 +38,11 @@ fn run_file(folder: &Path, text: &str) -> Result<f64, Error> {
     Ok(began.elapsed().as_secs_f64())
 }
 
-fn expect_rows(expected: u64, found: &str) -> Result<(), Error> {
+pub(crate) fn expect_rows(expected: u64, found: &str) -> Result<(), Error> {
     if found == expected.to_string() { Ok(()) } else { Err(failed(format!("expected {expected} rows, found {found}"))) }
 }
 
-fn rates(seconds: f64, base_seconds: f64) -> Figures {
+pub(crate) fn rates(seconds: f64, base_seconds: f64) -> Figures {
     figures([("mrows_s", ROWS as f64 / 1e6 / seconds), ("mrows_s_base", ROWS as f64 / 1e6 / base_seconds)])
 }
 

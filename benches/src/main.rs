@@ -28,7 +28,9 @@ mod plans;
 mod rare;
 mod remote;
 mod rows;
+mod s3;
 mod tally;
+mod web;
 mod words;
 
 use std::process::ExitCode;
