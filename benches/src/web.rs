@@ -101,7 +101,7 @@ pub fn websocket(kind: &str) -> Result<Figures, Error> {
     drop(encoder);
     let open =
         |socket: &TcpStream| tungstenite::accept(socket).map(drop).map_err(|it| io::Error::other(it.to_string()));
-    let bare_loop = async |address: &str| {
+    let bare_loop = async |address: &str| -> Result<(), Error> {
         let socket = tokio::net::TcpStream::connect(address).await.map_err(failed)?;
         let (mut socket, _) =
             tokio_tungstenite::client_async(format!("ws://{address}"), socket).await.map_err(failed)?;
@@ -121,7 +121,7 @@ pub fn sse(_: f64) -> Result<Figures, Error> {
     let mut stream = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n".to_owned();
     stream.extend(records()?.lines().flat_map(|line| ["data: ", line, "\n\n"]));
     let open = |socket: &TcpStream| read_head(&mut BufReader::new(socket)).map(drop);
-    let bare_loop = async |address: &str| {
+    let bare_loop = async |address: &str| -> Result<(), Error> {
         // This fails only if the process has already chosen a provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().map_err(failed)?;
@@ -160,7 +160,7 @@ pub fn ingest(_: f64) -> Result<Figures, Error> {
         Vec::from_iter(records.split_inclusive('\n')).chunks(REQUEST_ROWS).map(<[_]>::concat).collect();
     let (port, runtime) = (Port::reserve(), tokio::runtime::Runtime::new().map_err(failed)?);
     let listener = runtime.block_on(tokio::net::TcpListener::bind(port.address())).map_err(failed)?;
-    let count = async |body: Bytes| count_lines(&body).to_string();
+    let count = |body: Bytes| async move { count_lines(&body).to_string() };
     let app = axum::Router::new().fallback(count).layer(DefaultBodyLimit::disable());
     runtime.spawn(async { axum::serve(listener, app).await });
     let began = Instant::now();
