@@ -25,6 +25,9 @@ impl Encoder {
     /// Fails if an option is invalid, or if the format cannot hold the columns.
     pub fn new(options: &EncodeOptions, columns: &[Column]) -> Result<Self, FormatError> {
         let format = options.format.unwrap_or_default();
+        if format == Format::Avro {
+            return Err(FormatError::new("format", "sinks cannot write Avro; use JSON or CSV"));
+        }
         let delimiter = options::delimiter(options.delimiter, format)?.unwrap_or(b',');
         if options.escape_formulas && format != Format::Csv {
             return Err(options::csv_only("escape_formulas"));
@@ -94,7 +97,7 @@ impl Encoder {
         let line_break = match self.format {
             Format::Text => memchr::memchr2(b'\n', b'\r', &out[start..]),
             Format::Bytes => memchr::memchr(b'\n', &out[start..]),
-            Format::Json | Format::Csv => None,
+            Format::Json | Format::Csv | Format::Avro => None,
         };
         if line_break.is_some() {
             out.truncate(start);

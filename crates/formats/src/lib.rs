@@ -1,9 +1,10 @@
-//! Decoders and encoders for JSON, CSV, text lines and bytes.
+//! Decoders and encoders for JSON, CSV, text lines and bytes, and a decoder for Avro.
 //!
 //! A [`Reader`] cuts a file or stream into [`Chunk`]s of whole records. A [`Decoder`] turns a chunk, or one broker
 //! message, into typed rows. The [`pool`] decodes chunks on all cores and returns the results in order. An
 //! [`Encoder`] turns rows back into bytes.
 
+mod avro;
 mod convert;
 mod decode;
 mod encode;
@@ -15,6 +16,7 @@ pub mod pool;
 mod read;
 mod size;
 
+pub use avro::{RegistryError, SchemaRegistryOptions};
 pub use convert::{parse_json, parse_text, parse_timestamp};
 pub use decode::{Decoder, Filter, Output, Pushdown};
 pub use encode::{Encoder, write_json};

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::Column;
 
-use crate::{Decoder, FieldType, Fields, FormatError, Pushdown, Size};
+use crate::{Decoder, FieldType, Fields, FormatError, Pushdown, SchemaRegistryOptions, Size};
 
 /// The format of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -23,6 +23,8 @@ pub enum Format {
     Text,
     /// One field of bytes for each line or message.
     Bytes,
+    /// Avro with a Confluent schema registry. Only the Kafka source reads it.
+    Avro,
 }
 
 impl Format {
@@ -108,7 +110,18 @@ impl DecodeOptions {
     /// # Errors
     /// Returns every invalid option.
     pub fn check(&self) -> Result<Vec<Column>, Vec<FormatError>> {
-        Decoder::build(self, &Pushdown::default()).map(|_| self.effective_fields().columns())
+        self.check_with_registry(None)
+    }
+
+    /// Like [`check`](Self::check), for a source that supports Avro.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    pub fn check_with_registry(
+        &self,
+        registry: Option<&SchemaRegistryOptions>,
+    ) -> Result<Vec<Column>, Vec<FormatError>> {
+        Decoder::build_with_registry(self, registry, &Pushdown::default()).map(|_| self.effective_fields().columns())
     }
 
     /// Returns the declared fields, or the format's default field.

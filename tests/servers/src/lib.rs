@@ -15,6 +15,7 @@ mod postgres;
 mod process;
 mod prometheus;
 mod s3;
+mod schema_registry;
 mod unpack;
 
 use std::fmt::Display;
@@ -28,6 +29,7 @@ pub use port::Port;
 pub use postgres::Postgres;
 pub use prometheus::{Prometheus, promtool};
 pub use s3::S3;
+pub use schema_registry::SchemaRegistry;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

@@ -20,7 +20,7 @@ use self::csv::{Header, Splitter};
 use self::plan::Plan;
 use self::shape::Shape;
 use crate::convert::Converter;
-use crate::{Chunk, DecodeOptions, Format, FormatError};
+use crate::{Chunk, DecodeOptions, Format, FormatError, RegistryError, SchemaRegistryOptions};
 
 /// The number of bytes kept of a record that is rejected for its size.
 pub(crate) const KEPT_PREFIX: usize = 1024;
@@ -106,8 +106,29 @@ impl Decoder {
         Self::build(options, pushdown).map_err(|mut errors| errors.swap_remove(0))
     }
 
-    pub(crate) fn build(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
-        Plan::new(options, pushdown).map(|plan| Self::with_plan(Arc::new(plan)))
+    /// Like [`new`](Self::new), for a source that supports Avro. The source must pass each message to
+    /// [`load_schema`](Self::load_schema) before it decodes it.
+    ///
+    /// # Errors
+    /// Returns the first invalid option.
+    pub fn with_registry(
+        options: &DecodeOptions,
+        registry: Option<&SchemaRegistryOptions>,
+        pushdown: &Pushdown,
+    ) -> Result<Self, FormatError> {
+        Self::build_with_registry(options, registry, pushdown).map_err(|mut errors| errors.swap_remove(0))
+    }
+
+    fn build(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
+        Self::build_with_registry(options, None, pushdown)
+    }
+
+    pub(crate) fn build_with_registry(
+        options: &DecodeOptions,
+        registry: Option<&SchemaRegistryOptions>,
+        pushdown: &Pushdown,
+    ) -> Result<Self, Vec<FormatError>> {
+        Plan::new(options, registry, pushdown).map(|plan| Self::with_plan(Arc::new(plan)))
     }
 
     fn with_plan(plan: Arc<Plan>) -> Self {
@@ -127,6 +148,16 @@ impl Decoder {
         self.plan.names.len()
     }
 
+    /// Fetches the Avro schema of a message for all clones, unless it is cached. Other formats need none.
+    ///
+    /// This blocks for up to 10 seconds, so do not call it on the [`pool`](crate::pool) or in an async task.
+    ///
+    /// # Errors
+    /// Fails if the registry cannot be used. Call it again until it succeeds; the message is not a bad record.
+    pub fn load_schema(&self, message: &[u8]) -> Result<(), RegistryError> {
+        self.plan.schemas.as_ref().map_or(Ok(()), |schemas| schemas.load(message))
+    }
+
     /// Decodes one broker message as one record. The values of `extra` are appended to the row.
     ///
     /// `out` receives exactly one call. `position` is called only if the message is rejected.
@@ -137,6 +168,8 @@ impl Decoder {
         self.set_extra(extra);
         let result = if self.plan.format == Format::Bytes {
             emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
+        } else if let Some(schemas) = &self.plan.schemas {
+            schemas.to_json(bytes).and_then(|json| self.json(&json, out))
         } else {
             match self.plan.encoding.unwrap_or(encoding_rs::UTF_8).decode(bytes) {
                 (text, _, false) if self.plan.format == Format::Csv => {
@@ -213,7 +246,7 @@ impl Decoder {
     #[inline]
     fn record(&mut self, text: &str, header: Option<&Header>, out: &mut impl Output) -> Decoded {
         match self.plan.format {
-            Format::Json => self.json(text, out),
+            Format::Json | Format::Avro => self.json(text, out),
             Format::Csv => self.csv(text, header, out),
             Format::Text | Format::Bytes => emit(&self.plan, &mut self.row, out, |_, converter| converter.text(text)),
         }

@@ -7,6 +7,7 @@ use super::csv::Header;
 use super::json::{self, Node};
 use super::presence::Presence;
 use super::{Filter, Pushdown};
+use crate::avro::{self, SchemaRegistryOptions, Schemas};
 use crate::convert::{Converter, time};
 use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, options};
 
@@ -21,6 +22,8 @@ pub(crate) struct Plan {
     /// The `columns` option.
     pub columns: Vec<String>,
     pub presence: Presence,
+    /// The cache of schemas, if the format is Avro.
+    pub(super) schemas: Option<Schemas>,
     pub(super) converters: Vec<Converter>,
     /// The column order of CSV messages, which have no header.
     pub(super) message_header: Header,
@@ -39,7 +42,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub fn new(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
+    pub fn new(
+        options: &DecodeOptions,
+        registry: Option<&SchemaRegistryOptions>,
+        pushdown: &Pushdown,
+    ) -> Result<Self, Vec<FormatError>> {
         let (format, fields) = (options.format.unwrap_or_default(), options.effective_fields());
         let mut errors = check(options, format, &fields);
         let delimiter =
@@ -48,6 +55,7 @@ impl Plan {
         let zone = zone.map_err(|reason| errors.push(FormatError::new("timezone", reason))).ok().flatten();
         let encoding = options.encoding.as_deref().map(encoding).transpose();
         let encoding = encoding.map_err(|error| errors.push(error)).ok().flatten();
+        let schemas = avro::open(options, registry).map_err(|error| errors.push(error)).ok().flatten();
         if !errors.is_empty() {
             return Err(errors);
         }
@@ -92,6 +100,7 @@ impl Plan {
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
             presence: Presence::new(fields.iter().map(|(_, field)| field.required.is_some())),
+            schemas,
             converters,
             skipped_text,
             message_header: Header::new(delimiter.unwrap_or(b','), "", order.iter().map(String::as_str), &paths),
@@ -167,7 +176,9 @@ fn check_field(field: &Field, format: Format) -> Result<(), String> {
     }
     let is_invalid = |path: &&String| json::parse_path(path).is_none_or(|keys| keys.len() > squall_types::MAX_DEPTH);
     match (format, field.path.iter().find(is_invalid)) {
-        (Format::Json, Some(path)) => Err(format!("invalid `path` {path:?}; write it like `user.name` or `tags[0]`")),
+        (Format::Json | Format::Avro, Some(path)) => {
+            Err(format!("invalid `path` {path:?}; write it like `user.name` or `tags[0]`"))
+        }
         (Format::Text | Format::Bytes, _) if !field.path.is_empty() => {
             Err("`path` applies only to JSON and CSV; remove it".to_owned())
         }

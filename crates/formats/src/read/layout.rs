@@ -37,6 +37,7 @@ pub(super) fn detect(plan: &Plan, head: &[u8], end: bool) -> Result<Option<Layou
     let framing = match plan.format {
         Format::Csv => return csv(plan, head, start, end),
         Format::Json => json(&head[start..], end || head.len() >= MAX_HEAD),
+        Format::Avro => return Err("the avro format applies only to messages".to_owned()),
         Format::Text | Format::Bytes => Some(Framing::Lines),
     };
     Ok(framing.map(|framing| Layout { framing, header: None, start, line: 1 }))

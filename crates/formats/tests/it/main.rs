@@ -1,5 +1,7 @@
 //! Tests of the formats through their public API.
 
+#[cfg(feature = "avro")]
+mod avro;
 mod encode;
 mod infer;
 mod pool;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rdkafka::Message;
 use rdkafka::message::{BorrowedMessage, Headers};
 use squall::{RecordBatch, Str, Timestamp, Value};
-use squall_formats::Decoder;
+use squall_formats::{Decoder, RegistryError};
 
 const MAX_MESSAGES: usize = 2_048;
 const MAX_BYTES: usize = 256 << 10;
@@ -96,6 +96,12 @@ impl Chunk {
     pub(super) fn bytes(&self) -> usize {
         let per_message = size_of::<Entry>().max(self.layout.width() * size_of::<Value>());
         self.data.len() + self.extra_bytes + self.messages.len() * per_message
+    }
+
+    /// Fetches the Avro schemas that [`decode`](Self::decode) needs.
+    pub(super) fn load_schemas(&self) -> Result<(), RegistryError> {
+        let mut values = self.messages.iter().filter_map(|entry| entry.value.clone());
+        values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))
     }
 
     pub(super) fn decode(self) -> RecordBatch {

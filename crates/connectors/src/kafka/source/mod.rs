@@ -14,7 +14,7 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{Column, DataType, SourceSettings, SpoutDeclarer, TopologyBuilder};
-use squall_formats::{DecodeOptions, Decoder, Pushdown};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, SchemaRegistryOptions};
 
 use self::chunk::{Extra, Layout};
 use super::ClientOptions;
@@ -30,6 +30,8 @@ pub struct KafkaSourceOptions {
     /// The format of message values.
     #[serde(flatten)]
     pub decode: DecodeOptions,
+    /// For the `avro` format: the registry's `url`, and optionally `username`, `password` and `ca_file`.
+    pub schema_registry: Option<SchemaRegistryOptions>,
     /// The first message to read if there is no saved position and no committed offset.
     #[serde(default)]
     pub start: Start,
@@ -100,6 +102,7 @@ impl KafkaSourceOptions {
         Self {
             client,
             decode,
+            schema_registry: None,
             start: Start::default(),
             group: None,
             bounded: false,
@@ -138,7 +141,7 @@ impl SourceConnector for KafkaSourceOptions {
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check();
-        let mut columns = self.decode.check().unwrap_or_else(|invalid| {
+        let mut columns = self.decode.check_with_registry(self.schema_registry.as_ref()).unwrap_or_else(|invalid| {
             errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
             Vec::new()
         });
@@ -170,8 +173,8 @@ impl SourceConnector for KafkaSourceOptions {
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let decoder =
-            Decoder::new(&self.decode, pushdown).map_err(|error| OptionError::new(error.key, error.message))?;
+        let decoder = Decoder::with_registry(&self.decode, self.schema_registry.as_ref(), pushdown)
+            .map_err(|error| OptionError::new(error.key, error.message))?;
         let is_used = |column: usize| {
             pushdown.used.as_ref().is_none_or(|used| used.contains(&column))
                 || pushdown.filter.as_ref().is_some_and(|(columns, _)| columns.contains(&column))

@@ -166,9 +166,28 @@ impl Reader<'_> {
     fn flush(&mut self) {
         let Some((chunk, _)) = self.chunk.take() else { return };
         let (number, Some(next)) = (chunk.partition, chunk.next_offset()) else { return };
+        if !self.wait_for_schemas(&chunk) {
+            return;
+        }
         self.partitions.entry(number).and_modify(|partition| partition.next = next);
         // This fails only when the task stops, which the main loop notices.
         self.jobs.submit(chunk.bytes(), move || (number, Event::Records(chunk.decode(), next)));
+    }
+
+    /// Retries until the chunk's schemas are loaded. Returns `false` if the task stops first.
+    fn wait_for_schemas(&self, chunk: &Chunk) -> bool {
+        let (shared, mut delay) = (self.monitor.shared, Duration::ZERO);
+        while shared.sleep(delay) {
+            let outcome = chunk.load_schemas();
+            if outcome.is_err() || !delay.is_zero() {
+                shared.report_registry(outcome.as_ref().err());
+            }
+            if outcome.is_ok() {
+                return true;
+            }
+            delay = RETRY_DELAY;
+        }
+        false
     }
 
     /// Moves a partition's position without a record.

@@ -11,6 +11,7 @@ use squall::{
     Discovery, HealthReporter, Logger, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle,
     SpoutContext, SpoutWaker,
 };
+use squall_formats::RegistryError;
 use squall_formats::pool::{self, Results};
 
 use super::chunk::Layout;
@@ -55,6 +56,8 @@ pub(super) struct Shared {
     /// Set when a partition is assigned, paused or resumed.
     pub changed: AtomicBool,
     pub connected: AtomicBool,
+    /// Whether the reader is waiting for a schema registry that has failed.
+    stalled: AtomicBool,
     /// Disconnects when the threads must stop.
     pub stop: Receiver<()>,
     pub logger: Logger,
@@ -63,6 +66,7 @@ pub(super) struct Shared {
     pub commit_health: HealthReporter,
     pub fetch_health: HealthReporter,
     pub loss_health: HealthReporter,
+    registry_health: HealthReporter,
     waker: SpoutWaker,
 }
 
@@ -74,6 +78,17 @@ impl Shared {
             Ok(()) => self.connection_health.clear(),
             Err(fault) if fault.is_setup => self.connection_health.fatal(&fault.message),
             Err(fault) => self.connection_health.problem(&fault.message),
+        }
+        self.waker.wake();
+    }
+
+    /// Reports a failed request to the schema registry, or its recovery.
+    pub(super) fn report_registry(&self, error: Option<&RegistryError>) {
+        self.stalled.store(error.is_some(), Ordering::Relaxed);
+        match error {
+            None => self.registry_health.clear(),
+            Some(error) if error.is_setup => self.registry_health.fatal(&error.message),
+            Some(error) => self.registry_health.problem(&error.message),
         }
         self.waker.wake();
     }
@@ -142,9 +157,10 @@ impl Running {
         self.reader.thread().unpark();
     }
 
-    /// Reports lag and progress, and keeps partitions from becoming idle while the brokers cannot be reached.
+    /// Reports lag and progress, and keeps partitions from becoming idle while the brokers or the schema registry
+    /// cannot be reached.
     fn report_state(&mut self, out: &mut SourceCollector<'_, i64>) {
-        let connected = self.shared.connected.load(Ordering::Relaxed);
+        let connected = self.shared.connected.load(Ordering::Relaxed) && !self.shared.stalled.load(Ordering::Relaxed);
         for (reported, assigned) in self.partitions.values().zip(lock(&self.shared.assigned).values()) {
             let distance = |from: i64, to: i64| (to - from).max(0).cast_unsigned();
             out.lag(reported.split, distance(reported.next, assigned.stop.unwrap_or(assigned.end)));
@@ -185,12 +201,14 @@ impl Source for KafkaSource {
             assigned: Mutex::default(),
             changed: AtomicBool::new(false),
             connected: AtomicBool::new(false),
+            stalled: AtomicBool::new(false),
             stop: stop_signal,
             logger: context.logger(),
             connection_health: context.health(),
             commit_health: context.health(),
             fetch_health: context.health(),
             loss_health: context.health(),
+            registry_health: context.health(),
             waker: context.waker(),
         });
         let (for_reader, layout) = (shared.clone(), self.layout.clone());

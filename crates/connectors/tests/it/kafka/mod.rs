@@ -1,5 +1,7 @@
 //! The Kafka source and sink, against a real broker.
 
+#[cfg(feature = "avro")]
+mod avro;
 mod options;
 mod sink;
 mod source;
@@ -49,6 +51,8 @@ fn source_and_sink() {
         sink::rejects_only_the_rows_that_the_broker_refuses,
     );
     run_cases!(&kafka; every_compression_works, every_authentication_works, an_untrusted_broker_is_refused);
+    #[cfg(feature = "avro")]
+    avro::a_registry_outage_delays_messages_and_rejects_none(&kafka);
     sink::retries_neither_repeat_nor_reorder(&kafka);
 }
 

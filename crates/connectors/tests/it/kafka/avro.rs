@@ -1,0 +1,50 @@
+//! The source with the `avro` format.
+
+use serde_json::{Value, json};
+use squall::DataType;
+use squall_test_servers::{Kafka, SchemaRegistry};
+
+use super::reader;
+use crate::job::ids;
+
+pub fn a_registry_outage_delays_messages_and_rejects_none(kafka: &Kafka) {
+    let reference: Value = serde_json::from_str(include_str!("../../../../formats/tests/reference/avro.json")).unwrap();
+    let answers = reference["registry"].as_object().unwrap().iter().map(|(path, it)| (path.clone(), it.to_string()));
+    let registry = SchemaRegistry::start(answers.collect(), true);
+    let dir = tempfile::tempdir().unwrap();
+    kafka.create_topic("avro", 1);
+    let produce = |bytes: &[u8]| {
+        // `kcat` sends a file as one message.
+        let path = dir.path().join("message");
+        std::fs::write(&path, bytes).unwrap();
+        kafka.kcat(&["-P", "-t", "avro", path.to_str().unwrap()], "");
+    };
+    let produce_reference =
+        |name: &str| match squall_formats::parse_text(reference["messages"][name].as_str().unwrap(), DataType::Bytes)
+            .unwrap()
+        {
+            squall::Value::Bytes(bytes) => produce(bytes.as_slice()),
+            other => panic!("{other:?} is not a message"),
+        };
+    let options = json!({
+        "url": registry.url(), "ca_file": registry.certificates().ca,
+        "username": SchemaRegistry::USER, "password": SchemaRegistry::PASSWORD,
+    });
+    let mut job = reader(kafka, "avro", json!({ "format": "avro", "schema_registry": options }));
+    produce_reference("v1");
+    job.start();
+    job.wait_until("the first row", |job| job.rows().len() == 1);
+
+    registry.set_down(true);
+    produce_reference("v2");
+    produce(b"not Avro");
+    produce_reference("v1");
+    job.wait_until("the outage", |job| job.problem("source").is_some_and(|it| it.contains("schema registry")));
+    assert_eq!(job.rows().len(), 1);
+
+    registry.set_down(false);
+    job.wait_until("all rows", |job| job.rows().len() == 3 && job.problem("source").is_none());
+    job.stop();
+    assert_eq!(ids(&job.rows()), [1, (1 << 53) + 1, 1]);
+    assert_eq!(job.rejected().iter().map(|it| &it["position"]).collect::<Vec<_>>(), ["avro/0@2"]);
+}

@@ -1,0 +1,189 @@
+//! Avro with a schema registry. `../reference` has messages from Python's `confluent-kafka`, and their script.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed, TestRunner};
+use serde_json::{Value as Json, json};
+use squall::{Column, DataType, RecordBatch};
+use squall_formats::{Decoder, EncodeOptions, Encoder, Format, Pushdown, SchemaRegistryOptions};
+use squall_test_servers::{Port, SchemaRegistry};
+
+use crate::support::{options, rows};
+
+fn reference(key: &str) -> Json {
+    serde_json::from_str::<Json>(include_str!("../reference/avro.json")).expect("valid JSON")[key].take()
+}
+
+fn message(name: &str) -> Vec<u8> {
+    BASE64_STANDARD.decode(reference("messages")[name].as_str().expect("a message")).expect("base64")
+}
+
+/// Starts a registry with the reference schemas, and some with small ids for bad input.
+fn registry(is_secure: bool) -> SchemaRegistry {
+    let record = |kind: Json| json!({ "type": "record", "name": "R", "fields": [{ "name": "id", "type": kind }] });
+    let mut answers = reference("registry");
+    answers["/schemas/ids/1"] = json!({ "schema": record(json!({ "type": "array", "items": "null" })).to_string() });
+    answers["/schemas/ids/2"] = json!({ "schema": record(json!(["null", "R"])).to_string() });
+    answers["/schemas/ids/3"] = json!({ "schema": "syntax = \"proto3\";", "schemaType": "PROTOBUF" });
+    answers["/schemas/ids/4"] = json!({ "schema": "{" });
+    answers["/schemas/ids/5"] = json!({ "schema": record(json!("string")).to_string() });
+    let answers = answers.as_object().expect("an object").iter().map(|(path, it)| (path.clone(), it.to_string()));
+    SchemaRegistry::start(answers.collect(), is_secure)
+}
+
+fn decoder(registry: Json, fields: Json) -> Decoder {
+    let registry: SchemaRegistryOptions = serde_json::from_value(registry).expect("valid options");
+    let options = options(json!({ "format": "avro", "fields": fields }));
+    Decoder::with_registry(&options, Some(&registry), &Pushdown::default()).expect("valid options")
+}
+
+fn decode(decoder: &mut Decoder, messages: &[Vec<u8>]) -> RecordBatch {
+    let mut batch = RecordBatch::new(decoder.width());
+    for message in messages {
+        decoder.load_schema(message).expect("the registry answers");
+        decoder.message(message, &[], String::new, &mut batch);
+    }
+    batch
+}
+
+#[test]
+fn versions_of_a_schema_give_the_same_columns_and_are_fetched_once() {
+    let registry = registry(false);
+    let fields = json!({ "id": "int", "note": "text", "site": "text", "temp": { "type": "float", "path": ["celsius", "temp"] } });
+    let mut decoder = decoder(json!({ "url": registry.url() }), fields);
+    let (messages, expected) =
+        (["v1", "v2"].map(message), [r#"1,"old",null,20.5"#, r#"9007199254740993,null,"Oslo",21.25"#]);
+    assert_eq!(rows(&decode(&mut decoder, &messages)), expected);
+    registry.set_down(true);
+    assert_eq!(rows(&decode(&mut decoder.clone(), &messages)), expected);
+    assert_eq!(registry.requests(), 2);
+}
+
+#[test]
+fn every_type_is_converted() {
+    let (registry, at) = (registry(false), r#""2026-03-04T10:00:00.500Z""#);
+    for (path, kind, expected) in [
+        ("flag", "bool", "true"),
+        ("text", "text", r#""a \"b\"\né""#),
+        ("nan", "float", r#""NaN""#),
+        ("raw", "bytes", r#""AP8=""#),
+        ("pair", "bytes", r#""aGk=""#),
+        ("state", "text", r#""OFF""#),
+        ("none", "int", "null"),
+        ("either", "text", r#""x""#),
+        ("tags", "json", r#"["a","b"]"#),
+        ("tags[1]", "text", r#""b""#),
+        ("counts", "json", r#"{"a":1,"b":2}"#),
+        ("price", "text", r#""-12345678901234567890.50""#),
+        ("uuid", "text", r#""00000000-0000-0000-0000-000000000001""#),
+        ("day", "timestamp", r#""1969-12-31T00:00:00Z""#),
+        ("clock", "text", r#""10:30:00.25""#),
+        ("millis", "timestamp", at),
+        ("micros", "timestamp", r#""2026-03-04T10:00:00.000001Z""#),
+        ("local", "timestamp", at),
+    ] {
+        let mut decoder = decoder(json!({ "url": registry.url() }), json!({ "x": { "type": kind, "path": path } }));
+        let batch = decode(&mut decoder, &[message("types")]);
+        assert_eq!(rows(&batch), [expected], "{path}: {:?}", batch.rejected());
+    }
+}
+
+#[test]
+fn references_to_other_subjects_are_followed() {
+    let registry = registry(false);
+    let fields = json!({ "cost": { "type": "float", "path": "item.cost.amount" } });
+    let batch = decode(&mut decoder(json!({ "url": registry.url() + "/" }), fields), &[message("order")]);
+    assert_eq!(rows(&batch), ["1.125"], "{:?}", batch.rejected());
+}
+
+#[test]
+fn bad_messages_are_rejected_with_a_reason() {
+    let registry = registry(false);
+    let mut decoder = decoder(json!({ "url": registry.url() }), json!({ "id": "json" }));
+    let framed = |id: u8, data: &[u8]| [&[0, 0, 0, 0, id], data].concat();
+    // The length 2^27, which is within the library's default limit.
+    let huge = [0x80, 0x80, 0x80, 0x80, 0x01];
+    for (message, expected) in [
+        (Vec::new(), "zero byte and a schema id"),
+        (br#"{"id":1}"#.to_vec(), "zero byte and a schema id"),
+        (vec![0, 0, 1], "zero byte and a schema id"),
+        (framed(99, &[]), "the registry has no schema 99"),
+        (framed(3, &[0]), "PROTOBUF"),
+        (framed(4, &[]), "cannot use schema 4"),
+        (message("v1")[..12].to_vec(), "invalid Avro for schema 300"),
+        ([message("v1"), vec![0, 0]].concat(), "2 bytes follow the record"),
+        (framed(5, &huge), "67108864"),
+        (framed(1, &huge), "67108864"),
+        (framed(2, &[2; 10_000]), "32"),
+    ] {
+        let batch = decode(&mut decoder, &[message]);
+        assert!(batch.rejected().iter().any(|it| it.reason.contains(expected)), "{expected}: {:?}", batch.rejected());
+    }
+    let requests = registry.requests();
+    decode(&mut decoder, &[framed(3, &[]), framed(4, &[])]);
+    assert_eq!(registry.requests(), requests, "unusable schemas are cached too");
+}
+
+#[test]
+fn a_damaged_message_gives_one_row_or_one_rejection() {
+    let (registry, original) = (registry(false), message("types"));
+    let decoder = decoder(json!({ "url": registry.url() }), json!({ "all": { "type": "json", "path": "$" } }));
+    let changes = prop::collection::vec((5..original.len(), any::<u8>()), 1..4);
+    let config = Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() };
+    let result = TestRunner::new(config).run(&changes, |changes| {
+        let mut damaged = original.clone();
+        changes.into_iter().for_each(|(at, byte)| damaged[at] = byte);
+        let batch = decode(&mut decoder.clone(), &[damaged]);
+        prop_assert_eq!(rows(&batch).len() + batch.rejected().len(), 1);
+        Ok(())
+    });
+    result.unwrap();
+}
+
+#[test]
+fn an_outage_is_an_error_to_retry() {
+    let (registry, unused, fields) = (registry(false), Port::reserve(), json!({ "id": "int" }));
+    let load = |url: String| decoder(json!({ "url": url }), fields.clone()).load_schema(&message("v1")).unwrap_err();
+    assert!(!load(format!("http://{}", unused.address())).is_setup);
+    let wrong_path = load(registry.url() + "/typo");
+    assert!(wrong_path.is_setup && wrong_path.message.contains("check `url`"), "{wrong_path}");
+
+    let mut decoder = decoder(json!({ "url": registry.url() }), fields.clone());
+    registry.set_down(true);
+    let error = decoder.load_schema(&message("v1")).unwrap_err();
+    assert!(!error.is_setup && error.message.contains("503"), "{error}");
+    registry.set_down(false);
+    assert_eq!(rows(&decode(&mut decoder, &[message("v1")])), ["1"]);
+}
+
+#[test]
+fn tls_and_basic_authentication_work() {
+    let registry = registry(true);
+    let files = registry.certificates();
+    let open = |password: &str, ca_file: &std::path::Path| {
+        let (url, username) = (registry.url(), SchemaRegistry::USER);
+        let options = json!({ "url": url, "username": username, "password": password, "ca_file": ca_file });
+        decoder(options, json!({ "id": "int" }))
+    };
+    assert_eq!(rows(&decode(&mut open(SchemaRegistry::PASSWORD, &files.ca), &[message("v1")])), ["1"]);
+    for (password, ca_file, expected) in [("hunter2", &files.ca, "401"), ("hunter2", &files.other_ca, "certificate")] {
+        let error = open(password, ca_file).load_schema(&message("v1")).unwrap_err();
+        assert!(error.is_setup && error.message.contains(expected) && !error.message.contains(password), "{error}");
+    }
+}
+
+#[test]
+fn invalid_options_name_their_key() {
+    let key = |format: &str, registry: Json| {
+        let registry: Option<SchemaRegistryOptions> = serde_json::from_value(registry).unwrap();
+        let options = options(json!({ "format": format, "fields": { "id": "int" } }));
+        options.check_with_registry(registry.as_ref()).unwrap_err().remove(0).key
+    };
+    assert_eq!(key("avro", Json::Null), "format");
+    assert_eq!(key("json", json!({ "url": "http://127.0.0.1" })), "schema_registry");
+    assert_eq!(key("avro", json!({ "url": "127.0.0.1:8081" })), "schema_registry.url");
+    assert_eq!(key("avro", json!({ "url": "http://me:pw@127.0.0.1" })), "schema_registry.url");
+    assert_eq!(key("avro", json!({ "url": "http://127.0.0.1", "password": "pw" })), "schema_registry.password");
+    assert_eq!(key("avro", json!({ "url": "http://127.0.0.1", "ca_file": "ca.pem" })), "schema_registry.ca_file");
+    assert!(Encoder::new(&EncodeOptions::new(Format::Avro), &[Column::new("id", DataType::Int)]).is_err());
+}
