@@ -6,7 +6,9 @@
 //! the test panics with the cause; it is never skipped.
 
 mod alertmanager;
+mod broker;
 mod certificates;
+mod duckdb;
 mod helm;
 mod install;
 mod kafka;
@@ -22,7 +24,9 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 pub use alertmanager::Alertmanager;
+pub use broker::Broker;
 pub use certificates::Certificates;
+pub use duckdb::duckdb;
 pub use helm::helm_template;
 pub use kafka::Kafka;
 pub use port::Port;

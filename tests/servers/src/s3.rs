@@ -3,14 +3,19 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::TryStreamExt as _;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::path::Path as Key;
+use object_store::{ClientOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, PutPayload};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::process::Process;
-use crate::{Port, install};
+use crate::{Certificates, Port, install};
 
 /// The parts of the server. Each listens on an HTTP port and a gRPC port.
 const PARTS: [&str; 4] = ["s3", "filer", "master", "volume"];
@@ -19,9 +24,11 @@ const PARTS: [&str; 4] = ["s3", "filer", "master", "volume"];
 #[derive(Debug)]
 pub struct S3 {
     /// Declared first, so that the server stops before its directory is deleted.
-    _process: Process,
+    process: Option<Process>,
     ports: [[Port; 2]; 4],
-    _directory: TempDir,
+    tls_port: Port,
+    certificates: Certificates,
+    directory: TempDir,
 }
 
 impl S3 {
@@ -34,34 +41,127 @@ impl S3 {
 
     /// Starts the service, and waits until it accepts writes.
     pub fn start() -> Self {
-        let mut command = Command::new(install::seaweedfs());
         let directory = tempfile::tempdir().expect("create the server's directory");
         let (path, ports) = (directory.path(), PARTS.map(|_| [Port::reserve(), Port::reserve()]));
         let key = format!(r#"{{"accessKey":"{}","secretKey":"{}"}}"#, Self::ACCESS_KEY_ID, Self::SECRET_ACCESS_KEY);
         let identity = format!(r#"{{"name":"test","credentials":[{key}],"actions":["Read","Write","List"]}}"#);
         fs::write(path.join("s3.json"), format!(r#"{{"identities":[{identity}]}}"#)).expect("write the access key");
+        let certificates = Certificates::create(path);
+        let mut server = Self { process: None, ports, tls_port: Port::reserve(), certificates, directory };
+        server.restart();
+        server
+    }
+
+    /// Kills the server if it is running, and starts it with the same ports and data.
+    pub fn restart(&mut self) {
+        self.kill();
+        let (path, ports) = (self.directory.path(), &self.ports);
+        let mut command = Command::new(install::seaweedfs());
         command.current_dir(path).args(["-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
         command.args(["-filer", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.telemetry=false"]);
         command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
         // Without this, the server waits 20 s for an election.
         command.arg("-master.peers=none");
         command.args(["-master.volumeSizeLimitMB=64", "-volume.max=20", "-volume.minFreeSpace=0"]);
-        for (part, [http, grpc]) in PARTS.iter().zip(&ports) {
+        for (part, [http, grpc]) in PARTS.iter().zip(ports) {
             command.arg(format!("-{part}.port={}", http.number())).arg(format!("-{part}.port.grpc={}", grpc.number()));
         }
+        command.arg(format!("-s3.port.https={}", self.tls_port.number()));
+        command.args(["cert", "key"].map(|part| format!("-s3.{part}.file={}", self.certificates.server.display())));
         let mut process = Process::start(&mut command, &path.join("server.log"), Signal::KILL);
         process.wait_until_ready("SeaweedFS", || {
             // Writing through the filer needs no signature, and creates the bucket.
             request(&ports[1][0], &format!("PUT /buckets/{}/ready", Self::BUCKET), "201")?;
             request(&ports[0][0], "GET /status", "200")
         });
-        Self { _process: process, ports, _directory: directory }
+        self.process = Some(process);
+    }
+
+    /// Kills the server.
+    pub fn kill(&mut self) {
+        self.process = None;
+    }
+
+    /// Suspends the server. Its connections stay open, but it answers nothing until [`resume`](Self::resume).
+    pub fn freeze(&self) {
+        self.process.as_ref().expect("the server is running").signal_all(Signal::STOP);
+    }
+
+    /// Resumes a frozen server.
+    pub fn resume(&self) {
+        self.process.as_ref().expect("the server is running").signal_all(Signal::CONT);
+    }
+
+    /// Returns `127.0.0.1:PORT`.
+    pub fn address(&self) -> String {
+        self.ports[0][0].address()
     }
 
     /// Returns `http://127.0.0.1:PORT`.
     pub fn endpoint(&self) -> String {
-        format!("http://{}", self.ports[0][0].address())
+        format!("http://{}", self.address())
     }
+
+    /// Returns `https://127.0.0.1:PORT`.
+    pub fn tls_endpoint(&self) -> String {
+        format!("https://{}", self.tls_port.address())
+    }
+
+    /// Returns the certificates of the TLS endpoint.
+    pub fn certificates(&self) -> &Certificates {
+        &self.certificates
+    }
+
+    /// Returns a client of the bucket.
+    pub fn client(&self) -> AmazonS3 {
+        // This fails only if a provider is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let options = ClientOptions::new().with_allow_http(true).with_no_system_certificates(true);
+        let builder = AmazonS3Builder::new().with_client_options(options).with_endpoint(self.endpoint());
+        let builder = builder.with_access_key_id(Self::ACCESS_KEY_ID).with_secret_access_key(Self::SECRET_ACCESS_KEY);
+        builder.with_bucket_name(Self::BUCKET).build().expect("valid settings")
+    }
+
+    /// Writes an object.
+    pub fn put(&self, key: &str, content: impl Into<Vec<u8>>) {
+        let (client, key, content) = (self.client(), parse_key(key), PutPayload::from(content.into()));
+        block_on(client.put(&key, content)).expect("write an object");
+    }
+
+    /// Returns the keys below `prefix`, without it and in order.
+    pub fn keys(&self, prefix: &str) -> Vec<String> {
+        let (client, prefix) = (self.client(), parse_key(prefix));
+        let objects: Vec<ObjectMeta> = block_on(client.list(Some(&prefix)).try_collect()).expect("list objects");
+        let start = prefix.as_ref().len() + 1;
+        let mut keys: Vec<String> = objects.iter().map(|it| it.location.as_ref()[start..].to_owned()).collect();
+        keys.sort();
+        keys
+    }
+
+    /// Copies the visible objects below `prefix` to `folder`, unless they are there already. Returns their names.
+    pub fn download(&self, prefix: &str, folder: &Path) -> Vec<String> {
+        let (client, mut names) = (self.client(), self.keys(prefix));
+        names.retain(|name| !name.starts_with('.'));
+        block_on(async {
+            for name in names.iter().filter(|name| !folder.join(name).exists()) {
+                let (key, path) = (parse_key(&format!("{prefix}/{name}")), folder.join(name));
+                let content = client.get(&key).await.expect("get an object").bytes().await.expect("read an object");
+                fs::create_dir_all(path.parent().unwrap_or(folder)).expect("create a folder");
+                fs::write(path, content).expect("write a file");
+            }
+        });
+        names
+    }
+}
+
+fn parse_key(key: &str) -> Key {
+    Key::parse(key).expect("a valid key")
+}
+
+/// Runs a request on another thread, because the caller may be in a runtime.
+fn block_on<T: Send>(request: impl Future<Output = T> + Send) -> T {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("create a runtime");
+    std::thread::scope(|scope| scope.spawn(|| runtime().block_on(request)).join().expect("the request succeeds"))
 }
 
 impl Drop for S3 {
