@@ -28,6 +28,9 @@ impl Encoder {
         if format == Format::Avro {
             return Err(FormatError::new("format", "sinks cannot write Avro; use JSON or CSV"));
         }
+        if format == Format::Parquet {
+            return Err(options::no_parquet());
+        }
         let delimiter = options::delimiter(options.delimiter, format)?.unwrap_or(b',');
         if options.escape_formulas && format != Format::Csv {
             return Err(options::csv_only("escape_formulas"));
@@ -97,7 +100,7 @@ impl Encoder {
         let line_break = match self.format {
             Format::Text => memchr::memchr2(b'\n', b'\r', &out[start..]),
             Format::Bytes => memchr::memchr(b'\n', &out[start..]),
-            Format::Json | Format::Csv | Format::Avro => None,
+            Format::Json | Format::Csv | Format::Avro | Format::Parquet => None,
         };
         if line_break.is_some() {
             out.truncate(start);

@@ -25,6 +25,8 @@ pub enum Format {
     Bytes,
     /// Avro with a Confluent schema registry. Only the Kafka source reads it.
     Avro,
+    /// Apache Parquet. Only the file and S3 connectors read and write it.
+    Parquet,
 }
 
 impl Format {
@@ -33,6 +35,7 @@ impl Format {
         match extension(path)?.as_str() {
             "csv" | "tsv" => Some(Self::Csv),
             "json" | "jsonl" | "ndjson" => Some(Self::Json),
+            "parquet" => Some(Self::Parquet),
             _ => None,
         }
     }
@@ -49,10 +52,10 @@ fn extension(path: &Path) -> Option<String> {
 #[serde(default)]
 #[non_exhaustive]
 pub struct DecodeOptions {
-    /// The format of the records. The default is `csv` for `.csv` and `.tsv` files, and otherwise `json`.
+    /// The format of the records. The default is `json`, unless a file ends in `.csv`, `.tsv` or `.parquet`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<Format>,
-    /// The names and types of the fields. Required for `json` and `csv`.
+    /// The names and types of the fields. Required except for `text` and `bytes`.
     #[serde(skip_serializing_if = "Fields::is_empty")]
     pub fields: Fields,
     /// The time zone of timestamps that have none, such as `Europe/Paris` or `+02:00`. The default is UTC.
@@ -183,6 +186,12 @@ pub(crate) fn delimiter(delimiter: Option<char>, format: Format) -> Result<Optio
             format!("{c:?} cannot be the delimiter; use an ASCII character other than a quote or a line break"),
         )),
     }
+}
+
+pub(crate) fn no_parquet() -> FormatError {
+    let message = "Parquet cannot be used here; only `s3` and `file` sources, and sinks to S3 or a folder, support it, \
+                   in a build with the feature `s3`";
+    FormatError::new("format", message)
 }
 
 pub(crate) fn csv_only(key: &str) -> FormatError {

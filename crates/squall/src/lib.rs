@@ -32,6 +32,9 @@ pub use command::slot_main;
 pub use command::{describe, main};
 pub use feeder::{FeedError, Feeder, FeederSpout, TryFeedError, feeder};
 pub use run::{Cause, Outcome, Progress, RunError, Runner, Stopper};
+#[cfg(feature = "s3")]
+#[doc(hidden)]
+pub use s3::S3Client;
 pub use s3::S3Store;
 pub use secret::{Secret, SecretError};
 pub use squall_derive::Tuple;
@@ -40,6 +43,8 @@ pub use squall_engine::replay::{ReplayId, ReplayPolicy};
 pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
 pub use squall_runtime::live::View;
+#[doc(hidden)]
+pub use squall_runtime::live::{ALERT_SETTING, AlertList};
 pub use squall_runtime::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
     DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,

@@ -40,11 +40,18 @@ impl FolderSettings {
     pub fn next_path(&self, last: &mut i64, writer: &str) -> PathBuf {
         let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64);
         *last = now.max(*last + 1);
-        let second = Timestamp::from_micros(*last).truncate(Duration::from_secs(1));
-        let (time, micros) = (second.to_string().replace(['-', ':', 'Z'], ""), *last % 1_000_000);
-        let extension = EXTENSIONS.iter().find(|(format, _)| *format == self.format).map_or("bin", |it| it.1);
-        self.path.join(format!(".part-{time}.{micros:06}Z-{writer}.{extension}"))
+        self.path.join(format!(".part-{}-{writer}.{}", time_in_name(*last), extension(self.format)))
     }
+}
+
+/// Formats microseconds since the epoch like `20260304T100000.000000Z`.
+pub(crate) fn time_in_name(micros: i64) -> String {
+    let second = Timestamp::from_micros(micros).truncate(Duration::from_secs(1));
+    format!("{}.{:06}Z", second.to_string().replace(['-', ':', 'Z'], ""), micros % 1_000_000)
+}
+
+pub(crate) fn extension(format: Format) -> &'static str {
+    EXTENSIONS.iter().find(|it| it.0 == format).map_or("bin", |it| it.1)
 }
 
 /// A folder, with a thread that rolls the current file when no row arrives.

@@ -4,16 +4,18 @@
 //! Each path is a split.
 
 pub(crate) mod feed;
-mod folder;
+pub(crate) mod folder;
 mod identity;
 mod listing;
+#[cfg(feature = "s3")]
+pub(crate) mod objects;
 mod output;
 mod patch;
 mod reading;
 mod rotation;
 mod segments;
 mod single;
-mod sink;
+pub(crate) mod sink;
 mod source;
 mod tail;
 

@@ -20,8 +20,8 @@ use super::segments::Segments;
 use super::single::{Claims, OpenFile, SingleFile};
 use crate::registry::{Commits, OptionError, SinkConnector};
 
-const ROLL_SIZE: Size = Size(128 << 20);
-const ROLL_INTERVAL: Duration = Duration::from_secs(300);
+pub(crate) const ROLL_SIZE: Size = Size(128 << 20);
+pub(crate) const ROLL_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The action when the output file has content that this sink did not write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -53,6 +53,10 @@ pub struct FileSinkOptions {
     #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
     #[schemars(with = "Option<String>")]
     pub roll_interval: Option<Duration>,
+    /// Divides the files in a folder into subfolders by time.
+    #[cfg(feature = "s3")]
+    #[serde(default)]
+    pub partition: Option<crate::Partition>,
     /// The format of the files.
     #[serde(flatten)]
     pub encode: EncodeOptions,
@@ -62,10 +66,18 @@ impl FileSinkOptions {
     /// Creates options with defaults for everything but the path.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let (if_exists, encode) = (IfExists::Fail, EncodeOptions::default());
-        Self { path: path.into(), if_exists, roll_size: None, roll_interval: None, encode }
+        Self {
+            path: path.into(),
+            if_exists,
+            roll_size: None,
+            roll_interval: None,
+            #[cfg(feature = "s3")]
+            partition: None,
+            encode,
+        }
     }
 
-    fn is_folder(&self) -> bool {
+    pub(super) fn is_folder(&self) -> bool {
         self.path.to_string_lossy().ends_with('/')
     }
 
@@ -86,7 +98,13 @@ impl SinkConnector for FileSinkOptions {
         let folder_only = "only a folder is rolled; end `path` with `/`, or remove this option";
         let is_compressed = path.ends_with(".gz") || path.ends_with(".zst");
         let keeps_files = "a folder only gains new files; remove `if_exists`";
+        #[cfg(feature = "s3")]
+        if let Some(settings) = self.whole_files().filter(|_| self.if_exists == IfExists::Fail) {
+            return settings.check(input);
+        }
         let problems = [
+            #[cfg(feature = "s3")]
+            (!is_folder && self.partition.is_some(), "partition", "only a folder has partitions; end `path` with `/`"),
             (path.is_empty(), "path", "`path` is empty; name a file, or a folder with `/` at the end"),
             (is_compressed, "path", "the file sink does not compress; remove the extension"),
             (is_folder && self.if_exists != IfExists::Fail, "if_exists", keeps_files),
@@ -128,6 +146,10 @@ impl SinkConnector for FileSinkOptions {
     ) -> Result<BoltDeclarer<'a>, OptionError> {
         if let Some(error) = self.check(input).into_iter().next() {
             return Err(error);
+        }
+        #[cfg(feature = "s3")]
+        if let Some(settings) = self.whole_files() {
+            return settings.add(super::objects::LocalFolder(self.path.clone()), topology, id, on_error, input);
         }
         let (options, encoder, claims) = (self.clone(), self.encoder(input)?, Claims::default());
         let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();

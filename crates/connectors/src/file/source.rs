@@ -71,6 +71,8 @@ impl SourceConnector for FileSourceOptions {
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let columns = self.decode.for_path(&self.path).check();
         let columns = columns.map_err(|errors| errors.into_iter().map(option_error).collect::<Vec<_>>());
+        #[cfg(feature = "s3")]
+        let columns = if self.is_parquet() { self.check_parquet() } else { columns };
         let problem = match self.path.to_str() {
             None => "`path` is not UTF-8; rename the file",
             Some("") => "`path` is empty; name a file, a folder or a pattern",
@@ -104,6 +106,10 @@ impl SourceConnector for FileSourceOptions {
         settings: SourceSettings,
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        #[cfg(feature = "s3")]
+        if self.is_parquet() {
+            return self.add_parquet(topology, id, settings, pushdown);
+        }
         Ok(topology.source(id, settings, self.factory(pushdown)?))
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod json;
 pub(crate) mod plan;
 mod presence;
 mod shape;
+mod typed;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -247,7 +248,7 @@ impl Decoder {
     fn record(&mut self, text: &str, header: Option<&Header>, out: &mut impl Output) -> Decoded {
         match self.plan.format {
             Format::Json | Format::Avro => self.json(text, out),
-            Format::Csv => self.csv(text, header, out),
+            Format::Csv | Format::Parquet => self.csv(text, header, out),
             Format::Text | Format::Bytes => emit(&self.plan, &mut self.row, out, |_, converter| converter.text(text)),
         }
     }

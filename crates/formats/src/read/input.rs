@@ -80,8 +80,11 @@ impl Input {
             let mut decoder = zstd::Decoder::new(rest)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG)?;
             (Box::new(decoder), false)
-        } else if self.is_text && (starts(ZIP) || starts(XZ) || starts(PARQUET)) {
-            let reason = "zip, Excel, xz and Parquet files are not supported; extract it, or export it as CSV or JSON";
+        } else if self.is_text && starts(PARQUET) {
+            let reason = "this is a Parquet file; read it with a `file` or `s3` source that has `format = \"parquet\"`";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        } else if self.is_text && (starts(ZIP) || starts(XZ)) {
+            let reason = "zip, Excel and xz files are not supported; extract it, or export it as CSV or JSON";
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         } else {
             (Box::new(rest), true)

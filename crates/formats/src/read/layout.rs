@@ -35,7 +35,7 @@ pub(super) fn detect(plan: &Plan, head: &[u8], end: bool) -> Result<Option<Layou
     }
     let start = if head.starts_with(BOM) { BOM.len() } else { 0 };
     let framing = match plan.format {
-        Format::Csv => return csv(plan, head, start, end),
+        Format::Csv | Format::Parquet => return csv(plan, head, start, end),
         Format::Json => json(&head[start..], end || head.len() >= MAX_HEAD),
         Format::Avro => return Err("the avro format applies only to messages".to_owned()),
         Format::Text | Format::Bytes => Some(Framing::Lines),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::{ClientOptions, RetryConfig};
+use object_store::{Certificate, ClientOptions, RetryConfig};
 use squall_runtime::store::StoreError;
 use squall_types::codes;
 
@@ -71,16 +71,47 @@ impl Keys {
     }
 }
 
+/// A client of a bucket, for the S3 connector.
+#[doc(hidden)]
+pub struct S3Client {
+    /// The bucket.
+    pub bucket: AmazonS3,
+    settings: S3Store,
+    keys: Keys,
+}
+
+impl S3Client {
+    /// Resolves the keys and builds a client. Nothing is contacted.
+    pub fn new(settings: &S3Store, authorities: Vec<Certificate>) -> Result<Self, StoreError> {
+        settings.validate().map_err(StoreError::permanent)?;
+        let keys = Keys::resolve(settings)?;
+        Ok(Self { bucket: build(settings, &keys, authorities)?, settings: settings.clone(), keys })
+    }
+
+    /// Returns `false` if the keys have been rotated, or can no longer be read.
+    pub fn is_current(&self) -> bool {
+        Keys::resolve(&self.settings).is_ok_and(|keys| keys == self.keys)
+    }
+
+    /// Converts an error of the client to one without secrets.
+    pub fn explain(&self, error: &object_store::Error) -> StoreError {
+        self.keys.explain(&self.settings.url, error)
+    }
+}
+
 /// Builds a client. It never falls back to instance credentials.
-pub(super) fn build(settings: &S3Store, keys: &Keys) -> Result<AmazonS3, StoreError> {
+///
+/// `authorities` replace the system's, unless instance credentials need those too.
+pub(super) fn build(settings: &S3Store, keys: &Keys, authorities: Vec<Certificate>) -> Result<AmazonS3, StoreError> {
     let invalid = |cause: &dyn std::fmt::Display| StoreError::permanent(format!("invalid S3 settings: {cause}"));
     // This fails only if the program has installed a provider already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let is_plain = settings.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
     let options = ClientOptions::new()
         .with_allow_http(is_plain)
-        .with_no_system_certificates(is_plain && !settings.instance_credentials)
+        .with_no_system_certificates((is_plain || !authorities.is_empty()) && !settings.instance_credentials)
         .with_timeout(Duration::from_secs(20));
+    let options = authorities.into_iter().fold(options, ClientOptions::with_root_certificate);
     // Callers retry for ever and report the cause meanwhile, so the client gives up early.
     let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
     let (bucket, _) = settings.bucket_and_prefix().unwrap_or_default();

@@ -12,6 +12,8 @@ use squall_runtime::checkpoint::storage::External;
 use squall_runtime::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 use squall_types::topology::{CheckpointStore, Topology};
 
+#[cfg(feature = "s3")]
+pub use client::S3Client;
 pub use settings::S3Store;
 
 /// Returns the topology's S3 store, if it has one. Nothing is contacted until the store is used.

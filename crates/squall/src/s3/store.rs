@@ -83,7 +83,7 @@ impl Shared {
         }
         let (_, prefix) = self.settings.bucket_and_prefix().unwrap_or_default();
         let prefix = Path::parse(prefix).map_err(StoreError::permanent)?;
-        let (url, client) = (self.settings.url.clone(), client::build(&self.settings, &keys)?);
+        let (url, client) = (self.settings.url.clone(), client::build(&self.settings, &keys, Vec::new())?);
         Ok(current.insert(Arc::new(Session { url, keys, client, prefix, probed: OnceCell::new() })).clone())
     }
 }

@@ -1,0 +1,207 @@
+//! The thread that reads the objects of a source task, in name order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use squall::{HealthReporter, Logger, RecordBatch, SplitHandle};
+use squall_formats::{Cursor, Reader, Step};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use super::Origin;
+use super::source::{Listing, Position, RETRY, report};
+use crate::file::feed::{Event, Sender};
+use crate::parquet::ParquetReader;
+
+/// More than one object is open only while some are paused.
+const MAX_OPEN_OBJECTS: usize = 32;
+/// The delay before a following source reads a damaged object again.
+const RETRY_DAMAGED: Duration = Duration::from_secs(10);
+
+pub(super) enum Command {
+    Assign(SplitHandle, String, Position),
+    Pause(SplitHandle, bool),
+}
+
+enum Records {
+    Text(Box<Reader>),
+    Parquet(Box<ParquetReader>),
+}
+
+/// A split that is not finished.
+struct Split {
+    handle: SplitHandle,
+    id: String,
+    size: u64,
+    /// The position after the last batch.
+    position: Position,
+    records: Option<Records>,
+    paused: bool,
+    /// The last error and the time of the next attempt.
+    failure: Option<(String, Instant)>,
+}
+
+/// The thread must stop, because the task has closed or a fatal error was reported.
+struct Stop;
+
+pub(super) struct Reading<O> {
+    pub origin: O,
+    pub follow: bool,
+    pub is_parquet: bool,
+    pub listing: Listing,
+    pub sender: Sender<Position>,
+    pub commands: UnboundedReceiver<Command>,
+    pub health: HealthReporter,
+    pub logger: Logger,
+}
+
+impl<O: Origin> Reading<O> {
+    pub(super) async fn run(mut self) {
+        let Err(Stop) = self.serve().await;
+    }
+
+    async fn serve(&mut self) -> Result<std::convert::Infallible, Stop> {
+        let mut splits = VecDeque::new();
+        loop {
+            while let Ok(command) = self.commands.try_recv() {
+                self.apply(&mut splits, command)?;
+            }
+            let now = Instant::now();
+            let is_ready = |it: &Split| !it.paused && it.failure.as_ref().is_none_or(|(_, retry)| now >= *retry);
+            if let Some(index) = splits.iter().position(is_ready) {
+                self.step(&mut splits, index).await?;
+            } else if let Ok(command) = tokio::time::timeout(RETRY, self.commands.recv()).await {
+                self.apply(&mut splits, command.ok_or(Stop)?)?;
+            }
+        }
+    }
+
+    fn send(&self, event: Event<Position>) -> Result<(), Stop> {
+        if self.sender.send(event) { Ok(()) } else { Err(Stop) }
+    }
+
+    fn apply(&self, splits: &mut VecDeque<Split>, command: Command) -> Result<(), Stop> {
+        match command {
+            Command::Assign(handle, id, position) => {
+                let size = self.listing.get(&id).map_or(0, |object| object.size);
+                let split = Split { handle, id, size, position, records: None, paused: false, failure: None };
+                if position == Position::End {
+                    return self.finish(&split);
+                }
+                splits.push_back(split);
+                self.send(Event::Progress(handle, 0, size))
+            }
+            Command::Pause(handle, paused) => {
+                splits.iter_mut().filter(|it| it.handle == handle).for_each(|it| it.paused = paused);
+                Ok(())
+            }
+        }
+    }
+
+    fn finish(&self, split: &Split) -> Result<(), Stop> {
+        if split.position != Position::End {
+            self.send(Event::Batch(split.handle, Position::End, RecordBatch::new(self.sender.decoder.width())))?;
+        }
+        self.send(Event::Progress(split.handle, split.size, split.size))?;
+        self.send(Event::Finished(split.handle))
+    }
+
+    /// Opens a split, or reads one batch of it.
+    async fn step(&self, splits: &mut VecDeque<Split>, index: usize) -> Result<(), Stop> {
+        let is_open = splits[index].records.is_some();
+        let outcome = if is_open {
+            self.read(&mut splits[index])?
+        } else {
+            // The last open split is needed again latest.
+            if splits.iter().filter(|it| it.records.is_some()).count() >= MAX_OPEN_OBJECTS
+                && let Some(last) = splits.iter_mut().rfind(|it| it.records.is_some())
+            {
+                last.records = None;
+            }
+            let Some(outcome) = self.open(&mut splits[index]).await else { return Ok(()) };
+            outcome
+        };
+        match outcome {
+            Ok(true) if is_open => return Ok(()),
+            Ok(true) => splits[index].failure = None,
+            Ok(false) => splits.remove(index).map_or(Ok(()), |split| self.finish(&split))?,
+            Err(error) if self.follow => {
+                (splits[index].records, splits[index].failure) = (None, Some((error, Instant::now() + RETRY_DAMAGED)));
+            }
+            Err(error) => return self.send(Event::Fatal(error)).and(Err(Stop)),
+        }
+        match splits.iter().find_map(|split| split.failure.as_ref()) {
+            Some((problem, _)) => self.health.problem(problem),
+            None => self.health.clear(),
+        }
+        Ok(())
+    }
+
+    /// Opens a split. Returns `None` after a failed request, and `Ok(false)` if the object no longer exists.
+    async fn open(&self, split: &mut Split) -> Option<Result<bool, String>> {
+        let name = split.id.rsplit_once('@').map_or(split.id.as_str(), |(name, _)| name);
+        let gone = || format!("{name} was deleted or replaced before all its rows were read");
+        let Some(object) = self.listing.get(&split.id) else {
+            self.logger.warn(&gone());
+            return Some(Ok(false));
+        };
+        let file = match self.origin.open(&object).await {
+            Ok(Some(file)) => file,
+            // A following source gives up only when the listing agrees.
+            Ok(None) => return Some(Err(gone())),
+            Err(fault) => {
+                report(&self.health, &fault).await;
+                return None;
+            }
+        };
+        let (cursor, row) = match split.position {
+            Position::Cursor(cursor) => (cursor, 0),
+            Position::Row(row) => (Cursor::default(), row),
+            Position::Start | Position::End => (Cursor::default(), 0),
+        };
+        let decoder = &self.sender.decoder;
+        let records = match self.is_parquet {
+            true => ParquetReader::new(file, name, decoder, row).map(|reader| Records::Parquet(reader.into())),
+            false => Ok(Records::Text(Reader::resume(Arc::new(file), name, decoder, cursor).into())),
+        };
+        Some(records.map(|records| {
+            split.records = Some(records);
+            true
+        }))
+    }
+
+    /// Hands over the next batch of an open split. Returns `Ok(false)` at its end.
+    fn read(&self, split: &mut Split) -> Result<Result<bool, String>, Stop> {
+        let (is_sent, done) = match &mut split.records {
+            Some(Records::Text(reader)) => match reader.next(false) {
+                Ok(Step::Chunk(chunk)) => {
+                    let end = chunk.end();
+                    split.position = Position::Cursor(end);
+                    (self.sender.chunk(split.handle, split.position, chunk), end.offset)
+                }
+                Ok(Step::End) => return Ok(Ok(false)),
+                Err(error) => return Ok(Err(error.to_string())),
+            },
+            Some(Records::Parquet(reader)) => match reader.next() {
+                Ok(Some(columns)) => {
+                    split.position = Position::Row(reader.row());
+                    let done = (reader.progress() * split.size as f64) as u64;
+                    let (handle, position, mut decoder) = (split.handle, split.position, self.sender.decoder.clone());
+                    // The values and their rows exist together while the job runs.
+                    let is_sent = self.sender.submit(2 * columns.bytes, move || {
+                        let mut batch = RecordBatch::with_capacity(decoder.width(), columns.rows);
+                        columns.decode(&mut decoder, &mut batch);
+                        Event::Batch(handle, position, batch)
+                    });
+                    (is_sent, done)
+                }
+                other => return Ok(other.map(|_| false)),
+            },
+            None => return Ok(Ok(true)),
+        };
+        if !is_sent {
+            return Err(Stop);
+        }
+        self.send(Event::Progress(split.handle, done, split.size)).map(|()| Ok(true))
+    }
+}

@@ -1,0 +1,250 @@
+//! Reads whole objects. Each version of an object is a split.
+//!
+//! A task has one thread that lists objects and one that reads them, so that back-pressure does not hide an outage.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use squall::{
+    Column, Discovery, HealthReporter, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext,
+    SpoutDeclarer, SpoutWaker, TopologyBuilder,
+};
+use squall_formats::{Cursor, DecodeOptions, Decoder, Format, Pushdown};
+use tokio::sync::{mpsc, watch};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::reading::{Command, Reading};
+use super::{MAX_OBJECTS, Object, Origin};
+use crate::file::feed::Feed;
+use crate::file::option_error;
+use crate::outage::Fault;
+use crate::registry::OptionError;
+
+/// The delay before a failed request is repeated.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
+
+/// A place in an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Position {
+    Start,
+    /// A place in a text format.
+    Cursor(Cursor),
+    /// The number of rows of a Parquet file that were read.
+    Row(u64),
+    End,
+}
+
+/// The latest list of objects by split ID, or `None` before the first.
+#[derive(Clone, Default)]
+pub(super) struct Listing(Arc<Mutex<Option<BTreeMap<String, Object>>>>);
+
+impl Listing {
+    fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<String, Object>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<Object> {
+        self.lock().as_ref()?.get(id).cloned()
+    }
+}
+
+/// A replaced object gets a new ID, so it is read from its start.
+fn split_id(object: &Object) -> String {
+    let version = format!("{}/{}", object.size, object.version.as_deref().unwrap_or_default());
+    format!("{}@{:016x}", object.name, xxh3_64(version.as_bytes()))
+}
+
+/// Validates decoding options, whose format may be Parquet, and returns the columns.
+pub(crate) fn check_decoding(options: &DecodeOptions) -> Result<Vec<Column>, Vec<OptionError>> {
+    let columns = match options.format {
+        Some(Format::Parquet) => Decoder::typed(options, &Pushdown::default()).map(|_| options.fields.columns()),
+        _ => options.check(),
+    };
+    columns.map_err(|errors| errors.into_iter().map(option_error).collect())
+}
+
+/// Creates the tasks of a source.
+#[derive(Clone)]
+pub(crate) struct SourceFactory<O> {
+    origin: O,
+    /// The time between listings, or `None` to list once.
+    follow: Option<Duration>,
+    fields: Vec<String>,
+    decoder: Decoder,
+    is_parquet: bool,
+}
+
+impl<O: Origin> SourceFactory<O> {
+    pub(crate) fn new(
+        origin: O,
+        follow: Option<Duration>,
+        options: &DecodeOptions,
+        pushdown: &Pushdown,
+    ) -> Result<Self, OptionError> {
+        let columns = check_decoding(options).map_err(|mut errors| errors.swap_remove(0))?;
+        let is_parquet = options.format == Some(Format::Parquet);
+        let decoder = match is_parquet {
+            true => Decoder::typed(options, pushdown).map_err(|mut errors| errors.swap_remove(0)),
+            false => Decoder::new(options, pushdown),
+        };
+        let fields = columns.into_iter().map(|column| column.name).collect();
+        Ok(Self { origin, follow, fields, decoder: decoder.map_err(option_error)?, is_parquet })
+    }
+
+    pub(crate) fn add<'a>(
+        self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+    ) -> SpoutDeclarer<'a> {
+        let source = move || ObjectSource { settings: self.clone(), listing: Listing::default(), running: None };
+        topology.source(id, settings, source)
+    }
+}
+
+struct ObjectSource<O> {
+    settings: SourceFactory<O>,
+    listing: Listing,
+    running: Option<Running>,
+}
+
+/// Dropping this stops the threads. They are not joined, because a read from a lost mount can block without end.
+struct Running {
+    feed: Feed<Position>,
+    commands: mpsc::UnboundedSender<Command>,
+    _stop: watch::Sender<()>,
+}
+
+/// Runs `work` on a new thread, until it ends or the sender of `stop` is dropped.
+fn spawn<F: Future<Output = ()>>(
+    name: &str,
+    mut stop: watch::Receiver<()>,
+    health: HealthReporter,
+    work: impl FnOnce() -> F + Send + 'static,
+) -> io::Result<()> {
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(async {
+            tokio::select! {
+                () = work() => {}
+                _ = stop.changed() => {}
+            }
+        }),
+        Err(error) => health.fatal(&format!("cannot create the source's async runtime: {error}")),
+    };
+    thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
+/// Reports a failed request, and waits until it may be repeated. A wrong setup ends a local run.
+pub(super) async fn report(health: &HealthReporter, fault: &Fault) {
+    if fault.is_setup {
+        health.fatal(&fault.message);
+    } else {
+        health.problem(&fault.message);
+    }
+    tokio::time::sleep(RETRY).await;
+}
+
+async fn keep_listing(
+    origin: impl Origin,
+    follow: Option<Duration>,
+    listing: Listing,
+    health: HealthReporter,
+    waker: SpoutWaker,
+) {
+    loop {
+        let fault = match origin.list().await {
+            Ok(objects) if objects.len() > MAX_OBJECTS => Fault::setup(format!(
+                "more than {MAX_OBJECTS} files match, which is the limit of a source; use a narrower prefix or \
+                 pattern, or remove the files that have been read"
+            )),
+            Ok(objects) if objects.is_empty() && follow.is_none() => Fault::setup(origin.no_match()),
+            Ok(objects) => {
+                *listing.lock() = Some(objects.into_iter().map(|object| (split_id(&object), object)).collect());
+                health.clear();
+                waker.wake();
+                let Some(interval) = follow else { return };
+                tokio::time::sleep(interval).await;
+                continue;
+            }
+            Err(fault) => fault,
+        };
+        report(&health, &fault).await;
+        // Listings are billed, so a source that follows keeps to its interval.
+        tokio::time::sleep(follow.unwrap_or_default().saturating_sub(RETRY)).await;
+    }
+}
+
+impl<O: Origin> ObjectSource<O> {
+    fn command(&self, command: Command) {
+        if let Some(running) = &self.running {
+            // The thread has gone only after a fatal error, which is already reported.
+            let _ = running.commands.send(command);
+        }
+    }
+}
+
+impl<O: Origin> Source for ObjectSource<O> {
+    type Position = Position;
+
+    fn fields(&self) -> Vec<String> {
+        self.settings.fields.clone()
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
+        let SourceFactory { origin, follow, decoder, is_parquet, .. } = self.settings.clone();
+        let (sender, feed) = Feed::open(&decoder, follow.is_some(), context)?;
+        // Commands follow from splits and batches, whose numbers are bounded.
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let (stop, stopped) = watch::channel(());
+
+        let (lister, listing) = (origin.reporting_to(context.health()), self.listing.clone());
+        let (health, waker) = (context.health(), context.waker());
+        let list = move || keep_listing(lister, follow, listing, health, waker);
+        spawn("squall-list", stopped.clone(), context.health(), list)?;
+        let reading = Reading {
+            origin: origin.reporting_to(context.health()),
+            follow: follow.is_some(),
+            is_parquet,
+            listing: self.listing.clone(),
+            sender,
+            commands: receiver,
+            health: context.health(),
+            logger: context.logger(),
+        };
+        spawn("squall-read", stopped, context.health(), move || reading.run())?;
+        self.running = Some(Running { feed, commands, _stop: stop });
+        Ok(())
+    }
+
+    fn discover(&mut self) -> squall::Result<Discovery<Position>> {
+        let listing = self.listing.lock();
+        let Some(objects) = &*listing else { return Ok(Discovery::pending()) };
+        let splits = objects.keys().map(|id| Split::new(id, Position::Start)).collect();
+        Ok(if self.settings.follow.is_some() { Discovery::open(splits) } else { Discovery::complete(splits) })
+    }
+
+    fn assign(&mut self, split: SplitHandle, id: &str, from: Position) -> squall::Result {
+        self.command(Command::Assign(split, id.to_owned(), from));
+        if let Some(running) = &mut self.running {
+            running.feed.unfinished += 1;
+        }
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> squall::Result<Next> {
+        Ok(self.running.as_mut().map_or(Next::Wait, |running| running.feed.poll(out)))
+    }
+
+    fn pause(&mut self, split: SplitHandle, paused: bool) {
+        self.command(Command::Pause(split, paused));
+    }
+
+    fn close(&mut self) {
+        self.running = None;
+    }
+}

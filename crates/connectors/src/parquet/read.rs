@@ -1,0 +1,143 @@
+//! Reads a Parquet file in batches of rows.
+
+use std::fs::File;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use parquet::errors::{ParquetError, Result};
+use parquet::file::reader::{FileReader as _, SerializedFileReader};
+use squall::{RecordBatch, Value};
+use squall_formats::Decoder;
+
+use super::values::{self, Values};
+
+/// The size of a row is unknown until it is read, so batches start small and grow towards these limits.
+const FIRST_ROWS: usize = 16;
+const MAX_ROWS: usize = 2_048;
+const BATCH_BYTES: usize = 512 << 10;
+
+/// Consecutive rows of a file.
+pub(crate) struct Columns {
+    name: Arc<str>,
+    /// The number of rows before these.
+    start: u64,
+    pub rows: usize,
+    /// The values of each field. They are empty if the field is missing or unused.
+    fields: Vec<Vec<Value>>,
+    /// An estimate of the memory that the values take.
+    pub bytes: usize,
+}
+
+impl Columns {
+    /// Converts the rows. Rejected ones have the position `NAME:ROW`, counted from 1.
+    pub(crate) fn decode(&self, decoder: &mut Decoder, out: &mut RecordBatch) {
+        let null = Value::Null;
+        for row in 0..self.rows {
+            let position = || format!("{}:{}", self.name, self.start + row as u64 + 1);
+            decoder.typed_row(|field| self.fields[field].get(row).unwrap_or(&null), position, out);
+        }
+    }
+}
+
+/// Reads the columns that a decoder uses.
+pub(crate) struct ParquetReader {
+    file: SerializedFileReader<File>,
+    name: Arc<str>,
+    /// The alternative top-level columns of each field.
+    selected: Vec<Vec<usize>>,
+    /// The readers of those columns in the current row group.
+    readers: Vec<Vec<Values>>,
+    next_group: usize,
+    /// The number of rows up to the end of the current row group.
+    group_end: u64,
+    /// The number of rows that were read or passed over.
+    row: u64,
+    /// The first row to return.
+    from: u64,
+    batch_rows: usize,
+}
+
+/// Runs a call of the library, which panics on some damaged files.
+fn guarded<T>(name: &str, call: impl FnOnce() -> Result<T>) -> Result<T, String> {
+    let cause = match catch_unwind(AssertUnwindSafe(call)) {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the file is damaged".to_owned(),
+    };
+    Err(format!("cannot read {name} as Parquet: {cause}"))
+}
+
+impl ParquetReader {
+    /// Reads the footer. The first `from` rows are skipped.
+    pub(crate) fn new(file: File, name: &str, decoder: &Decoder, from: u64) -> Result<Self, String> {
+        let file = guarded(name, || SerializedFileReader::new(file))?;
+        let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
+        let selected = decoder.select_columns(&columns.iter().map(|column| column.name()).collect::<Vec<_>>());
+        let (name, readers) = (name.into(), Vec::new());
+        Ok(Self { file, name, selected, readers, next_group: 0, group_end: 0, row: 0, from, batch_rows: FIRST_ROWS })
+    }
+
+    /// Returns the number of rows that were read or skipped.
+    pub(crate) fn row(&self) -> u64 {
+        self.row
+    }
+
+    /// Returns the part of the file that has been read, from 0 to 1.
+    pub(crate) fn progress(&self) -> f64 {
+        self.row as f64 / self.file.metadata().file_metadata().num_rows().max(1) as f64
+    }
+
+    /// Returns the next rows, or `None` at the end of the file. The reader is unusable after an error.
+    pub(crate) fn next(&mut self) -> Result<Option<Columns>, String> {
+        guarded(&self.name.clone(), || {
+            while self.enter_group()? {
+                let end = if self.row < self.from { self.from } else { self.group_end };
+                let columns = self.read((end - self.row).min(self.batch_rows as u64) as usize)?;
+                if columns.start >= self.from {
+                    return Ok(Some(columns));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Moves to a row group that has rows to return. Returns `false` if there is none.
+    fn enter_group(&mut self) -> Result<bool> {
+        while self.row.max(self.from) >= self.group_end {
+            if self.next_group == self.file.num_row_groups() {
+                return Ok(false);
+            }
+            let group = self.file.get_row_group(self.next_group)?;
+            (self.row, self.next_group) = (self.group_end, self.next_group + 1);
+            self.group_end = self.row.saturating_add(u64::try_from(group.metadata().num_rows())?);
+            let open = |columns: &Vec<usize>| columns.iter().map(|&column| values::open(&*group, column)).collect();
+            self.readers = self.selected.iter().map(open).collect::<Result<_>>()?;
+        }
+        Ok(true)
+    }
+
+    fn read(&mut self, rows: usize) -> Result<Columns> {
+        let mut fields = Vec::with_capacity(self.readers.len());
+        for alternatives in &mut self.readers {
+            let mut field: Vec<Value> = Vec::new();
+            for reader in alternatives {
+                let values = reader(rows)?;
+                if values.len() != rows {
+                    return Err(ParquetError::EOF("a column has fewer rows than its row group".to_owned()));
+                }
+                if field.is_empty() {
+                    field = values;
+                } else {
+                    field.iter_mut().zip(values).filter(|it| it.0.is_null()).for_each(|(slot, value)| *slot = value);
+                }
+            }
+            fields.push(field);
+        }
+        let heap: usize = fields.iter().flatten().map(Value::heap_bytes).sum();
+        let bytes = heap + rows * fields.len() * size_of::<Value>();
+        self.batch_rows = (BATCH_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS.min(self.batch_rows * 4));
+        let start = self.row;
+        self.row += rows as u64;
+        Ok(Columns { name: self.name.clone(), start, rows, fields, bytes })
+    }
+}

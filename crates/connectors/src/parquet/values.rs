@@ -1,0 +1,160 @@
+//! Reads the values of one top-level column of a row group.
+
+use std::sync::Arc;
+
+use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::data_type::{ByteArray, DataType, Decimal};
+use parquet::errors::{ParquetError, Result};
+use parquet::file::reader::RowGroupReader;
+use parquet::record::Field;
+use parquet::record::reader::TreeBuilder;
+use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
+use squall::{Str, Timestamp, Value};
+use squall_types::MAX_DEPTH;
+
+const MICROS_PER_DAY: i64 = 86_400_000_000;
+
+/// Returns the values of the next rows, up to the given number.
+pub(super) type Values = Box<dyn FnMut(usize) -> Result<Vec<Value>>>;
+
+/// Opens the top-level column with this index.
+pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
+    let schema = group.metadata().schema_descr();
+    let root = &schema.root_schema().get_fields()[index];
+    let leaves: Vec<_> = (0..schema.num_columns()).filter(|&leaf| schema.get_column_root_idx(leaf) == index).collect();
+    for column in leaves.iter().map(|&leaf| schema.column(leaf)) {
+        let problem = match column.converted_type() {
+            ConvertedType::INTERVAL => "has the type INTERVAL, which is not supported".to_owned(),
+            _ if column.path().parts().len() > MAX_DEPTH => format!("is nested more than {MAX_DEPTH} levels deep"),
+            _ => continue,
+        };
+        return Err(ParquetError::General(format!("the column {:?} {problem}; remove its field", root.name())));
+    }
+    match leaves[..] {
+        [leaf] if root.is_primitive() && schema.column(leaf).max_rep_level() == 0 => {
+            Ok(flat(group.get_column_reader(leaf)?, schema.column(leaf)))
+        }
+        _ => nested(group, root.clone()),
+    }
+}
+
+fn flat(reader: ColumnReader, column: ColumnDescPtr) -> Values {
+    match reader {
+        ColumnReader::BoolColumnReader(reader) => read(reader, column, |_, truth| Ok(Value::Bool(truth))),
+        ColumnReader::Int32ColumnReader(reader) => {
+            read(reader, column, |column, number| Ok(value(&Field::convert_int32(column, number))))
+        }
+        ColumnReader::Int64ColumnReader(reader) => read(reader, column, |column, number| Ok(int64(column, number))),
+        ColumnReader::Int96ColumnReader(reader) => read(reader, column, |_, time| Ok(timestamp(time.to_micros(), 1))),
+        ColumnReader::FloatColumnReader(reader) => read(reader, column, |_, number| Ok(Value::Float(number.into()))),
+        ColumnReader::DoubleColumnReader(reader) => read(reader, column, |_, number| Ok(Value::Float(number))),
+        ColumnReader::ByteArrayColumnReader(reader) => read(reader, column, bytes),
+        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
+            read(reader, column, |column, array| bytes(column, array.into()))
+        }
+    }
+}
+
+fn read<T: DataType>(
+    mut reader: ColumnReaderImpl<T>,
+    column: ColumnDescPtr,
+    convert: impl Fn(&ColumnDescPtr, T::T) -> Result<Value> + 'static,
+) -> Values {
+    Box::new(move |count| {
+        let (mut levels, mut present) = (Vec::new(), Vec::new());
+        let (rows, ..) = reader.read_records(count, Some(&mut levels), None, &mut present)?;
+        let (mut values, mut present) = (Vec::with_capacity(rows), present.into_iter());
+        for row in 0..rows {
+            // A required column has no levels.
+            let next = if levels.get(row) == Some(&0) { None } else { present.next() };
+            values.push(next.map_or(Ok(Value::Null), |next| convert(&column, next))?);
+        }
+        Ok(values)
+    })
+}
+
+/// Reads a list, map or struct with the library's record reader, which is much slower than its column readers.
+fn nested(group: &dyn RowGroupReader, root: TypePtr) -> Result<Values> {
+    let projection = Type::group_type_builder("schema").with_fields(vec![root]).build()?;
+    let mut rows = TreeBuilder::new().as_iter(Arc::new(SchemaDescriptor::new(projection.into())), group)?;
+    Ok(Box::new(move |count| {
+        let first = |row: parquet::record::Row| row.get_column_iter().next().map_or(Value::Null, |it| value(it.1));
+        rows.by_ref().take(count).map(|row| row.map(first)).collect()
+    }))
+}
+
+fn timestamp(count: i64, micros_per_unit: i64) -> Value {
+    Value::Timestamp(Timestamp::from_micros(count.saturating_mul(micros_per_unit)))
+}
+
+fn int64(column: &ColumnDescPtr, number: i64) -> Value {
+    match column.logical_type_ref() {
+        Some(LogicalType::Timestamp(kind)) => match kind.unit {
+            TimeUnit::MILLIS => timestamp(number, 1_000),
+            TimeUnit::MICROS => timestamp(number, 1),
+            TimeUnit::NANOS => timestamp(number.div_euclid(1_000), 1),
+        },
+        _ => value(&Field::convert_int64(column, number)),
+    }
+}
+
+fn bytes(column: &ColumnDescPtr, array: ByteArray) -> Result<Value> {
+    let data = array.data();
+    Ok(match column.converted_type() {
+        // Invalid text stays as bytes, so that only its row is rejected.
+        ConvertedType::UTF8 | ConvertedType::ENUM | ConvertedType::JSON => {
+            str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::new(text)))
+        }
+        _ if column.logical_type_ref() == Some(&LogicalType::Uuid) && data.len() == 16 => {
+            let hex = |part: &[u8]| part.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+            Value::Str([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&data[part])).join("-").into())
+        }
+        _ => value(&Field::convert_byte_array(column, array)?),
+    })
+}
+
+/// Converts a value of the library. Numbers that fit neither an int nor a float become text, so that no digit is lost.
+fn value(field: &Field) -> Value {
+    match field {
+        Field::Null => Value::Null,
+        Field::Bool(truth) => Value::Bool(*truth),
+        Field::Byte(number) => Value::Int((*number).into()),
+        Field::Short(number) => Value::Int((*number).into()),
+        Field::Int(number) => Value::Int((*number).into()),
+        Field::Long(number) => Value::Int(*number),
+        Field::UByte(number) => Value::Int((*number).into()),
+        Field::UShort(number) => Value::Int((*number).into()),
+        Field::UInt(number) => Value::Int((*number).into()),
+        Field::ULong(number) => {
+            i64::try_from(*number).map_or_else(|_| Value::Str(number.to_string().into()), Value::Int)
+        }
+        Field::Float16(number) => Value::Float(number.to_f64()),
+        Field::Float(number) => Value::Float((*number).into()),
+        Field::Double(number) => Value::Float(*number),
+        Field::Decimal(number) => Value::Str(decimal(number).unwrap_or_else(|| field.to_string()).into()),
+        Field::Str(text) => Value::Str(text.into()),
+        Field::Bytes(array) => Value::Bytes(array.data().into()),
+        Field::Date(days) => timestamp((*days).into(), MICROS_PER_DAY),
+        Field::TimestampMillis(millis) => timestamp(*millis, 1_000),
+        Field::TimestampMicros(micros) => timestamp(*micros, 1),
+        Field::TimeMillis(_) | Field::TimeMicros(_) => Value::Str(field.to_string().into()),
+        Field::Group(row) => Value::Map(Arc::new(row.get_column_iter().map(|it| (it.0.into(), value(it.1))).collect())),
+        Field::ListInternal(list) => Value::List(list.elements().iter().map(value).collect()),
+        Field::MapInternal(map) => {
+            let key = |key: &Field| if let Field::Str(text) = key { Str::new(text) } else { key.to_string().into() };
+            Value::Map(Arc::new(map.entries().iter().map(|entry| (key(&entry.0), value(&entry.1))).collect()))
+        }
+    }
+}
+
+/// Formats a decimal of up to 128 bits.
+fn decimal(number: &Decimal) -> Option<String> {
+    let data = Some(number.data()).filter(|data| data.len() <= 16)?;
+    let sign = if data.first()? & 0x80 == 0 { 0 } else { -1 };
+    let unscaled = data.iter().fold(sign, |sum: i128, byte| (sum << 8) | i128::from(*byte));
+    let scale = usize::from(u8::try_from(number.scale()).ok()?);
+    let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - scale);
+    Some(format!("{}{whole}{}{fraction}", if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" }))
+}

@@ -1,0 +1,290 @@
+//! Writes Parquet files.
+//!
+//! A Parquet file cannot grow, so rows wait in a packed form that can: each value is a byte that says whether it is
+//! present, followed by its little-endian content. Strings and lists start with their length as a `u32`. Checkpoints
+//! store this form, so it must not change.
+
+use std::sync::Arc;
+
+use bytes::Buf as _;
+use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::column::writer::ColumnWriter;
+use parquet::data_type::ByteArray;
+use parquet::errors::{ParquetError, Result};
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::types::{Type, TypePtr};
+use squall::{Column, DataType, Value};
+
+/// A row group ends at either limit, which bounds the memory of writers and readers.
+const GROUP_ROWS: usize = 128 << 10;
+const GROUP_BYTES: usize = 16 << 20;
+/// The size of a Parquet page must fit in an `i32`.
+const MAX_ROW_BYTES: usize = 1 << 30;
+
+/// Appends a row in packed form. Returns the reason, and appends nothing, if it does not fit the columns.
+pub(crate) fn pack_row(columns: &[Column], row: &[Value], out: &mut Vec<u8>) -> Result<(), String> {
+    let start = out.len();
+    let mismatch = columns.iter().zip(row).find(|(column, value)| !pack(column.data_type, value, out));
+    let reason = match mismatch {
+        Some((Column { name, data_type, .. }, value)) => {
+            format!("the column `{name}` has the type {data_type}, but the value is a {}", value.type_name())
+        }
+        None if out.len() - start > MAX_ROW_BYTES => "the row is larger than 1GiB".to_owned(),
+        None => return Ok(()),
+    };
+    out.truncate(start);
+    Err(reason)
+}
+
+/// Returns `false` if the value has another type.
+fn pack(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> bool {
+    out.push(u8::from(!value.is_null()));
+    match (data_type, value) {
+        (_, Value::Null) => {}
+        (DataType::Bool, Value::Bool(truth)) => out.push(u8::from(*truth)),
+        (DataType::Int, Value::Int(number)) => out.extend_from_slice(&number.to_le_bytes()),
+        (DataType::Float, Value::Int(number)) => out.extend_from_slice(&(*number as f64).to_le_bytes()),
+        (DataType::Float, Value::Float(number)) => out.extend_from_slice(&number.to_le_bytes()),
+        (DataType::Timestamp, Value::Timestamp(time)) => out.extend_from_slice(&time.micros().to_le_bytes()),
+        (DataType::Text, Value::Str(text)) => pack_bytes(text.as_bytes(), out),
+        (DataType::Bytes, Value::Bytes(bytes)) => pack_bytes(bytes, out),
+        (DataType::Json, _) => {
+            let mut json = Vec::new();
+            squall_formats::write_json(value, &mut json);
+            pack_bytes(&json, out);
+        }
+        (DataType::TextList, Value::List(items)) => {
+            out.extend_from_slice(&(items.len() as u32).to_le_bytes());
+            return items.iter().all(|item| pack(DataType::Text, item, out));
+        }
+        _ => return false,
+    }
+    true
+}
+
+fn pack_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+    out.extend_from_slice(bytes);
+}
+
+/// One column of a row group. Only the values of its type are used.
+#[derive(Default)]
+struct Buffer {
+    definitions: Vec<i16>,
+    repetitions: Vec<i16>,
+    bools: Vec<bool>,
+    ints: Vec<i64>,
+    floats: Vec<f64>,
+    arrays: Vec<ByteArray>,
+}
+
+impl Buffer {
+    /// Moves one value from `packed` to the column. Returns `None` if it is cut off.
+    fn unpack(&mut self, data_type: DataType, packed: &mut &[u8]) -> Option<()> {
+        let is_present = packed.try_get_u8().ok()? != 0;
+        if data_type == DataType::TextList {
+            return self.unpack_list(is_present, packed);
+        }
+        self.definitions.push(is_present.into());
+        match data_type {
+            _ if !is_present => {}
+            DataType::Bool => self.bools.push(packed.try_get_u8().ok()? != 0),
+            DataType::Int | DataType::Timestamp => self.ints.push(packed.try_get_i64_le().ok()?),
+            DataType::Float => self.floats.push(packed.try_get_f64_le().ok()?),
+            _ => self.unpack_bytes(packed)?,
+        }
+        Some(())
+    }
+
+    fn unpack_bytes(&mut self, packed: &mut &[u8]) -> Option<()> {
+        let length = packed.try_get_u32_le().ok()? as usize;
+        self.arrays.push(packed.split_off(..length)?.into());
+        Some(())
+    }
+
+    /// The definition levels are 0 for a null list, 1 for an empty one, 2 for a null item and 3 for a string.
+    fn unpack_list(&mut self, is_present: bool, packed: &mut &[u8]) -> Option<()> {
+        let count = if is_present { packed.try_get_u32_le().ok()? } else { 0 };
+        if count == 0 {
+            self.definitions.push(is_present.into());
+            self.repetitions.push(0);
+        }
+        for index in 0..count {
+            let has_item = packed.try_get_u8().ok()? != 0;
+            self.definitions.push(2 + i16::from(has_item));
+            self.repetitions.push((index > 0).into());
+            if has_item {
+                self.unpack_bytes(packed)?;
+            }
+        }
+        Some(())
+    }
+
+    fn write(&self, writer: &mut ColumnWriter<'_>) -> Result<usize> {
+        let definitions = Some(&self.definitions[..]);
+        let repetitions = Some(&self.repetitions[..]).filter(|levels| !levels.is_empty());
+        match writer {
+            ColumnWriter::BoolColumnWriter(writer) => writer.write_batch(&self.bools, definitions, None),
+            ColumnWriter::Int64ColumnWriter(writer) => writer.write_batch(&self.ints, definitions, None),
+            ColumnWriter::DoubleColumnWriter(writer) => writer.write_batch(&self.floats, definitions, None),
+            ColumnWriter::ByteArrayColumnWriter(writer) => writer.write_batch(&self.arrays, definitions, repetitions),
+            _ => Err(ParquetError::General("the schema has an unexpected type".to_owned())),
+        }
+    }
+}
+
+fn field(name: &str, data_type: DataType) -> Result<TypePtr> {
+    let (physical, logical) = match data_type {
+        DataType::Bool => (Physical::BOOLEAN, None),
+        DataType::Int => (Physical::INT64, None),
+        DataType::Float => (Physical::DOUBLE, None),
+        DataType::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MICROS))),
+        DataType::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+        DataType::Json => (Physical::BYTE_ARRAY, Some(LogicalType::Json)),
+        DataType::TextList => {
+            let items = Type::group_type_builder("list").with_repetition(Repetition::REPEATED);
+            let items = items.with_fields(vec![field("element", DataType::Text)?]).build()?;
+            let list = Type::group_type_builder(name).with_repetition(Repetition::OPTIONAL);
+            return list
+                .with_logical_type(Some(LogicalType::List))
+                .with_fields(vec![items.into()])
+                .build()
+                .map(Arc::new);
+        }
+        _ => (Physical::BYTE_ARRAY, None),
+    };
+    let builder = Type::primitive_type_builder(name, physical).with_repetition(Repetition::OPTIONAL);
+    builder.with_logical_type(logical).build().map(Arc::new)
+}
+
+/// Converts packed rows to a file.
+pub(crate) fn write_file(columns: &[Column], mut packed: &[u8]) -> Result<Vec<u8>> {
+    let fields = columns.iter().map(|column| field(&column.name, column.data_type)).collect::<Result<_>>()?;
+    let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
+    let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+    let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), properties.into())?;
+    while !packed.is_empty() {
+        let mut buffers: Vec<_> = columns.iter().map(|_| Buffer::default()).collect();
+        let (mut rows, end) = (0, packed.len().saturating_sub(GROUP_BYTES));
+        while rows < GROUP_ROWS && packed.len() > end {
+            for (buffer, column) in buffers.iter_mut().zip(columns) {
+                let cut_off = || ParquetError::EOF("the packed rows are cut off".to_owned());
+                buffer.unpack(column.data_type, &mut packed).ok_or_else(cut_off)?;
+            }
+            rows += 1;
+        }
+        let (mut group, mut buffers) = (file.next_row_group()?, buffers.into_iter());
+        while let (Some(mut column), Some(buffer)) = (group.next_column()?, buffers.next()) {
+            buffer.write(column.untyped())?;
+            column.close()?;
+        }
+        group.close()?;
+    }
+    file.into_inner()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use squall::{RecordBatch, Timestamp};
+    use squall_formats::{DecodeOptions, Decoder, FieldType, Fields, Format, Pushdown};
+
+    use super::super::ParquetReader;
+    use super::*;
+
+    const TYPES: [FieldType; 7] = {
+        use FieldType as T;
+        [T::Bool, T::Int, T::Float, T::Text, T::Bytes, T::Timestamp, T::Json]
+    };
+
+    fn fields() -> Fields {
+        TYPES.iter().enumerate().fold(Fields::new(), |fields, (index, kind)| fields.with(format!("c{index}"), *kind))
+    }
+
+    fn write(rows: &[Vec<Value>]) -> Vec<u8> {
+        let (mut columns, mut packed) = (fields().columns(), Vec::new());
+        columns[6].data_type = DataType::TextList;
+        rows.iter().for_each(|row| pack_row(&columns, row, &mut packed).unwrap());
+        write_file(&columns, &packed).unwrap()
+    }
+
+    fn read(content: &[u8], from: u64) -> Result<Vec<Vec<Value>>, String> {
+        let mut decoder = Decoder::typed(&DecodeOptions::new(Format::Parquet, fields()), &Pushdown::default()).unwrap();
+        let (mut file, mut batch) = (tempfile::tempfile().unwrap(), RecordBatch::new(TYPES.len()));
+        file.write_all(content).unwrap();
+        let mut reader = ParquetReader::new(file, "file", &decoder, from)?;
+        while let Some(columns) = reader.next()? {
+            columns.decode(&mut decoder, &mut batch);
+        }
+        Ok(batch.rows().map(<[Value]>::to_vec).collect())
+    }
+
+    fn row() -> impl Strategy<Value = Vec<Value>> {
+        let nullable = |value: BoxedStrategy<Value>| prop::option::of(value).prop_map(Option::unwrap_or_default);
+        let text = || nullable(".{0,30}".prop_map(|text: String| Value::Str(text.into())).boxed());
+        let values = [
+            any::<bool>().prop_map(Value::Bool).boxed(),
+            any::<i64>().prop_map(Value::Int).boxed(),
+            prop::num::f64::ANY.prop_map(Value::Float).boxed(),
+            text().boxed(),
+            any::<Vec<u8>>().prop_map(|bytes| Value::Bytes(bytes.into())).boxed(),
+            any::<i64>().prop_map(|micros| Value::Timestamp(Timestamp::from_micros(micros))).boxed(),
+            prop::collection::vec(text(), 0..3).prop_map(|items| Value::List(items.into())).boxed(),
+        ];
+        Vec::from(values.map(nullable))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn rows_are_read_back_from_any_position(rows in prop::collection::vec(row(), 0..60), from in 0..60_usize) {
+            let from = from.min(rows.len());
+            prop_assert_eq!(&read(&write(&rows), from as u64).unwrap()[..], &rows[from..]);
+        }
+
+        #[test]
+        fn a_damaged_file_never_causes_a_panic_or_extra_rows(
+            rows in prop::collection::vec(row(), 1..10),
+            place: prop::sample::Index,
+            byte: u8,
+        ) {
+            let mut content = write(&rows);
+            prop_assert!(read(&content[..place.index(content.len())], 0).is_err());
+            *place.get_mut(&mut content) = byte;
+            prop_assert!(read(&content, 0).unwrap_or_default().len() <= rows.len());
+        }
+    }
+
+    #[test]
+    fn a_position_can_be_in_a_later_row_group() {
+        let row = |id: usize| [vec![Value::Null, Value::Int(id as i64)], vec![Value::Null; 5]].concat();
+        let rows: Vec<_> = (0..GROUP_ROWS + 10).map(row).collect();
+        assert_eq!(read(&write(&rows), GROUP_ROWS as u64 + 3).unwrap(), rows[GROUP_ROWS + 3..]);
+    }
+
+    #[test]
+    fn a_pushdown_drops_rows_and_unused_columns() {
+        let row = |id, text| [vec![Value::Null, Value::Int(id), Value::Null, text], vec![Value::Null; 3]].concat();
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(&write(&[row(1, "a".into()), row(2, "b".into())])).unwrap();
+        let filter: squall_formats::Filter = Arc::new(|row| row[1] == Value::Int(2));
+        let pushdown = Pushdown { used: Some([1].into()), filter: Some((vec![1], filter)), event_time: None };
+        let mut decoder = Decoder::typed(&DecodeOptions::new(Format::Parquet, fields()), &pushdown).unwrap();
+        let mut batch = RecordBatch::new(TYPES.len());
+        let columns = ParquetReader::new(file, "file", &decoder, 0).unwrap().next().unwrap().unwrap();
+        columns.decode(&mut decoder, &mut batch);
+        assert_eq!((batch.records(), batch.rows().flatten().cloned().collect()), (2, row(2, Value::Null)));
+    }
+
+    #[test]
+    fn a_row_with_a_wrong_type_leaves_no_bytes() {
+        let (columns, mut packed) = ([Column::new("a", DataType::Int), Column::new("b", DataType::Int)], Vec::new());
+        let reason = pack_row(&columns, &[Value::Int(1), Value::Float(0.5)], &mut packed).unwrap_err();
+        assert_eq!((reason.as_str(), packed.len()), ("the column `b` has the type int, but the value is a float", 0));
+    }
+}

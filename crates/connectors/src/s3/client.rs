@@ -1,0 +1,141 @@
+//! The address and credentials of a bucket, and requests to it.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use object_store::path::Path;
+use object_store::{Certificate, Error};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::{HealthReporter, S3Client, S3Store, Secret};
+
+use crate::outage::{Fault, SLOW, report_if_slow};
+use crate::registry::OptionError;
+
+/// The error codes with which a service refuses an access key.
+const BAD_KEY: [&str; 4] = ["SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidToken", "ExpiredToken"];
+/// Other error codes and messages whose cause does not go away by waiting.
+const BAD_SETUP: [&str; 2] = ["AccessDenied", "AuthorizationHeaderMalformed"];
+const BAD_CONNECTION: [&str; 2] = ["incorrectly configured region", "invalid peer certificate"];
+
+/// The service that holds a bucket, and the credentials for it. Set an access key or `instance_credentials`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Bucket {
+    /// The address of an S3-compatible service. The default is Amazon S3.
+    pub endpoint: Option<String>,
+    /// The bucket's region. The default is `us-east-1`.
+    pub region: Option<String>,
+    /// The ID of the access key.
+    pub access_key_id: Option<Secret>,
+    /// The secret of the access key.
+    pub secret_access_key: Option<Secret>,
+    /// The session token of a temporary access key.
+    pub session_token: Option<Secret>,
+    /// Whether to use the role of the machine or container. This contacts the cloud's metadata service.
+    #[serde(default)]
+    pub instance_credentials: bool,
+    /// A PEM file of the certificate authorities to trust, instead of the system's.
+    pub ca_file: Option<PathBuf>,
+}
+
+impl Bucket {
+    /// Converts the options to those of the checkpoint store, which has the same keys and whose client is reused.
+    fn settings(&self, url: &str) -> Result<S3Store, String> {
+        let mut settings = serde_json::to_value(self).map_err(|error| error.to_string())?;
+        if let Some(keys) = settings.as_object_mut() {
+            keys.remove("ca_file");
+            keys.insert("url".to_owned(), url.into());
+        }
+        serde_json::from_value(settings).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn check(&self, url: &str) -> Result<(), OptionError> {
+        if self.ca_file.is_some() && self.endpoint.as_ref().is_some_and(|it| it.starts_with("http://")) {
+            return Err(OptionError::new("ca_file", "`ca_file` needs an `endpoint` that starts with https://"));
+        }
+        self.settings(url).and_then(|settings| settings.validate()).map_err(|message| {
+            let key = ["url", "endpoint", "region"].into_iter().find(|key| message.starts_with(&format!("`{key}`")));
+            OptionError::new(key.unwrap_or("access_key_id"), message)
+        })
+    }
+
+    fn authorities(&self) -> Result<Vec<Certificate>, String> {
+        let Some(path) = &self.ca_file else { return Ok(Vec::new()) };
+        let invalid = |cause: &str| format!("cannot read ca_file {}: {cause}", path.display());
+        let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
+        let found = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+        found.ok_or_else(|| invalid("it has no PEM certificate"))
+    }
+}
+
+/// A connection to the bucket of a valid URL. Clones share their client.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pub url: String,
+    pub bucket: Bucket,
+    pub health: Option<HealthReporter>,
+    client: Arc<Mutex<Option<Arc<S3Client>>>>,
+    /// Multipart uploads that have failed and are not aborted yet.
+    pub abandoned: Arc<Mutex<Vec<(Path, String)>>>,
+}
+
+impl Connection {
+    pub(super) fn new(url: &str, bucket: &Bucket) -> Self {
+        let (url, bucket) = (url.to_owned(), bucket.clone());
+        Self { url, bucket, health: None, client: Arc::default(), abandoned: Arc::default() }
+    }
+
+    /// Returns a separate connection that reports slow requests.
+    pub(super) fn with_health(&self, health: HealthReporter) -> Self {
+        Self { health: Some(health), ..Self::new(&self.url, &self.bucket) }
+    }
+
+    /// Returns the part of the URL after the bucket and its slash.
+    pub(super) fn key(&self) -> &str {
+        self.url.splitn(4, '/').nth(3).unwrap_or_default()
+    }
+
+    /// Returns the client, which is replaced when the keys change.
+    pub(super) fn client(&self) -> Result<Arc<S3Client>, Fault> {
+        let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = current.as_ref().filter(|client| client.is_current()) {
+            return Ok(client.clone());
+        }
+        let settings = self.bucket.settings(&self.url).map_err(Fault::setup)?;
+        let client = S3Client::new(&settings, self.bucket.authorities().map_err(Fault::setup)?);
+        Ok(current.insert(Arc::new(client.map_err(|error| Fault::setup(error.to_string()))?)).clone())
+    }
+
+    fn service(&self) -> String {
+        self.bucket.endpoint.as_ref().map_or_else(|| "Amazon S3".to_owned(), |endpoint| format!("S3 at {endpoint}"))
+    }
+
+    /// Awaits a request of `client`, and explains its error.
+    pub(super) async fn request<T>(
+        &self,
+        client: &S3Client,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Fault> {
+        let problem = || format!("{} has not answered for {} s", self.service(), SLOW.as_secs());
+        report_if_slow(self.health.as_ref(), problem, request).await.map_err(|error| {
+            let (service, error) = (self.service(), client.explain(&error));
+            // The object's name must not decide, so the markup of a code is part of the test.
+            let text = error.to_string();
+            let has_code = |code: &&str| text.contains(&format!(">{code}<"));
+            match BAD_KEY.into_iter().find(has_code) {
+                Some(code) => Fault::setup(format!("{service}: authentication failed ({code}); check the access key")),
+                None => Fault {
+                    is_setup: error.is_permanent()
+                        || BAD_SETUP.iter().any(has_code)
+                        || BAD_CONNECTION.iter().any(|cause| text.contains(cause)),
+                    message: format!("{service}: {text}"),
+                },
+            }
+        })
+    }
+}
+
+pub(super) fn path(key: &str) -> Result<Path, Fault> {
+    Path::parse(key).map_err(|error| Fault::setup(format!("{key:?} is not a valid key: {error}")))
+}

@@ -1,0 +1,103 @@
+//! Writes objects below a prefix.
+
+use std::sync::PoisonError;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use object_store::multipart::MultipartStore as _;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore as _, ObjectStoreExt as _};
+use squall::{HealthReporter, S3Client};
+
+use super::client::{Connection, path};
+use crate::object::Target;
+use crate::outage::Fault;
+
+/// S3 needs at least 5 MiB, and some services need equal parts. Its 10,000 parts hold far more than a segment can.
+pub(super) const PART_BYTES: usize = 8 << 20;
+const CONCURRENT_PARTS: usize = 2;
+
+impl Connection {
+    fn object(&self, name: &str) -> Result<Path, Fault> {
+        path(&format!("{}{name}", self.key()))
+    }
+
+    async fn upload_parts(&self, client: &S3Client, path: &Path, id: &String, content: &Bytes) -> Result<(), Fault> {
+        let (mut parts, count) = (Vec::new(), content.len().div_ceil(PART_BYTES));
+        while parts.len() < count {
+            let mut requests = Vec::new();
+            for index in parts.len()..count.min(parts.len() + CONCURRENT_PARTS) {
+                let part = content.slice(index * PART_BYTES..content.len().min((index + 1) * PART_BYTES));
+                requests.push(self.request(client, client.bucket.put_part(path, id, index, part.into())));
+            }
+            for part in join_all(requests).await {
+                parts.push(part?);
+            }
+        }
+        self.request(client, client.bucket.complete_multipart(path, id, parts)).await.map(drop)
+    }
+
+    /// Aborts failed uploads, whose parts are billed. One that cannot be aborted now is kept for the next call.
+    async fn abort_abandoned(&self, client: &S3Client) {
+        let abandoned = || self.abandoned.lock().unwrap_or_else(PoisonError::into_inner);
+        let uploads = std::mem::take(&mut *abandoned());
+        for (path, id) in uploads {
+            let abort = async { unless_missing(client.bucket.abort_multipart(&path, &id).await) };
+            match self.request(client, abort).await {
+                Ok(()) => {}
+                Err(fault) if fault.is_setup => tracing::warn!("cannot abort the upload of {path}: {}", fault.message),
+                Err(_) => abandoned().push((path, id)),
+            }
+        }
+    }
+}
+
+fn unless_missing(result: Result<(), Error>) -> Result<(), Error> {
+    if matches!(result, Err(Error::NotFound { .. })) { Ok(()) } else { result }
+}
+
+impl Target for Connection {
+    fn reporting_to(&self, health: HealthReporter) -> Self {
+        self.with_health(health)
+    }
+
+    fn location(&self) -> String {
+        self.url.clone()
+    }
+
+    fn at(&self, location: &str) -> Self {
+        let mut other = if location == self.url { self.clone() } else { Self::new(location, &self.bucket) };
+        other.health.clone_from(&self.health);
+        other
+    }
+
+    async fn put(&self, name: &str, content: Bytes) -> Result<(), Fault> {
+        let (client, path) = (self.client()?, self.object(name)?);
+        if content.len() <= PART_BYTES {
+            return self.request(&client, client.bucket.put(&path, content.into())).await.map(drop);
+        }
+        let id = self.request(&client, client.bucket.create_multipart(&path)).await?;
+        let uploaded = self.upload_parts(&client, &path, &id, &content).await;
+        if uploaded.is_err() {
+            self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).push((path, id));
+        }
+        self.abort_abandoned(&client).await;
+        uploaded
+    }
+
+    async fn get(&self, name: &str) -> Result<Bytes, Fault> {
+        let (client, path) = (self.client()?, self.object(name)?);
+        self.request(&client, async { client.bucket.get(&path).await?.bytes().await }).await
+    }
+
+    async fn names(&self, folder: &str) -> Result<Vec<String>, Fault> {
+        let (client, path) = (self.client()?, self.object(folder)?);
+        let listing = self.request(&client, client.bucket.list_with_delimiter(Some(&path))).await?;
+        Ok(listing.objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect())
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), Fault> {
+        let (client, path) = (self.client()?, self.object(name)?);
+        self.request(&client, async { unless_missing(client.bucket.delete(&path).await) }).await
+    }
+}

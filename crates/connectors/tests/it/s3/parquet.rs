@@ -1,0 +1,94 @@
+//! Parquet files in local folders, exchanged with DuckDB.
+
+use serde_json::{Value, json};
+use squall_test_servers::duckdb;
+
+use crate::job::{Job, id_lines, ids};
+
+fn reading(fields: Value) -> Job {
+    Job::reading(json!({ "type": "file", "path": "*.parquet", "fields": fields }))
+}
+
+#[test]
+fn duckdb_reads_every_type() {
+    let fields =
+        json!({ "b": "bool", "d": "bytes", "f": "float", "i": "int", "j": "json", "s": "text", "t": "timestamp" });
+    let mut job = Job::writing(fields, json!({ "type": "file", "path": "out/", "format": "parquet" }));
+    job.feed(r#"{"b":true,"d":"AP8=","f":0.5,"i":-9223372036854775808,"j":{"a":[1]},"s":"é","t":"1969-12-31T23:59:59.000001Z"}"#);
+    job.feed("\n{}\n");
+    job.run().unwrap();
+    let types = duckdb(&job.path("out"), "SELECT string_agg(column_type, ',') FROM (DESCRIBE '*.parquet')");
+    assert_eq!(types, "BOOLEAN,BLOB,DOUBLE,BIGINT,JSON,VARCHAR,TIMESTAMP WITH TIME ZONE");
+    assert_eq!(
+        duckdb(&job.path("out"), "SELECT b, hex(d), f, i, j, s, t FROM '*.parquet' ORDER BY b"),
+        "true|00FF|0.5|-9223372036854775808|{\"a\":[1]}|é|1969-12-31 23:59:59.000001+00\nNULL|NULL|NULL|NULL|NULL|NULL|NULL"
+    );
+}
+
+#[test]
+fn the_source_reads_duckdbs_types_and_compressions() {
+    let uuid = "00112233-4455-6677-8899-aabbccddeeff";
+    let columns = [
+        ("tiny", "-1::tinyint", "int", json!(-1)),
+        ("huge", "18446744073709551615::ubigint", "text", json!("18446744073709551615")),
+        ("single", "0.5::float", "float", json!(0.5)),
+        ("widened", "7", "float", json!(7.0)),
+        ("price", "-0.05::decimal(2, 2)", "float", json!(-0.05)),
+        ("exact", "12345678901234567890.123::decimal(38, 3)", "text", json!("12345678901234567890.123")),
+        ("day", "date '2026-01-31'", "timestamp", json!("2026-01-31T00:00:00Z")),
+        ("millis", "timestamp_ms '2026-01-31 12:00:00.123'", "timestamp", json!("2026-01-31T12:00:00.123Z")),
+        ("nanos", "timestamp_ns '2026-01-31 12:00:00.123456789'", "timestamp", json!("2026-01-31T12:00:00.123456Z")),
+        ("written", "'2026-01-31 12:00'", "timestamp", json!("2026-01-31T12:00:00Z")),
+        ("key", &format!("uuid '{uuid}'"), "text", json!(uuid)),
+        ("document", "'{\"a\":1}'::json", "json", json!({ "a": 1 })),
+        ("nested", "{a: [1, NULL], m: map {'k': 'v'}}", "json", json!({ "a": [1, null], "m": { "k": "v" } })),
+        ("absent", "NULL::int", "int", Value::Null),
+    ];
+    let mut job = reading(columns.iter().map(|it| (it.0, it.2)).collect());
+    let select: Vec<_> = columns.iter().map(|it| format!("{} AS {}", it.1, it.0)).collect();
+    let codecs = ["uncompressed", "snappy", "gzip", "zstd", "lz4_raw"];
+    let copy = |codec| {
+        format!(
+            "COPY (SELECT {}, interval 1 day AS unused) TO '{codec}.parquet' (COMPRESSION {codec});",
+            select.join(", ")
+        )
+    };
+    duckdb(&job.path(""), &codecs.map(copy).concat());
+    job.run().unwrap();
+    let row: Value = columns.iter().map(|it| (it.0, it.3.clone())).collect();
+    assert_eq!((job.rows(), job.rejected()), (vec![row; codecs.len()], vec![]));
+}
+
+#[test]
+fn a_bad_value_rejects_its_row_and_a_missing_column_is_null() {
+    let mut job = reading(json!({ "id": { "type": "int", "path": ["new", "old"] }, "tmep": "float" }));
+    let rows = "(VALUES ('1', NULL, 0), (NULL, 2, 0), ('x', 3, 0)) AS t(new, old, temp)";
+    duckdb(&job.path(""), &format!("COPY (FROM {rows}) TO 'a.parquet'"));
+    job.run().unwrap();
+    assert_eq!(job.rows(), [json!({ "id": 1, "tmep": null }), json!({ "id": 2, "tmep": null })]);
+    assert_eq!(job.rejected().iter().map(|row| &row["position"]).collect::<Vec<_>>(), ["a.parquet:3"]);
+    assert!(job.log().contains("did you mean \"temp\""), "{}", job.log());
+
+    std::fs::write(job.path("b.parquet"), id_lines(0..10)).unwrap();
+    assert!(job.run().unwrap_err().contains("cannot read b.parquet as Parquet"));
+}
+
+#[test]
+fn a_killed_source_resumes_inside_a_file_exactly_once() {
+    let mut job = reading(json!({ "id": "int" }));
+    duckdb(&job.path(""), "COPY (SELECT range AS id FROM range(20000)) TO 'a.parquet' (ROW_GROUP_SIZE 2048)");
+    (job.spec.checkpoints, job.spec.durable, job.spec.rate) = (true, true, Some(4_000.0));
+    job.start();
+    job.wait_until("rows of the second row group", |job| job.metric("sink.written") > Some(3_000));
+    job.spec.rate = None;
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows()), Vec::from_iter(0..20_000));
+    assert!(job.metric("source.records") < Some(20_000));
+}
+
+#[test]
+fn a_source_refuses_more_files_than_it_can_keep_positions_for() {
+    let mut job = reading(json!({ "id": "int" }));
+    (0..4_001).for_each(|number| std::fs::write(job.path(&format!("{number}.parquet")), "").unwrap());
+    assert!(job.run().unwrap_err().contains("more than 4000 files match"));
+}

@@ -1,0 +1,94 @@
+//! Converts rows whose values already have types, such as those of a Parquet file, to the declared fields.
+
+use squall::{DataType, Value};
+
+use super::csv::Header;
+use super::{Decoder, KEPT_PREFIX, Output, Pushdown, emit};
+use crate::convert::Converter;
+use crate::{DecodeOptions, Format, FormatError, options, write_json};
+
+impl Decoder {
+    /// Creates a decoder for [`typed_row`](Self::typed_row). Fields are matched with columns as in CSV.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    pub fn typed(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
+        let no_encoding = || FormatError::new("encoding", "this format has no encoding; remove `encoding`");
+        let errors = [
+            options.delimiter.map(|_| options::csv_only("delimiter")),
+            options.columns.first().map(|_| options::csv_only("columns")),
+            options.encoding.as_ref().map(|_| no_encoding()),
+        ];
+        let errors: Vec<_> = errors.into_iter().flatten().collect();
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        Self::build(&DecodeOptions { format: Some(Format::Csv), ..options.clone() }, pushdown)
+    }
+
+    /// Returns, for each field, the indexes in `names` of the columns from which it is read. A field that is missing
+    /// or unused has none.
+    pub fn select_columns(&self, names: &[&str]) -> Vec<Vec<usize>> {
+        let plan = &self.plan;
+        let mut columns = Header::new(b',', "", names.iter().copied(), &plan.paths).columns;
+        plan.presence.observe(|field| !columns[field].is_empty(), || names.iter().map(|&it| it.to_owned()).collect());
+        for (field, columns) in columns.iter_mut().enumerate() {
+            if !plan.early.contains(&field) && !plan.late.contains(&field) {
+                columns.clear();
+            }
+        }
+        columns
+    }
+
+    /// Decodes one row. `value` returns the value of a field, and `position` is called only if the row is rejected.
+    pub fn typed_row<'a>(
+        &mut self,
+        value: impl Fn(usize) -> &'a Value,
+        position: impl Fn() -> String,
+        out: &mut impl Output,
+    ) {
+        let plan = &*self.plan;
+        let size: usize = (0..plan.names.len()).map(|field| value(field).heap_bytes()).sum();
+        let is_too_large = size > plan.max_record_size;
+        let result = if is_too_large {
+            Err(format!(
+                "the record is larger than {}; raise `max_record_size`",
+                crate::Size(plan.max_record_size as u64)
+            ))
+        } else {
+            emit(plan, &mut self.row, out, |field, converter| convert(value(field), converter))
+        };
+        if let Err(reason) = result {
+            let fields = plan.names.iter().enumerate().map(|(field, name)| (name.into(), value(field).clone()));
+            let mut record = Vec::new();
+            write_json(&Value::Map(std::sync::Arc::new(fields.collect())), &mut record);
+            record.truncate(if is_too_large { KEPT_PREFIX } else { usize::MAX });
+            out.rejected(&record, position(), reason);
+        }
+    }
+}
+
+/// Keeps a value that has the field's type, and converts any other as if it had been read from CSV or JSON.
+#[inline]
+fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
+    match (value, converter.data_type) {
+        (Value::Null, _)
+        | (Value::Bool(_), DataType::Bool | DataType::Json)
+        | (Value::Int(_), DataType::Int | DataType::Json)
+        | (Value::Float(_), DataType::Float)
+        | (Value::Bytes(_), DataType::Bytes)
+        | (Value::Timestamp(_), DataType::Timestamp) => Ok(value.clone()),
+        (Value::Str(_), DataType::Text) if converter.null_values.is_empty() => Ok(value.clone()),
+        (Value::Str(text), DataType::Bytes) => Ok(Value::Bytes(text.as_bytes().into())),
+        (Value::Str(text), _) => converter.text(text),
+        (Value::Bytes(bytes), _) => match str::from_utf8(bytes) {
+            Ok(text) => converter.text(text),
+            Err(_) => Err("the value is not UTF-8; declare the field as bytes".to_owned()),
+        },
+        _ => {
+            let mut json = Vec::new();
+            write_json(value, &mut json);
+            converter.json(&String::from_utf8_lossy(&json), true)
+        }
+    }
+}
