@@ -4,7 +4,15 @@
 pub mod bluesky;
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
 mod broker;
-#[cfg(any(feature = "http", feature = "kafka", feature = "postgres", feature = "s3", feature = "mqtt", feature = "nats", feature = "redis"))]
+#[cfg(any(
+    feature = "http",
+    feature = "kafka",
+    feature = "postgres",
+    feature = "s3",
+    feature = "mqtt",
+    feature = "nats",
+    feature = "redis"
+))]
 mod columns;
 pub mod file;
 pub mod generator;
@@ -25,7 +33,14 @@ pub mod mqtt;
 pub mod nats;
 #[cfg(feature = "s3")]
 mod object;
-#[cfg(any(feature = "kafka", feature = "postgres", feature = "s3", feature = "mqtt", feature = "nats", feature = "redis"))]
+#[cfg(any(
+    feature = "kafka",
+    feature = "postgres",
+    feature = "s3",
+    feature = "mqtt",
+    feature = "nats",
+    feature = "redis"
+))]
 mod outage;
 #[cfg(feature = "s3")]
 mod parquet;

@@ -87,7 +87,7 @@ fn download_kafka(jars: &Path) {
     fs::rename(work.path().join("jars"), jars).expect("move Kafka into the cache");
 }
 
-fn require(program: &str, package: &str) {
+pub(crate) fn require(program: &str, package: &str) {
     if !search_path().iter().any(|dir| dir.join(program).is_file()) {
         require_root(package);
         apt_install(package).unwrap_or_else(|error| panic!("{error}"));

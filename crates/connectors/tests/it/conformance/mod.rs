@@ -197,7 +197,12 @@ fn slot_killed(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
     server.inspect(|server| server.resume());
 
     jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000).stop();
-    jobs.each(|_, job| assert!(job.metric("source.records") <= Some(19_000), "the saved position was not used"));
+    jobs.each(|subject, job| {
+        // A broker may repeat any message that was not acknowledged.
+        let has_resumed = job.metric("source.records") <= Some(19_000)
+            || !subject.is_exactly_once() && subject.received(job).iter().filter(|id| **id < 1_000).count() == 1_000;
+        assert!(has_resumed, "the first run's records were read again:\n{}", job.log());
+    });
 }
 
 /// Offers more input than a job may hold, while a source is throttled or a sink's server is frozen.

@@ -1,0 +1,135 @@
+//! Copies consecutive messages, and decodes them into rows on another thread.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use squall::{Column, DataType, RecordBatch, Timestamp, Value};
+use squall_formats::{DecodeOptions, Decoder, Pushdown};
+
+use crate::registry::OptionError;
+
+/// The options that decide a source's columns.
+pub(crate) struct Columns<'a> {
+    pub decode: &'a DecodeOptions,
+    /// The option that adds a column for a message's topic, subject or ID, and its value.
+    pub name: (&'static str, Option<&'a str>),
+    pub timestamp: Option<&'a str>,
+}
+
+impl Columns<'_> {
+    /// Returns the source's columns, or else `errors` and those of these options.
+    pub(crate) fn check(&self, mut errors: Vec<OptionError>) -> Result<Vec<Column>, Vec<OptionError>> {
+        let mut columns = self.decode.check().unwrap_or_else(|invalid| {
+            errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
+            Vec::new()
+        });
+        for ((option, name), data_type) in
+            [(self.name, DataType::Text), (("timestamp_column", self.timestamp), DataType::Timestamp)]
+        {
+            let Some(name) = name else { continue };
+            if name.is_empty() || columns.iter().any(|other| other.name == name) {
+                errors.push(OptionError::new(option, "choose a name that no other column of the source has"));
+            }
+            columns.push(Column::new(name, data_type));
+        }
+        if errors.is_empty() { Ok(columns) } else { Err(errors) }
+    }
+
+    pub(super) fn layout(&self, pushdown: &Pushdown) -> Result<Layout, OptionError> {
+        let columns = self.check(Vec::new()).map_err(|mut errors| errors.swap_remove(0))?;
+        Ok(Layout {
+            fields: columns.into_iter().map(|column| column.name).collect(),
+            decoder: Decoder::new(self.decode, pushdown).map_err(|error| OptionError::new(error.key, error.message))?,
+            max_record_size: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
+            has_name: self.name.1.is_some(),
+            has_timestamp: self.timestamp.is_some(),
+        })
+    }
+}
+
+/// The way messages become rows.
+pub(super) struct Layout {
+    pub fields: Vec<String>,
+    pub decoder: Decoder,
+    max_record_size: usize,
+    has_name: bool,
+    has_timestamp: bool,
+}
+
+/// Consecutive messages.
+pub(crate) struct Chunk {
+    layout: Arc<Layout>,
+    payloads: Vec<u8>,
+    names: String,
+    messages: Vec<Entry>,
+}
+
+struct Entry {
+    payload: Range<usize>,
+    name: Range<usize>,
+    time: Timestamp,
+    /// The reason to reject the message without decoding it.
+    invalid: Option<&'static str>,
+}
+
+impl Chunk {
+    /// The number of messages that a session should read at once.
+    pub(crate) const MESSAGES: usize = 2_048;
+    /// The number of bytes that a session should read at once.
+    pub(crate) const BYTES: usize = 512 << 10;
+
+    pub(super) fn new(layout: Arc<Layout>) -> Self {
+        Self { layout, payloads: Vec::new(), names: String::new(), messages: Vec::new() }
+    }
+
+    /// Adds a message. `name` is its topic, subject or ID, which is also its position if it is rejected.
+    pub(crate) fn push(&mut self, payload: &[u8], name: &str, time: Timestamp) {
+        let (payload_start, name_start) = (self.payloads.len(), self.names.len());
+        // One byte beyond the limit is enough for the decoder to reject the message.
+        self.payloads.extend_from_slice(&payload[..payload.len().min(self.layout.max_record_size.saturating_add(1))]);
+        self.names.push_str(name);
+        let (payload, name) = (payload_start..self.payloads.len(), name_start..self.names.len());
+        self.messages.push(Entry { payload, name, time, invalid: None });
+    }
+
+    /// Adds a message that must be rejected.
+    #[cfg(feature = "redis")]
+    pub(crate) fn reject(&mut self, payload: &[u8], name: &str, reason: &'static str) {
+        self.push(payload, name, Timestamp::MIN);
+        if let Some(entry) = self.messages.last_mut() {
+            entry.invalid = Some(reason);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    #[cfg(any(feature = "mqtt", feature = "nats"))]
+    pub(crate) fn is_full(&self) -> bool {
+        self.messages.len() >= Self::MESSAGES || self.payloads.len() + self.names.len() >= Self::BYTES
+    }
+
+    /// Estimates the memory of the chunk or of its rows, whichever is larger.
+    pub(crate) fn bytes(&self) -> usize {
+        let per_message = size_of::<Entry>().max(self.layout.fields.len() * size_of::<Value>());
+        self.payloads.len() + self.names.len() + self.messages.len() * per_message
+    }
+
+    pub(super) fn decode(self) -> RecordBatch {
+        let mut decoder = self.layout.decoder.clone();
+        let mut batch = RecordBatch::with_capacity(self.layout.fields.len(), self.messages.len());
+        let mut extras = Vec::new();
+        for entry in &self.messages {
+            let (payload, name) = (&self.payloads[entry.payload.clone()], &self.names[entry.name.clone()]);
+            extras.clear();
+            extras.extend(self.layout.has_name.then(|| Value::Str(name.into())));
+            extras.extend(self.layout.has_timestamp.then_some(Value::Timestamp(entry.time)));
+            match entry.invalid {
+                Some(reason) => batch.reject(payload, name.to_owned(), reason.to_owned()),
+                None => decoder.message(payload, &extras, || name.to_owned(), &mut batch),
+            }
+        }
+        batch
+    }
+}

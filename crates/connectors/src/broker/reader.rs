@@ -1,0 +1,319 @@
+//! The thread of a source task. It reads messages, and acknowledges them once the runtime has committed them.
+//!
+//! Reading and acknowledging run concurrently, so acknowledgements flow during back-pressure. A position is the serial
+//! number of a chunk, and means nothing to the broker. The receipts of a failed connection are dropped, because MQTT
+//! reuses them for other messages. The broker then delivers those messages again.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use squall::metrics::Counter;
+use squall::{Clock, HealthReporter, Logger, RecordBatch};
+use squall_formats::pool::Jobs;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::chunk::Layout;
+use super::{Chunk, Watch};
+use crate::outage::Fault;
+
+/// The time for which [`Session::read`] waits for a first message.
+pub(crate) const IDLE: Duration = Duration::from_millis(500);
+/// The time allowed for the last acknowledgements of a task that stops.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// A task stops reading at this many unacknowledged messages. With checkpoints, the runtime does not limit them.
+const MAX_UNACKED: usize = 1 << 18;
+
+/// One connection of a source task to a broker.
+///
+/// [`read`](Self::read) runs concurrently with the other methods. After any error, the session is replaced.
+pub(crate) trait Session: Sized + 'static {
+    type Options: Send + Sync + 'static;
+    /// The data that is needed to acknowledge a message.
+    type Receipt: Clone;
+
+    /// Returns the server's name for messages.
+    fn server(options: &Self::Options) -> String;
+
+    async fn connect(options: &Self::Options, task: &Task) -> Result<Self, Fault>;
+
+    /// Adds the messages that are available to `chunk`, and returns their receipts. Adds none if none arrives within
+    /// [`IDLE`]. It is cancelled only when the session ends.
+    async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<Self::Receipt>, Fault>;
+
+    /// Acknowledges messages. They are passed in the order of their arrival.
+    async fn ack(&self, receipts: &[Self::Receipt]) -> Result<(), Fault>;
+
+    /// Returns the number of messages that wait at the broker, or 0 if it is unknown. Called every second.
+    async fn lag(&self) -> Result<u64, Fault>;
+
+    /// Returns the time after which the broker gives an unacknowledged message to another consumer, if it does.
+    fn lease(&self) -> Option<Duration>;
+
+    /// Restarts the lease of messages that are still being processed.
+    async fn renew(&self, receipts: &[Self::Receipt]) -> Result<(), Fault>;
+
+    /// Waits until the broker has the acknowledgements, and hands back the messages that were not processed.
+    async fn close(self, unprocessed: &[Self::Receipt]) -> Result<(), Fault>;
+}
+
+/// The task to which a session belongs.
+#[cfg_attr(
+    not(all(feature = "mqtt", feature = "nats", feature = "redis")),
+    allow(dead_code, reason = "each connector uses some of the fields")
+)]
+pub(crate) struct Task {
+    pub index: usize,
+    pub has_event_time: bool,
+    /// Whether this source has received messages before, in this run or in one whose position was saved.
+    pub has_received: AtomicBool,
+    pub clock: Clock,
+    pub logger: Logger,
+    /// Counts messages that are known to be lost.
+    pub lost: Counter,
+    /// Watches the requests of [`Session::read`].
+    pub watch: Watch,
+}
+
+/// The state that a task shares with its thread.
+pub(super) struct Shared {
+    pub task: Task,
+    /// Watches the requests other than reads.
+    pub ack_watch: Watch,
+    pub health: HealthReporter,
+    pub connected: AtomicBool,
+    pub lag: AtomicU64,
+    /// Notified when the queue of decoded chunks has more room.
+    pub room: Notify,
+}
+
+impl Shared {
+    /// Returns `true` if the broker answers.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.connected.load(Relaxed) && !self.task.watch.is_slow() && !self.ack_watch.is_slow()
+    }
+}
+
+/// The requests of a task to its thread.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Control {
+    /// The chunks up to this position must be acknowledged.
+    pub committed: u64,
+    pub stop: bool,
+}
+
+/// A report from the thread to its task.
+pub(super) enum Event {
+    /// Records, and the position after them.
+    Records(RecordBatch, u64),
+    CaughtUp,
+}
+
+/// The receipts of the chunks that are not acknowledged, by position.
+struct Unacked<R> {
+    chunks: VecDeque<(u64, Vec<R>)>,
+    count: usize,
+}
+
+impl<R: Clone> Unacked<R> {
+    fn new() -> Self {
+        Self { chunks: VecDeque::new(), count: 0 }
+    }
+
+    fn push(&mut self, position: u64, receipts: Vec<R>) {
+        if !receipts.is_empty() {
+            self.count += receipts.len();
+            self.chunks.push_back((position, receipts));
+        }
+    }
+
+    /// Removes the receipts up to `position`, and returns them in order.
+    fn take(&mut self, position: u64) -> Vec<R> {
+        let chunks = self.chunks.partition_point(|chunk| chunk.0 <= position);
+        let receipts: Vec<_> = self.chunks.drain(..chunks).flat_map(|chunk| chunk.1).collect();
+        self.count -= receipts.len();
+        receipts
+    }
+
+    fn all(&self) -> Vec<R> {
+        self.chunks.iter().flat_map(|chunk| &chunk.1).cloned().collect()
+    }
+}
+
+pub(super) struct Reader<S: Session> {
+    pub options: Arc<S::Options>,
+    pub layout: Arc<Layout>,
+    pub shared: Arc<Shared>,
+    pub jobs: Jobs<Event>,
+    pub control: watch::Receiver<Control>,
+    /// The position of the last chunk.
+    pub position: Cell<u64>,
+}
+
+impl<S: Session> Reader<S> {
+    /// Runs sessions until the task stops.
+    pub(super) async fn run(&self) {
+        let deadline = async {
+            self.stopped().await;
+            sleep(CLOSE_TIMEOUT).await;
+        };
+        tokio::select! {
+            () = Box::pin(self.reconnect()) => {}
+            () = deadline => self.warn_of_repeats("the server has not answered"),
+        }
+    }
+
+    async fn stopped(&self) {
+        // An error means that the task is gone.
+        let _ = self.control.clone().wait_for(|control| control.stop).await;
+    }
+
+    fn warn_of_repeats(&self, cause: &str) {
+        self.shared.task.logger.warn(&format!("some messages may be delivered again, because {cause}"));
+    }
+
+    async fn reconnect(&self) {
+        let Shared { task, health, connected, .. } = &*self.shared;
+        let (mut backoff, mut was_setup) = (FIRST_BACKOFF, false);
+        loop {
+            let began = Instant::now();
+            let session = tokio::select! {
+                session = Watch::connect(S::connect(&self.options, task)) => session,
+                () = self.stopped() => return,
+            };
+            let served = match session {
+                Ok(session) => self.serve(session, was_setup).await,
+                Err(fault) => Err(fault),
+            };
+            connected.store(false, Relaxed);
+            let Err(fault) = served.map_err(|fault| task.watch.locate(fault)) else { return };
+            if self.control.borrow().stop {
+                return self.warn_of_repeats(&format!("the connection failed: {}", fault.message));
+            }
+            was_setup = fault.is_setup;
+            if was_setup {
+                health.fatal(&fault.message);
+            } else {
+                health.problem(&fault.message);
+            }
+            backoff = if began.elapsed() > MAX_BACKOFF { FIRST_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+            tokio::select! {
+                () = sleep(backoff) => {}
+                () = self.stopped() => return,
+            }
+        }
+    }
+
+    /// Uses a session until it fails or the task stops.
+    async fn serve(&self, session: S, after_setup_error: bool) -> Result<(), Fault> {
+        self.shared.connected.store(true, Relaxed);
+        // A broker may accept the connection and then refuse the subscription again.
+        if !after_setup_error {
+            self.shared.health.clear();
+        }
+        let (unacked, acked) = (RefCell::new(Unacked::new()), Notify::new());
+        tokio::select! {
+            result = self.read(&session, &unacked, &acked, after_setup_error) => result?,
+            result = self.acknowledge(&session, &unacked, &acked) => result?,
+        }
+        session.close(&unacked.into_inner().all()).await
+    }
+
+    /// Reads chunks while there is room for them. Returns only with an error.
+    async fn read(
+        &self,
+        session: &S,
+        unacked: &RefCell<Unacked<S::Receipt>>,
+        acked: &Notify,
+        mut must_clear: bool,
+    ) -> Result<(), Fault> {
+        loop {
+            while !self.jobs.has_room() {
+                self.shared.room.notified().await;
+            }
+            while unacked.borrow().count >= MAX_UNACKED {
+                acked.notified().await;
+            }
+            // A broker stops sending at its limit of unacknowledged messages, so silence proves nothing before.
+            let all_acked = unacked.borrow().count == 0;
+            let mut chunk = Chunk::new(self.layout.clone());
+            let receipts = session.read(&self.shared.task, &mut chunk).await?;
+            if std::mem::take(&mut must_clear) {
+                self.shared.health.clear();
+            }
+            if !chunk.is_empty() || !receipts.is_empty() {
+                self.position.set(self.position.get() + 1);
+                let position = self.position.get();
+                self.shared.task.has_received.store(true, Relaxed);
+                unacked.borrow_mut().push(position, receipts);
+                self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(), position));
+            } else if all_acked && self.shared.lag.load(Relaxed) == 0 {
+                self.jobs.send(Event::CaughtUp);
+            }
+            // A session whose messages are all buffered does not wait, and would starve the acknowledgements.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Acknowledges committed chunks, renews the lease of the others and measures the lag, until the task stops.
+    async fn acknowledge(
+        &self,
+        session: &S,
+        unacked: &RefCell<Unacked<S::Receipt>>,
+        acked: &Notify,
+    ) -> Result<(), Fault> {
+        let (mut control, watch) = (self.control.clone(), &self.shared.ack_watch);
+        let renew_interval = session.lease().map(|lease| lease / 3);
+        let (mut probe_at, mut renew_at) = (Instant::now(), renew_interval.map(|it| Instant::now() + it));
+        loop {
+            let Control { committed, stop } = *control.borrow_and_update();
+            let receipts = unacked.borrow_mut().take(committed);
+            for receipts in receipts.chunks(Chunk::MESSAGES) {
+                watch.answer(session.ack(receipts)).await?;
+                acked.notify_one();
+            }
+            if stop {
+                return Ok(());
+            }
+            let now = Instant::now();
+            if renew_at.is_some_and(|renew_at| renew_at <= now) {
+                renew_at = renew_interval.map(|interval| now + interval);
+                let receipts = unacked.borrow().all();
+                for receipts in receipts.chunks(Chunk::MESSAGES) {
+                    watch.answer(session.renew(receipts)).await?;
+                }
+            }
+            if probe_at <= now {
+                probe_at = now + PROBE_INTERVAL;
+                self.shared.lag.store(watch.answer(session.lag()).await?, Relaxed);
+            }
+            if let Ok(Err(_)) = timeout_at(renew_at.map_or(probe_at, |it| it.min(probe_at)), control.changed()).await {
+                return Ok(());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receipts_are_taken_once_in_order_and_only_up_to_the_position() {
+        let mut unacked = Unacked::new();
+        for (position, receipts) in [(4, vec!['a', 'b']), (5, vec![]), (6, vec!['c']), (7, vec!['d'])] {
+            unacked.push(position, receipts);
+        }
+        assert!(unacked.take(3).is_empty(), "a position of an earlier connection acknowledges nothing");
+        assert_eq!(unacked.take(6), ['a', 'b', 'c']);
+        assert!(unacked.take(6).is_empty());
+        assert_eq!((unacked.count, unacked.all()), (1, vec!['d']));
+    }
+}

@@ -1,0 +1,190 @@
+//! Connects the runtime to the [`Reader`] of a source task.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::{self, JoinHandle};
+
+use squall::{
+    Discovery, Next, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
+    TopologyBuilder,
+};
+use squall_formats::Pushdown;
+use squall_formats::pool::{self, Jobs, Results};
+use tokio::sync::watch;
+
+use super::chunk::Layout;
+use super::reader::{Control, Event, Reader, Shared};
+use super::{Columns, Session, Task, Watch};
+use crate::registry::OptionError;
+
+/// The number of records after which a declared field that none of them had is reported.
+const SAMPLE_RECORDS: usize = 1_000;
+
+/// Adds a source whose tasks each have a session. If `is_single_task`, only the first task has one.
+pub(crate) fn add_source<'a, S: Session>(
+    topology: &'a mut TopologyBuilder,
+    id: &str,
+    settings: SourceSettings,
+    options: S::Options,
+    columns: &Columns<'_>,
+    pushdown: &Pushdown,
+    is_single_task: bool,
+) -> Result<SpoutDeclarer<'a>, OptionError> {
+    let (options, layout) = (Arc::new(options), Arc::new(columns.layout(pushdown)?));
+    let has_event_time = settings.event_time.is_some();
+    Ok(topology.source(id, settings, move || BrokerSource::<S> {
+        options: options.clone(),
+        layout: layout.clone(),
+        is_single_task,
+        has_event_time,
+        open: None,
+    }))
+}
+
+struct BrokerSource<S: Session> {
+    options: Arc<S::Options>,
+    layout: Arc<Layout>,
+    is_single_task: bool,
+    has_event_time: bool,
+    open: Option<Open>,
+}
+
+struct Open {
+    shared: Arc<Shared>,
+    splits: u32,
+    /// Moves to the thread when the split is assigned.
+    jobs: Option<Jobs<Event>>,
+    events: Results<Event>,
+    control: watch::Sender<Control>,
+    reader: Option<(SplitHandle, JoinHandle<()>)>,
+    /// Whether the split was last reported as caught up.
+    caught_up: bool,
+    records: usize,
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.control.send_modify(|control| control.stop = true);
+        // The thread ends within its close timeout. Waiting for it is useful only if it can reach the broker.
+        if let Some((_, thread)) = self.reader.take().filter(|_| self.shared.is_healthy()) {
+            // `poll` reports a panic of the thread.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Open {
+    fn warn_of_absent_fields(&self, layout: &Layout) {
+        layout.decoder.warnings().iter().for_each(|warning| self.shared.task.logger.warn(warning));
+    }
+}
+
+impl<S: Session> Source for BrokerSource<S> {
+    /// The serial number of a chunk.
+    type Position = u64;
+
+    fn fields(&self) -> Vec<String> {
+        self.layout.fields.clone()
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        let splits = if self.is_single_task { 1 } else { context.tasks() };
+        let waker = context.waker();
+        let (jobs, events) = pool::ordered(pool::budget(splits), move || waker.wake())?;
+        let new_watch = || Watch::new(S::server(&self.options), context.health());
+        let task = Task {
+            index: context.task_index(),
+            has_event_time: self.has_event_time,
+            has_received: false.into(),
+            clock: context.clock(),
+            logger: context.logger(),
+            lost: context.counter("lost"),
+            watch: new_watch(),
+        };
+        let (connected, lag, room) = Default::default();
+        self.open = Some(Open {
+            shared: Arc::new(Shared { task, ack_watch: new_watch(), health: context.health(), connected, lag, room }),
+            splits: splits.try_into()?,
+            jobs: Some(jobs),
+            events,
+            control: watch::Sender::new(Control::default()),
+            reader: None,
+            caught_up: false,
+            records: 0,
+        });
+        Ok(())
+    }
+
+    fn discover(&mut self) -> Result<Discovery<u64>> {
+        let splits = self.open.as_ref().ok_or("the source is not open")?.splits;
+        Ok(Discovery::complete((0..splits).map(|task| Split::new(format!("task-{task}"), 0).ordinal(task)).collect()))
+    }
+
+    /// Connects only now, because a migrating task opens while its predecessor still uses the broker.
+    fn assign(&mut self, split: SplitHandle, _: &str, from: u64) -> Result {
+        let open = self.open.as_mut().ok_or("the source is not open")?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        open.shared.task.has_received.store(from > 0, Relaxed);
+        let reader = Reader::<S> {
+            options: self.options.clone(),
+            layout: self.layout.clone(),
+            shared: open.shared.clone(),
+            jobs: open.jobs.take().ok_or("cannot start the source's reader; restart the task")?,
+            control: open.control.subscribe(),
+            position: Cell::new(from),
+        };
+        let thread = thread::Builder::new().name("broker-reader".to_owned()).spawn(move || {
+            runtime.block_on(reader.run());
+            // A DNS lookup cannot be interrupted.
+            runtime.shutdown_background();
+        })?;
+        open.reader = Some((split, thread));
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, u64>) -> Result<Next> {
+        let Some(open) = &mut self.open else { return Ok(Next::Wait) };
+        let Some((split, thread)) = &open.reader else { return Ok(Next::Wait) };
+        let (split, sampled) = (*split, open.records >= SAMPLE_RECORDS);
+        if thread.is_finished() {
+            open.shared.connected.store(false, Relaxed);
+            open.shared.health.fatal("the source's reader has panicked; see the log, and restart the task");
+        }
+        while out.has_capacity()
+            && let Some(event) = open.events.try_next()
+        {
+            open.shared.room.notify_one();
+            open.caught_up = matches!(event, Event::CaughtUp);
+            match event {
+                Event::Records(batch, position) => {
+                    open.records += batch.records();
+                    out.batch(split, position, batch);
+                }
+                Event::CaughtUp => out.caught_up(split),
+            }
+        }
+        if !open.shared.is_healthy() && std::mem::take(&mut open.caught_up) {
+            out.behind(split);
+        }
+        // Every task sees the lag of the whole source, and the gauge is their sum.
+        out.lag(split, if open.shared.task.index == 0 { open.shared.lag.load(Relaxed) } else { 0 });
+        if !sampled && open.records >= SAMPLE_RECORDS {
+            open.warn_of_absent_fields(&self.layout);
+        }
+        // The thread does not wake the task when its health or its lag changes.
+        Ok(if out.has_capacity() { Next::WaitFor(super::IDLE) } else { Next::More })
+    }
+
+    fn commit(&mut self, _: SplitHandle, upto: &u64) {
+        if let Some(open) = &self.open {
+            open.control.send_modify(|control| control.committed = *upto);
+        }
+    }
+
+    fn close(&mut self) {
+        if let Some(open) = self.open.take().filter(|open| (1..SAMPLE_RECORDS).contains(&open.records)) {
+            open.warn_of_absent_fields(&self.layout);
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! A connection to NATS that fails instead of reconnecting.
+//!
+//! The client would reconnect silently, although the messages and requests in its buffers are lost.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
+use tokio::sync::watch;
+
+use super::{ClientOptions, Tls};
+use crate::broker::resolve;
+use crate::outage::Fault;
+
+/// The client closes the connection after a few unanswered pings.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of messages that a subscription buffers. The client drops further ones.
+const SUBSCRIPTION_CAPACITY: usize = 16_384;
+
+pub(super) struct Link {
+    pub client: Client,
+    /// The first fault that the client has reported.
+    fault: watch::Receiver<Option<Fault>>,
+    /// A lower bound of the messages that the client has dropped.
+    dropped: Arc<AtomicU64>,
+}
+
+impl Link {
+    pub(super) async fn connect(options: &ClientOptions) -> Result<Self, Fault> {
+        let servers: Vec<_> = options.addresses().collect();
+        let ((report, fault), dropped) = (watch::channel(None), Arc::new(AtomicU64::new(0)));
+        let counter = dropped.clone();
+        let on_event = move |event| {
+            if let Event::SlowConsumer(_) = event {
+                counter.fetch_add(1, Ordering::Relaxed);
+            } else if let Some(fault) = fault_of(&event) {
+                report.send_modify(|first| _ = first.get_or_insert(fault));
+            }
+            std::future::ready(())
+        };
+        let connect = login(options)?
+            .name("squall")
+            .event_callback(on_event)
+            .ping_interval(PING_INTERVAL)
+            .subscription_capacity(SUBSCRIPTION_CAPACITY)
+            .request_timeout(None)
+            // This ends the client's task soon after the link is dropped. The first attempts count too.
+            .max_reconnects(servers.len())
+            .connect(servers);
+        let client = Box::pin(connect).await.map_err(|error| refused(&error))?;
+        Ok(Self { client, fault, dropped })
+    }
+
+    /// Awaits a request, unless the connection fails first.
+    pub(super) async fn guard<T>(&self, request: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+        let mut reported = self.fault.clone();
+        let fault = async move { reported.wait_for(Option::is_some).await.ok().and_then(|fault| fault.clone()) };
+        tokio::select! {
+            biased;
+            fault = fault => Err(fault.unwrap_or_else(closed)),
+            result = request => result,
+        }
+    }
+
+    /// Returns the number of messages that were dropped since the last call.
+    pub(super) fn take_dropped(&self) -> u64 {
+        self.dropped.swap(0, Ordering::Relaxed)
+    }
+}
+
+fn login(options: &ClientOptions) -> Result<ConnectOptions, Fault> {
+    let mut login = ConnectOptions::new();
+    if let Some(tls) = &options.tls {
+        login = login.require_tls(true).tls_client_config(tls.config()?);
+    } else {
+        // A server can demand TLS, and the client then needs a default provider. An error means that there is one.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+    }
+    if let Some((username, password)) = options.username.as_ref().zip(options.password.as_ref()) {
+        login = login.user_and_password(resolve(username)?, resolve(password)?);
+    }
+    if let Some(token) = &options.token {
+        login = login.token(resolve(token)?);
+    }
+    if let Some(seed) = &options.nkey {
+        login = login.nkey(resolve(seed)?);
+    }
+    if let Some(credentials) = &options.credentials {
+        let invalid = |_| Fault::setup("`credentials` does not hold a user's JWT and NKey seed".to_owned());
+        login = login.credentials(&resolve(credentials)?).map_err(invalid)?;
+    }
+    Ok(login)
+}
+
+fn refused(error: &ConnectError) -> Fault {
+    match error.kind() {
+        ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
+            Fault::setup("authentication failed; check the credentials".to_owned())
+        }
+        ConnectErrorKind::TimedOut => Fault::outage("the server has not answered".to_owned()),
+        _ => Fault { message: error.to_string(), is_setup: Tls::is_cause(error) },
+    }
+}
+
+fn fault_of(event: &Event) -> Option<Fault> {
+    match event {
+        Event::Disconnected | Event::Closed => Some(closed()),
+        Event::ServerError(ServerError::Other(text)) if text.to_lowercase().contains("permissions violation") => {
+            Some(Fault::setup(format!("{text}; grant the user this permission")))
+        }
+        Event::ServerError(error) => Some(Fault::outage(error.to_string())),
+        _ => None,
+    }
+}
+
+pub(super) fn closed() -> Fault {
+    Fault::outage("the connection was lost".to_owned())
+}
+
+pub(super) fn failed(error: impl Error) -> Fault {
+    Fault::outage(error.to_string())
+}

@@ -1,0 +1,124 @@
+//! A source that reads a Redis stream, and a sink that writes streams, hashes and sorted sets.
+
+mod command;
+mod consumer;
+mod sink;
+mod source;
+
+use redis::aio::MultiplexedConnection;
+use redis::{
+    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ErrorKind, IntoConnectionInfo, RedisConnectionInfo,
+    RedisError, TlsCertificates,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::Secret;
+
+pub use self::sink::RedisSinkOptions;
+pub use self::source::{RedisSourceOptions, Start};
+pub use crate::broker::Tls;
+use crate::broker::{resolve, split_address};
+use crate::outage::Fault;
+use crate::registry::OptionError;
+
+/// The options that connect to a Redis server.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ClientOptions {
+    /// The server, as `HOST:PORT`.
+    pub server: String,
+    /// The number of the database.
+    #[serde(default)]
+    pub database: u16,
+    /// Enables TLS. `tls = {}` trusts the system's certificate authorities.
+    pub tls: Option<Tls>,
+    /// The user name. The default is the user `default`.
+    pub username: Option<Secret>,
+    /// The password.
+    pub password: Option<Secret>,
+}
+
+impl ClientOptions {
+    /// Creates options for a connection without TLS or authentication.
+    pub fn new(server: impl Into<String>) -> Self {
+        Self { server: server.into(), database: 0, tls: None, username: None, password: None }
+    }
+
+    fn check(&self) -> Vec<OptionError> {
+        let mut errors = Vec::from_iter(self.tls.as_ref().and_then(Tls::check));
+        if split_address(&self.server).is_none() {
+            errors.push(OptionError::new("server", "write the server as HOST:PORT, such as `localhost:6379`"));
+        }
+        if self.username.is_some() && self.password.is_none() {
+            errors.push(OptionError::new("username", "a user name needs a `password`"));
+        }
+        errors
+    }
+
+    fn name(&self) -> String {
+        format!("Redis at {}", self.server)
+    }
+
+    fn client(&self) -> Result<Client, Fault> {
+        let invalid = || Fault::setup("`server` is not a valid HOST:PORT".to_owned());
+        let (host, port) =
+            split_address(&self.server).map(|(host, port)| (host.to_owned(), port)).ok_or_else(invalid)?;
+        let mut login = RedisConnectionInfo::default().set_db(self.database.into());
+        if let Some(username) = &self.username {
+            login = login.set_username(resolve(username)?);
+        }
+        if let Some(password) = &self.password {
+            login = login.set_password(resolve(password)?);
+        }
+        let info = |address: ConnectionAddr| {
+            let tcp = redis::io::tcp::TcpSettings::default().set_nodelay(true);
+            address.into_connection_info().map(|info| info.set_redis_settings(login).set_tcp_settings(tcp))
+        };
+        let client = match self.tls.as_ref().map(Tls::read).transpose()? {
+            None => info(ConnectionAddr::Tcp(host, port)).and_then(Client::open),
+            Some(pem) => {
+                // The client uses the default provider. An error means that there is one.
+                let _ = rustls::crypto::ring::default_provider().install_default();
+                let client_tls =
+                    pem.identity.map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
+                info(ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None }).and_then(|info| {
+                    Client::build_with_tls(info, TlsCertificates { client_tls, root_cert: pem.authorities })
+                })
+            }
+        };
+        client.map_err(|error| Fault::setup(error.to_string()))
+    }
+
+    /// Connects, logs in, and checks that the server answers.
+    async fn connect(&self) -> Result<MultiplexedConnection, Fault> {
+        // The client's own timeouts would cut a blocking read short. The callers limit the time instead.
+        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let client = self.client()?;
+        let mut connection =
+            Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await.map_err(failed)?;
+        redis::cmd("PING").exec_async(&mut connection).await.map_err(failed)?;
+        Ok(connection)
+    }
+}
+
+fn failed(error: RedisError) -> Fault {
+    if error.kind() == ErrorKind::AuthenticationFailed || matches!(error.code(), Some("NOAUTH" | "WRONGPASS")) {
+        return Fault::setup("authentication failed; check `username` and `password`".to_owned());
+    }
+    match error.code() {
+        Some(code) => refused(code, error.detail()),
+        None => {
+            let is_setup = error.kind() == ErrorKind::InvalidClientConfig || Tls::is_cause(&error);
+            Fault { message: error.to_string(), is_setup }
+        }
+    }
+}
+
+/// Classifies an error that the server has returned.
+fn refused(code: &str, detail: Option<&str>) -> Fault {
+    let message = format!("{code} {}", detail.unwrap_or_default());
+    match code {
+        "MOVED" | "ASK" | "CROSSSLOT" => Fault::setup(format!("{message}; Redis Cluster is not supported")),
+        _ => Fault { message, is_setup: matches!(code, "NOPERM" | "WRONGTYPE") },
+    }
+}

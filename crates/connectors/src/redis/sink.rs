@@ -1,0 +1,156 @@
+//! The Redis sink.
+
+use std::time::Duration;
+
+use redis::Pipeline;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{BoltDeclarer, Column, OnError, TopologyBuilder, Value};
+use squall_formats::EncodeOptions;
+
+use super::command::Commands;
+use super::{ClientOptions, failed, refused};
+use crate::broker::{Publisher, Refusal, Watch, add_sink};
+use crate::outage::Fault;
+use crate::registry::{Commits, OptionError, SinkConnector};
+
+/// Writes rows to a Redis stream, to hashes or to sorted sets. Set one of `stream`, `hash` and `sorted_set`.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RedisSinkOptions {
+    /// The connection.
+    #[serde(flatten)]
+    pub client: ClientOptions,
+    /// The format of `payload_field`.
+    #[serde(flatten)]
+    pub encode: EncodeOptions,
+    /// Adds each row as an entry to the stream with this key.
+    pub stream: Option<String>,
+    /// Writes each row's columns to the hash with this key.
+    pub hash: Option<String>,
+    /// Sets the score of each row's member in the sorted set with this key.
+    pub sorted_set: Option<String>,
+    /// The columns whose values are appended to the key, each after a `:`.
+    #[serde(default)]
+    pub key: Vec<String>,
+    /// The columns of an entry or a hash. The default is all.
+    #[serde(default)]
+    pub value: Vec<String>,
+    /// Writes these columns as one field with this name, in `format`. By default, each column is a field.
+    pub payload_field: Option<String>,
+    /// Trims a stream to about this many entries, even if they have not been read.
+    pub max_len: Option<u64>,
+    /// The column that holds the member of a sorted set.
+    pub member: Option<String>,
+    /// The `int` or `float` column that holds the member's score. Null removes the member.
+    pub score: Option<String>,
+    /// Makes a key expire this long after its last write.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub ttl: Option<Duration>,
+}
+
+impl RedisSinkOptions {
+    /// Creates options without a target. Set `stream`, `hash` or `sorted_set`.
+    pub fn new(client: ClientOptions) -> Self {
+        Self {
+            client,
+            encode: EncodeOptions::default(),
+            stream: None,
+            hash: None,
+            sorted_set: None,
+            key: Vec::new(),
+            value: Vec::new(),
+            payload_field: None,
+            max_len: None,
+            member: None,
+            score: None,
+            ttl: None,
+        }
+    }
+}
+
+impl SinkConnector for RedisSinkOptions {
+    const TYPE: &'static str = "redis";
+
+    fn check(&self, input: &[Column]) -> Vec<OptionError> {
+        let mut errors = self.client.check();
+        errors.extend(Commands::new(self, input).err().into_iter().flatten());
+        errors
+    }
+
+    fn key(&self) -> &[String] {
+        if self.member.is_some() { self.member.as_slice() } else { &self.key }
+    }
+
+    fn is_idempotent(&self) -> bool {
+        self.stream.is_none()
+    }
+
+    fn commits(&self) -> Commits {
+        Commits::Immediately("the sink does not wait for checkpoints")
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        self.client.check().into_iter().next().map_or(Ok(()), Err)?;
+        let commands = Commands::new(self, input).map_err(|mut errors| errors.swap_remove(0))?;
+        Ok(add_sink(topology, id, on_error, RedisPublisher { client: self.client.clone(), commands }, input))
+    }
+}
+
+#[derive(Clone)]
+struct RedisPublisher {
+    client: ClientOptions,
+    commands: Commands,
+}
+
+impl Publisher for RedisPublisher {
+    type Connection = MultiplexedConnection;
+
+    fn server(&self) -> String {
+        self.client.name()
+    }
+
+    async fn connect(&self, _: usize) -> Result<MultiplexedConnection, Fault> {
+        self.client.connect().await
+    }
+
+    async fn publish(
+        &self,
+        connection: &mut MultiplexedConnection,
+        rows: &[&[Value]],
+        watch: &Watch,
+    ) -> Result<Vec<Refusal>, Fault> {
+        let (mut pipeline, mut buffers) = (Pipeline::with_capacity(rows.len()), Default::default());
+        // `owners` holds the row of each command.
+        let (mut owners, mut refusals) = (Vec::with_capacity(rows.len()), Vec::new());
+        for (index, row) in rows.iter().enumerate() {
+            match self.commands.add(row, &mut buffers, &mut pipeline) {
+                Ok(()) => owners.resize(pipeline.len(), index),
+                Err(reason) => refusals.push((index, reason)),
+            }
+        }
+        if pipeline.is_empty() {
+            return Ok(refusals);
+        }
+        let request = async { connection.req_packed_commands(&pipeline, 0, pipeline.len()).await.map_err(failed) };
+        for (answer, row) in watch.answer(request).await?.into_iter().zip(owners) {
+            let redis::Value::ServerError(error) = answer else { continue };
+            // If all rows share the key, its type is a mistake in the setup.
+            if error.code() != "WRONGTYPE" || !self.commands.has_key_columns {
+                return Err(refused(error.code(), error.details()));
+            }
+            if refusals.last().is_none_or(|(last, _)| *last != row) {
+                refusals.push((row, "the row's Redis key holds a value of another type".to_owned()));
+            }
+        }
+        Ok(refusals)
+    }
+}

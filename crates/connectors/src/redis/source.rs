@@ -1,0 +1,125 @@
+//! The options of the Redis source.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use squall::{Column, Rewind, SourceSettings, SpoutDeclarer, TopologyBuilder};
+use squall_formats::{DecodeOptions, Format, Pushdown};
+
+use super::ClientOptions;
+use super::consumer::Consumer;
+use crate::broker::{Columns, add_source};
+use crate::registry::{OptionError, SourceConnector};
+
+/// Reads a Redis stream as a consumer group. Each entry is one record.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RedisSourceOptions {
+    /// The connection.
+    #[serde(flatten)]
+    pub client: ClientOptions,
+    /// The format of records.
+    #[serde(flatten)]
+    pub decode: DecodeOptions,
+    /// The key of the stream.
+    pub stream: String,
+    /// The consumer group, which is created if it does not exist. No other source may use it.
+    pub group: String,
+    /// The first entry that a new group reads.
+    #[serde(default)]
+    pub start: Start,
+    /// The field of an entry that holds the record, in `format`. By default, the entry's fields are the record's.
+    pub payload_field: Option<String>,
+    /// The time after which a task takes over the entries of a consumer that has stopped. Defaults to `"10s"`.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub claim_after: Option<Duration>,
+    /// Adds a `text` column that holds the entry's ID.
+    pub id_column: Option<String>,
+    /// Adds a `timestamp` column that holds the time in the entry's ID.
+    pub timestamp_column: Option<String>,
+}
+
+/// The first entry that a new group reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Start {
+    /// The oldest entry of the stream.
+    #[default]
+    Earliest,
+    /// The next entry that is added.
+    Latest,
+}
+
+impl RedisSourceOptions {
+    /// Creates options that read a stream from its beginning, without extra columns.
+    pub fn new(
+        client: ClientOptions,
+        stream: impl Into<String>,
+        group: impl Into<String>,
+        decode: DecodeOptions,
+    ) -> Self {
+        Self {
+            client,
+            decode,
+            stream: stream.into(),
+            group: group.into(),
+            start: Start::default(),
+            payload_field: None,
+            claim_after: None,
+            id_column: None,
+            timestamp_column: None,
+        }
+    }
+
+    fn columns(&self) -> Columns<'_> {
+        let name = ("id_column", self.id_column.as_deref());
+        Columns { decode: &self.decode, name, timestamp: self.timestamp_column.as_deref() }
+    }
+}
+
+impl SourceConnector for RedisSourceOptions {
+    const TYPE: &'static str = "redis";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        let mut errors = self.client.check();
+        let empty = [("stream", &self.stream), ("group", &self.group)].into_iter().filter(|(_, name)| name.is_empty());
+        errors.extend(empty.map(|(option, _)| OptionError::new(option, "the name must not be empty")));
+        if self.claim_after.is_some_and(|time| time.as_secs() == 0) {
+            errors.push(OptionError::new("claim_after", "set at least 1s"));
+        }
+        let has_format = self.decode.format.is_some_and(|format| format != Format::Json);
+        for (option, is_set) in [("format", has_format), ("encoding", self.decode.encoding.is_some())] {
+            if is_set && self.payload_field.is_none() {
+                errors.push(OptionError::new(option, "set `payload_field` to the field that holds the record"));
+            }
+        }
+        self.columns().check(errors)
+    }
+
+    fn is_bounded(&self) -> bool {
+        false
+    }
+
+    fn is_replayable(&self) -> bool {
+        true
+    }
+
+    fn is_acked(&self) -> bool {
+        true
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        self.check().map_err(|mut errors| errors.swap_remove(0))?;
+        let settings = settings.rewind(Rewind::Acked);
+        add_source::<Consumer>(topology, id, settings, self.clone(), &self.columns(), pushdown, false)
+    }
+}
