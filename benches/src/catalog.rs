@@ -82,11 +82,21 @@ pub fn benches() -> Vec<Bench> {
     benches.push(Bench::new("connector-postgres", 0.0, connectors::postgres_append).told("mrows_s", "M rows/s"));
     benches.push(Bench::new("connector-s3-sink", 0.0, crate::s3::sink).told("mrows_s", "M rows/s"));
     benches.push(Bench::new("connector-s3-source", 0.0, crate::s3::source).told("mrows_s", "M rows/s"));
+    benches.extend(brokers());
     benches.extend(web_sources());
     benches.extend(masters());
     benches.extend(clusters());
     benches.extend([10.0, 100.0, 1_000.0, 10_000.0].map(hops));
     benches
+}
+
+fn brokers() -> [Bench; 3] {
+    [
+        Bench::new("connector-mqtt", 0.0, crate::brokers::mqtt),
+        Bench::new("connector-nats", 0.0, crate::brokers::nats),
+        Bench::new("connector-redis", 0.0, crate::brokers::redis),
+    ]
+    .map(|bench| bench.told("mrows_s", "M rows/s").told("sink_mrows_s", "M rows/s"))
 }
 
 fn web_sources() -> [Bench; 4] {

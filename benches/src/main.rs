@@ -6,6 +6,7 @@ mod allocations;
 mod awaiting;
 mod bare;
 mod bare_grpc;
+mod brokers;
 mod carriage;
 mod catalog;
 mod checkpoints;

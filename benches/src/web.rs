@@ -34,12 +34,12 @@ fn records() -> Result<String, Error> {
     })
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime, Error> {
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Error> {
     tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)
 }
 
-/// Runs a source with these options until the last record has passed it, and returns the elapsed seconds.
-fn run_source(options: &str) -> Result<f64, Error> {
+/// Runs a source with these options until this many records have passed it, and returns the elapsed seconds.
+pub(crate) fn run_source(options: &str, records: u64) -> Result<f64, Error> {
     let folder = tempfile::tempdir().map_err(failed)?;
     let file = format!(
         "name = \"bench\"\n[spout.messages]\n{options}\n{FIELDS}\n\
@@ -51,12 +51,12 @@ fn run_source(options: &str) -> Result<f64, Error> {
     command.args(["run", "bench.toml", "--for", LIMIT]).current_dir(folder.path()).stdout(Stdio::piped());
     let mut squall = command.spawn().map_err(failed)?;
     let mut rows = squall.stdout.take().into_iter().flat_map(|stdout| BufReader::new(stdout).lines());
-    let count = rows.by_ref().take(ROWS as usize / 1_000).count();
+    let count = rows.by_ref().take(records as usize / 1_000).count();
     let seconds = began.elapsed().as_secs_f64();
     // The last request is answered just after its rows are printed.
     thread::sleep(Duration::from_millis(500));
     squall.kill().and_then(|()| squall.wait()).map_err(failed)?;
-    expect_rows(ROWS / 1_000, &count.to_string())?;
+    expect_rows(records / 1_000, &count.to_string())?;
     Ok(seconds)
 }
 
@@ -82,7 +82,7 @@ fn compare(
     let began = Instant::now();
     runtime()?.block_on(bare_loop(&address))?;
     let base_seconds = began.elapsed().as_secs_f64();
-    let seconds = run_source(&options(&address))?;
+    let seconds = run_source(&options(&address), ROWS)?;
     server.join().map_err(|_| failed("the server panicked"))?.map_err(failed)?;
     Ok(rates(seconds, base_seconds))
 }
@@ -169,7 +169,7 @@ pub fn ingest(_: f64) -> Result<Figures, Error> {
     drop(runtime);
     thread::scope(|scope| {
         let clients = scope.spawn(|| post_all(&port, &bodies));
-        let seconds = run_source(&format!("type = \"http\"\nlisten = \"{}\"", port.address()))?;
+        let seconds = run_source(&format!("type = \"http\"\nlisten = \"{}\"", port.address()), ROWS)?;
         clients.join().map_err(|_| failed("a client panicked"))?.map_err(failed)?;
         Ok(rates(seconds, base_seconds))
     })
