@@ -1,6 +1,7 @@
 //! Topology files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
 
 mod proof;
+mod sensors;
 mod soak;
 
 use std::collections::BTreeSet;
