@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use squall_test_servers::{Certificates, Port};
+use squall_test_servers::{Certificates, Port, wait_for};
 
 use super::{receive, wait_for_problem};
 use crate::job::{Job, id_lines, ids, with};
@@ -186,7 +186,7 @@ fn https_needs_a_client_that_trusts_the_certificate() {
 #[test]
 fn a_busy_port_is_retried_and_a_web_page_cannot_post_without_a_token() {
     let port = Port::reserve();
-    let occupant = std::net::TcpListener::bind(port.address()).unwrap();
+    let occupant = wait_for("the port", || std::net::TcpListener::bind(port.address()));
     let mut job = job(json!({ "listen": port.address() }));
     job.start();
     wait_for_problem(&job, &format!("cannot listen on {}", port.address()));

@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
-use squall_test_servers::{Certificates, Port};
+use squall_test_servers::{Certificates, Port, wait_for};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::tungstenite::{Error, Message, WebSocket};
@@ -126,7 +126,8 @@ impl StreamServer {
     }
 
     pub fn restart(&self) {
-        let listener = TcpListener::bind(self.address()).unwrap();
+        // A job that another test is starting holds a copy of the last listener until it calls exec.
+        let listener = wait_for("the port", || TcpListener::bind(self.address()));
         listener.set_nonblocking(true).unwrap();
         let (shared, tls, mut state) = (self.state.clone(), self.tls.clone(), self.state());
         (state.is_listening, state.is_frozen) = (true, false);
