@@ -6,6 +6,7 @@ mod allocations;
 mod awaiting;
 mod bare;
 mod bare_grpc;
+mod brokers;
 mod carriage;
 mod catalog;
 mod checkpoints;
@@ -28,7 +29,9 @@ mod plans;
 mod rare;
 mod remote;
 mod rows;
+mod s3;
 mod tally;
+mod web;
 mod words;
 
 use std::process::ExitCode;

@@ -32,6 +32,9 @@ pub use command::slot_main;
 pub use command::{describe, main};
 pub use feeder::{FeedError, Feeder, FeederSpout, TryFeedError, feeder};
 pub use run::{Cause, Outcome, Progress, RunError, Runner, Stopper};
+#[cfg(feature = "s3")]
+#[doc(hidden)]
+pub use s3::S3Client;
 pub use s3::S3Store;
 pub use secret::{Secret, SecretError};
 pub use squall_derive::Tuple;

@@ -6,7 +6,9 @@
 //! the test panics with the cause; it is never skipped.
 
 mod alertmanager;
+mod broker;
 mod certificates;
+mod duckdb;
 mod helm;
 mod install;
 mod kafka;
@@ -15,19 +17,23 @@ mod postgres;
 mod process;
 mod prometheus;
 mod s3;
+mod schema_registry;
 mod unpack;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 pub use alertmanager::Alertmanager;
+pub use broker::Broker;
 pub use certificates::Certificates;
+pub use duckdb::duckdb;
 pub use helm::helm_template;
 pub use kafka::Kafka;
 pub use port::Port;
 pub use postgres::Postgres;
 pub use prometheus::{Prometheus, promtool};
 pub use s3::S3;
+pub use schema_registry::SchemaRegistry;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

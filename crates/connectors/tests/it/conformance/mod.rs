@@ -3,8 +3,14 @@
 //! A [`Subject`] is one connector in a job whose other end is a file. To cover a new connector, implement the trait and
 //! pass it to [`check`]. Subjects that share a server go through each case together, since restarts are slow.
 
+#[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
+mod brokers;
 mod checkpoints;
+#[cfg(feature = "s3")]
+mod s3;
 mod subjects;
+#[cfg(all(feature = "bluesky", feature = "http-ingest", feature = "sse"))]
+mod web;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -46,6 +52,16 @@ trait Subject {
         self.bad_record().0
     }
 
+    /// Returns `false` if a record can be repeated even with checkpoints, as when a broker redelivers it.
+    fn is_exactly_once(&self) -> bool {
+        true
+    }
+
+    /// Returns `false` for a source that notices a frozen server only after it has read all that the server sent.
+    fn probes_while_throttled(&self) -> bool {
+        true
+    }
+
     /// Returns the options that log in with a password, if the connector has a server.
     fn login(&self, _password: &str) -> Option<Value> {
         None
@@ -65,6 +81,11 @@ trait Server {
 
 fn fields() -> Value {
     json!({ "id": "int", "text": "text" })
+}
+
+/// Returns `true` if a metric has reached `count`. It may be higher only for a subject that repeats records.
+fn has_count(subject: &dyn Subject, job: &Job, metric: &str, count: i64) -> bool {
+    job.metric(metric).is_some_and(|found| found == count || found > count && !subject.is_exactly_once())
 }
 
 fn lines(ids: Range<i64>, text: &str) -> String {
@@ -126,7 +147,7 @@ impl<'a> Jobs<'a> {
     }
 
     fn wait_for_acks(&mut self, count: i64) -> &mut Self {
-        self.each(|_, job| job.wait_until("acks", |job| job.metric("acked") == Some(count)))
+        self.each(|subject, job| job.wait_until("acks", |job| has_count(subject, job, "acked", count)))
     }
 
     fn assert_acked_at_most(&mut self, count: i64) -> &mut Self {
@@ -176,7 +197,12 @@ fn slot_killed(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
     server.inspect(|server| server.resume());
 
     jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000).stop();
-    jobs.each(|_, job| assert!(job.metric("source.records") <= Some(19_000), "the saved position was not used"));
+    jobs.each(|subject, job| {
+        // A broker may repeat any message that was not acknowledged.
+        let has_resumed = job.metric("source.records") <= Some(19_000)
+            || !subject.is_exactly_once() && subject.received(job).iter().filter(|id| **id < 1_000).count() == 1_000;
+        assert!(has_resumed, "the first run's records were read again:\n{}", job.log());
+    });
 }
 
 /// Offers more input than a job may hold, while a source is throttled or a sink's server is frozen.
@@ -195,7 +221,9 @@ fn back_pressure(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
         server.freeze();
         jobs.each(|subject, job| subject.send(job, &large));
         jobs.wait_for_problem(&["has not answered"]).assert_acked_at_most(1);
-        throttled.wait_for_problem(&[&server.address(), "has not answered"]);
+        let mut probing = Jobs(throttled.0.extract_if(.., |(it, _)| it.probes_while_throttled()).collect());
+        probing.wait_for_problem(&[&server.address(), "has not answered"]);
+        throttled.0.append(&mut probing.0);
     }
     // Sources come first in `subjects`, so the order is that of the baselines.
     for ((subject, job), baseline) in throttled.0.iter().chain(&jobs.0).zip(baselines) {
@@ -239,7 +267,7 @@ fn server_absent_then_killed(server: &dyn Server, subjects: &[&dyn Subject]) {
     jobs.send_to(&["sink"], 100..200);
     jobs.each(|subject, job| {
         let read = if subject.component() == "sink" { 200 } else { 100 };
-        job.wait_until("the input to be read", |job| job.metric("source.records") == Some(read));
+        job.wait_until("the input to be read", |job| has_count(subject, job, "source.records", read));
     });
     server.kill();
     jobs.wait_for_problem(&[&address]).assert_acked_at_most(100);
