@@ -75,7 +75,12 @@ impl End {
 
     /// Whether a spout has come to it.
     pub(crate) fn has_come(self, opened: Timestamp, now: Timestamp) -> bool {
-        now.since(opened) >= self.after || now >= self.latest
+        self.has_elapsed(opened, now) || now >= self.latest
+    }
+
+    /// Returns `true` if a source that remembers its first start has run long enough.
+    pub(crate) fn has_elapsed(self, start: Timestamp, now: Timestamp) -> bool {
+        now.since(start) >= self.after
     }
 }
 
@@ -146,5 +151,6 @@ mod tests {
         let end = End::new(Duration::from_secs(10), at(0));
         let comes = |opened| (0..30_000).step_by(100).find(|now| end.has_come(at(opened), at(*now)));
         assert_eq!([comes(0), comes(8_500), comes(15_000)], [Some(10_000), Some(18_500), Some(20_000)]);
+        assert!(!end.has_elapsed(at(25_000), at(34_000)), "a slow submit does not shorten a resumable source");
     }
 }

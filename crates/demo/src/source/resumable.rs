@@ -94,7 +94,7 @@ impl Source for Resumable {
         let now = out.now();
         let start = Timestamp::from_micros(*position.start_us.get_or_insert(now.micros()));
         let newest = Timestamp::from_micros(position.newest_us);
-        if self.settings.end.is_some_and(|end| end.has_come(start, now)) {
+        if self.settings.end.is_some_and(|end| end.has_elapsed(start, now)) {
             let mut batch = RecordBatch::new(3);
             batch.skip(Some(last_watermark(self.settings.window()?.end_of(newest))));
             position.has_ended = true;

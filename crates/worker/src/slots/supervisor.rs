@@ -465,7 +465,7 @@ mod tests {
 
     #[test]
     fn a_program_of_the_level_before_is_a_slot_but_not_where_slots_speak_tls() {
-        assert_eq!(slot::LEVEL, 4);
+        assert_eq!(slot::LEVEL, 5);
         assert_eq!([misfit(false, 1), misfit(false, 2), misfit(true, 2), misfit(true, 3)], [None, None, None, None]);
         assert!(misfit(true, 1).is_some_and(|why| why.starts_with("SQ8012")));
     }

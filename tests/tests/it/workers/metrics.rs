@@ -51,6 +51,8 @@ fn prometheus_scrapes_over_tls_and_every_panel_has_data() {
         targets.map(|it| it["expr"].as_str().unwrap().replace("$topology", ".*").replace("$__rate_interval", "1m"));
     let rules = read("alerts.yml");
     let names = rules.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|it| it.starts_with("squall_"));
+    // A healthy cluster has no series of issues.
+    let names = names.filter(|name| *name != "squall_cluster_issues");
     for query in panels.chain(names.map(str::to_owned)).chain(["sum(up) == 2".to_owned()]) {
         wait_for(&format!("data for {query}"), || {
             let series = prometheus.query(&query).unwrap();

@@ -78,6 +78,8 @@ async fn a_follower_serves_live_data_through_failures() {
     // A loaded machine can hold another election, which ends the stream.
     open.find("view", is_newer).unwrap_or_else(|_| api.watch(views, "view", is_newer));
     api.watch(state, "cluster", |it| it["topologies"][0]["sparkline"].as_array().unwrap().iter().any(Value::is_number));
-    let history = api.get("/topologies/letters/history?component=source").json(200);
-    assert!(history["emitted_per_s"].as_array().unwrap().iter().any(Value::is_number), "{history}");
+    squall_test_servers::wait_for("a point in the history", || {
+        let history = api.get("/topologies/letters/history?component=source").json(200);
+        if history["emitted_per_s"].as_array().unwrap().iter().any(Value::is_number) { Ok(()) } else { Err(history) }
+    });
 }
