@@ -155,7 +155,7 @@ pub fn redis(_: f64) -> Result<Figures, Error> {
         let write = timed(async {
             lines.chunks(BATCH).try_for_each(|part| {
                 let mut pipeline = redis::pipe();
-                part.iter().for_each(|line| _ = pipeline.cmd("XADD").arg(&["bare", "*", "json", line]));
+                part.iter().for_each(|line| _ = pipeline.cmd("XADD").arg(&["bare", "*", "json", *line]));
                 pipeline.exec(&mut connection).map_err(failed)
             })
         });
