@@ -48,11 +48,6 @@ pub(super) fn check_support(graph: &GraphProto, onnx: &Onnx) -> Result<(), Strin
     if graph.initializer.iter().any(|weight| !weight.external_data.is_empty()) {
         return Err("the model keeps weights in other files; export it as one file".to_owned());
     }
-    // tract mistakes such a branch for a leaf.
-    let modes = graph.node.iter().filter_map(|node| attribute(node, "nodes_modes")).flat_map(|it| &it.strings);
-    if modes.into_iter().any(|mode| mode == b"BRANCH_GTE") {
-        return Err("the model's trees use the unsupported mode BRANCH_GTE; export them with BRANCH_LT".to_owned());
-    }
     let operators: BTreeSet<&str> = graph.node.iter().map(|node| node.op_type.as_str()).collect();
     let missing = operators.into_iter().filter(|name| !onnx.op_register.0.contains_key(*name));
     let problems: Vec<_> = missing.map(|name| format!("{name:?} ({})", workaround(name))).collect();

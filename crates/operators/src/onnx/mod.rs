@@ -8,6 +8,8 @@ mod bolt;
 mod graph;
 #[cfg(feature = "onnx")]
 mod model;
+#[cfg(feature = "onnx")]
+mod trees;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ use tract_onnx::prelude::{
     TractError, TractResult, TypedRunnableModel, tvec,
 };
 
-use super::{OnnxOptions, graph};
+use super::{OnnxOptions, graph, trees};
 use crate::operator::OperatorError;
 
 const MAX_MODEL_BYTES: u64 = 256 << 20;
@@ -70,7 +70,9 @@ impl Model {
             let model = onnx.model_for_proto_model(&proto)?;
             let rows = if input.is_single_row { TDim::from(1) } else { TDim::from(model.sym("squall_rows")) };
             let fact = InferenceFact::dt_shape(datum_type(&input), [rows, TDim::from(features)]);
-            model.with_input_fact(0, fact)?.into_optimized()?.into_runnable()
+            let mut model = model.with_input_fact(0, fact)?.into_typed()?;
+            trees::replace(&mut model);
+            model.into_optimized()?.into_runnable()
         };
         let plan = optimize().map_err(unusable)?;
         let mut model = Self { plan, input, features, outputs: Vec::new() };
