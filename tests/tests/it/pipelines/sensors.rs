@@ -42,15 +42,16 @@ impl Plant {
         self.broker.client("mosquitto_pub", &["-q", "1", "-t", &format!("plant/{machine}"), "-l"], lines);
     }
 
-    /// Succeeds if the chart has a line for `machine`. The dashboard's first event is the whole view.
+    /// Succeeds if the chart has a line for `machine`. Each `view` event holds the whole view.
     fn is_charted(&self, machine: &str) -> Result<(), String> {
         let address = &self.cluster.member("master-1").http;
         let first_event = || {
             let mut stream = TcpStream::connect(address)?;
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
             write!(stream, "GET /api/v1/topologies/sensors/views HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-            let mut lines = BufReader::new(stream).lines();
-            lines.find(|line| line.as_ref().map_or(true, |line| line.starts_with("data:"))).transpose()
+            // Pings have data too, and keep a stream without views open.
+            let mut lines = BufReader::new(stream).lines().take(12);
+            lines.find(|line| line.as_ref().map_or(true, |line| line.contains("\"rows\""))).transpose()
         };
         let event = first_event().map_err(|error| error.to_string())?.unwrap_or_default();
         let view: Value = serde_json::from_str(event.trim_start_matches("data:")).unwrap_or_default();
