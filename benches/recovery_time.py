@@ -1,0 +1,104 @@
+"""Measures how long exactly-once output pauses after a slot or a node dies, with a million keys in state.
+
+A master and three workers run on loopback. A running count over all keys feeds a file sink. The pause is the time from
+SIGKILL until the file grows again, so it includes the first checkpoint after the restore.
+"""
+
+import argparse
+import json
+import os
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+KEYS = 1_000_000
+TOPOLOGY = """
+name = "counts"
+
+[spout.events]
+type = "generator"
+rate = 200000
+fields.id = {{ type = "sequence", cycle = {keys} }}
+
+[bolt.totals]
+sql = "SELECT id, count(*) AS n FROM events GROUP BY id HAVING max(id) % 1000 = 0"
+parallelism = 3
+
+[sink.out]
+type = "file"
+input = "totals"
+path = "{path}"
+"""
+
+
+def free_address() -> str:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+def wait_until(condition: str, is_met: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while not is_met():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {condition}")
+        time.sleep(0.01)
+
+
+def measure(squall: str, folder: Path, cleanup: ExitStack) -> None:
+    master, output = free_address(), folder / "out.json"
+
+    def start(role: str, name: str, *more: str) -> subprocess.Popen[bytes]:
+        line = [squall, role, "--name", name, "--data-dir", str(folder / name), "--http-listen", free_address(), *more]
+        process = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        cleanup.callback(process.wait)
+        cleanup.callback(process.terminate)
+        return process
+
+    def ask(*words: str) -> Any:
+        return json.loads(subprocess.check_output([squall, "--connect", master, "-o", "json", *words]))
+
+    def wait_for_output() -> None:
+        size = output.stat().st_size
+        wait_until("more output", lambda: output.stat().st_size > size)
+
+    start("master", "master", "--listen", master)
+    workers = {name: start("worker", name, "--listen", free_address(), "--masters", master) for name in "abc"}
+    wait_until("the workers", lambda: len(ask("workers")["workers"]) == len(workers))
+    (folder / "counts.toml").write_text(TOPOLOGY.format(keys=KEYS, path=output))
+    ask("submit", str(folder / "counts.toml"), "--wait")
+    cleanup.callback(ask, "kill", "counts", "--after", "0s", "--wait")
+    wait_until("all keys", lambda: output.exists() and b'"n":2' in output.read_bytes())
+
+    for turn, fault in enumerate(["slot", "slot", "slot", "node"]):
+        wait_for_output()
+        # The commit is over by now, so any further output comes from a restored topology.
+        time.sleep(0.3)
+        slots = [slot for slot in ask("describe", "counts")["slots"] if slot["pid"]]
+        victim = slots[turn % len(slots)]
+        worker, began = victim["slot"]["worker"], time.monotonic()
+        if fault == "node":
+            workers[worker].kill()
+        for slot in slots:
+            if slot is victim or (fault == "node" and slot["slot"]["worker"] == worker):
+                os.kill(slot["pid"], signal.SIGKILL)
+        wait_for_output()
+        print(f"{fault} killed, of {len(slots)} slots: output resumed after {time.monotonic() - began:.2f} s")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("squall", help="a release build of squall")
+    squall = parser.parse_args().squall
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as cleanup:
+        measure(squall, Path(folder), cleanup)
+
+
+if __name__ == "__main__":
+    main()
