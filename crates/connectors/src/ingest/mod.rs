@@ -1,6 +1,6 @@
 //! The HTTP source, which accepts records in POST requests.
 //!
-//! The [`server`] thread reads requests, and [`admission`] decides which ones to accept. The [`task`]'s second thread
+//! The `server` thread reads requests, and `admission` decides which ones to accept. The `task`'s second thread
 //! cuts their bodies into chunks for the decoding pool. A request is answered when its position is committed.
 
 mod admission;
