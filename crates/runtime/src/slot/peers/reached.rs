@@ -63,7 +63,8 @@ pub fn reaches_all(common: &Common, peers: &PeerMap, moves: &Moves) -> bool {
     let here = common.components_of(&own);
     let routing = common.shared_routes.now();
     peers.iter().all(|(slot, neighbour)| {
-        let stays = |component| routing.is_local(component) && moves.stays_local(component);
+        // This must match the rule by which peers are dialled, or the slot waits for a link that is never opened.
+        let stays = |component| routing.is_local(component) && (moves.is_empty() || moves.stays_local(component));
         let wanted = wanted_of(common, &here, &common.components_of(slot), &stays);
         let acks = wants_acks(common, &here, slot);
         let state = moves.hands(&own, slot);
