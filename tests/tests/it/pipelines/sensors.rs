@@ -50,7 +50,7 @@ impl Plant {
             stream.set_read_timeout(Some(Duration::from_secs(5)))?;
             write!(stream, "GET /api/v1/topologies/sensors/views HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
             // Pings have data too, and keep a stream without views open.
-            let mut lines = BufReader::new(stream).lines().take(12);
+            let mut lines = BufReader::new(stream).lines().take(40);
             lines.find(|line| line.as_ref().map_or(true, |line| line.contains("\"rows\""))).transpose()
         };
         let event = first_event().map_err(|error| error.to_string())?.unwrap_or_default();
