@@ -1,4 +1,4 @@
-//! Heap allocations per tuple, counted by a program of its own: its allocator counts, this one's doesn't.
+//! Measures heap allocations per tuple by running a separate program with a counting allocator.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A bolt that awaits, with many calls in flight, against bare loops that await the same.
+//! Compares an async bolt that has many calls in flight with plain tokio tasks that await the same work.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What is measured beside Squall, in the same process: tokio and nothing else.
+//! Baselines that use only tokio, measured in the same process as Squall.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! What gRPC itself carries over one connection on loopback: messages of 64 KiB, copied once where they are made, with nothing in them.
+//! Baseline throughput of plain gRPC over one loopback connection, with empty 64 KiB messages that are copied once.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tuples over one connection between two slots' transports, against bare gRPC messages of 64 KiB.
+//! Compares the transport between two slots with plain gRPC messages of 64 KiB, over one connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

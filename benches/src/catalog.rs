@@ -1,4 +1,4 @@
-//! What can be measured, and what is asked of it.
+//! Lists the benchmarks and their targets.
 
 use serde_json::{Value, json};
 use squall::Delivery::{self, AtLeastOnce, AtMostOnce};

@@ -1,7 +1,6 @@
-//! Rows by `#[derive(Tuple)]` against rows by tuples and indices: the derive is to cost nothing.
+//! Checks that `#[derive(Tuple)]` is as fast as positional access to fields.
 //!
-//! Spout and bolt are chained: what a queue between two cores costs depends on whether they happen to sleep in turn, and would
-//! hide what is measured.
+//! The spout and bolt are chained, because the variable cost of a queue between two cores would hide the difference.
 
 use std::hint::black_box;
 

@@ -1,4 +1,4 @@
-//! Why a run doesn't count.
+//! Errors that invalidate a benchmark run.
 
 use std::path::PathBuf;
 

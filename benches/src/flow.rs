@@ -1,8 +1,8 @@
-//! What topologies are made of that are measured in a cluster: an open loop, a pass, and a sink that counts by key and looks how long each event
-//! took from when it was due.
+//! Components of the cluster benchmarks: a fixed-rate spout, a pass-through bolt and a sink that counts by key. The
+//! sink measures latency from the time at which each event was due.
 //!
-//! Settings: `dir`, where its gauges are; `rate`, events a second of each spout; `keys`, how many there are. A file `sum` in the folder has
-//! each sink say what it has counted in its keyed state.
+//! Settings: `dir` (folder for the gauge files), `rate` (events per second per spout) and `keys` (number of keys). If
+//! the folder has a file named `sum`, each sink reports the total in its keyed state.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Frames between slots: what it costs to write a row as bytes, and to read it.
+//! Measures the cost of encoding and decoding the frames that slots exchange.
 
 use std::hint::black_box;
 use std::time::Instant;

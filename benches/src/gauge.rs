@@ -1,7 +1,7 @@
-//! What the processes of a measured topology say of themselves: numbers in files, that whoever measures adds up.
+//! Counters that the processes of a benchmark topology write to files, which the benchmark sums.
 //!
-//! A file is a life of a task: it is written over as a whole, and what it says only grows. So sums over all files only grow too, whoever
-//! dies, and two readings may be subtracted.
+//! Each task incarnation has one file. It is overwritten whole and its counters only grow, so the sums stay monotonic
+//! when processes die, and two readings can be subtracted.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! A topology that has nothing to do.
+//! Measures the cost of an idle topology.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,4 +1,4 @@
-//! An open loop: events at a steady rate through three hops, and bare channels beside.
+//! Measures the latency of events at a fixed rate over three hops, compared with plain channels.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

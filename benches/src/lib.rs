@@ -1,4 +1,4 @@
-//! What the programs of this crate share.
+//! Code shared by the benchmark programs.
 
 pub mod flow;
 pub mod gauge;

@@ -1,4 +1,4 @@
-//! Ten components in a line, joined by fields groupings: what many executors cost.
+//! Measures the cost of many executors, with ten components in a line joined by fields groupings.
 
 use squall::TopologyBuilder;
 

@@ -1,6 +1,6 @@
-//! Squall's figures: `squall-bench list` says what can be measured, `squall-bench run NAME` measures it once.
+//! Squall's benchmarks: `squall-bench list` lists them, and `squall-bench run NAME` runs one once.
 //!
-//! Both print JSON, an object a line, for `cargo xtask bench`, which repeats, compares and judges.
+//! Both print JSON lines for `cargo xtask bench`, which repeats the runs and compares the results with their targets.
 
 mod allocations;
 mod awaiting;

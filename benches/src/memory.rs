@@ -1,4 +1,4 @@
-//! An unlimited source before a bolt that is far slower: memory stays bounded.
+//! Checks that memory stays bounded when an unthrottled spout feeds a much slower bolt.
 
 use std::time::{Duration, Instant};
 

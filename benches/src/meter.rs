@@ -1,4 +1,4 @@
-//! What a process costs: CPU time and memory, as the kernel counts them.
+//! Reads a process's CPU time and memory use from the kernel.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Rows that nobody does anything with: what the way costs, from a spout to a bolt, or through one more.
+//! Measures runtime overhead with rows that go unprocessed from a spout to a bolt, optionally through a second bolt.
 
 use squall::{Delivery, Options, TopologyBuilder};
 

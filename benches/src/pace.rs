@@ -1,4 +1,4 @@
-//! A source on a thread of its own that hands events over at planned times, whatever becomes of them.
+//! An open-loop load generator: a thread that offers events on a fixed schedule, whether or not they are processed.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

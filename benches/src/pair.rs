@@ -1,4 +1,4 @@
-//! A topology over two slots of this process, which talk over gRPC as those of two processes do.
+//! Runs a topology in two slots of this process, which communicate over gRPC like separate processes.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! How long the planner takes: for all from nothing, for one dead worker, and to see that nothing is to be done. And the checker.
+//! Times the planner for a new plan, for a dead worker and for no change, and times the plan checker.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Rare rows beside a stream that saturates the bolt they pass through.
+//! Measures the latency of infrequent rows through a bolt that another stream saturates.
 
 use std::hint::black_box;
 use std::sync::PoisonError;

@@ -1,4 +1,4 @@
-//! Rows from a spout in one slot to a bolt in another, over one connection: as [`null`](crate::null), between two slots.
+//! The [`null`](crate::null) benchmark with the spout and the bolt in different slots, over one connection.
 
 use std::cell::Cell;
 use std::hint::black_box;

@@ -1,4 +1,4 @@
-//! What the components of a bench share: whether to stop, and what they counted.
+//! State shared by a benchmark's components: the stop flag and their counters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

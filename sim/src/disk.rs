@@ -1,4 +1,4 @@
-//! A master's disk: it outlives the master's processes, and keeps what was synced.
+//! A master's simulated disk, which keeps synced data across process restarts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

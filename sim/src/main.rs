@@ -1,5 +1,5 @@
-//! A cluster of masters in a deterministic simulation: `squall-sim run SEED` simulates one minute and what it takes to heal, and says what
-//! did not hold; `squall-sim many` does it for many seeds.
+//! A deterministic simulation of a cluster of masters. `squall-sim run SEED` simulates one minute of faults and the
+//! recovery, and reports violated invariants. `squall-sim many` runs many seeds.
 
 #[cfg(not(tokio_unstable))]
 compile_error!("the simulation needs `--cfg tokio_unstable`: add it to RUSTFLAGS, or unset RUSTFLAGS");

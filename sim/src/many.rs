@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own: what a process keeps at random can't leak from one seed into the next.
+//! Runs many seeds, each in a separate process, so that process-wide random state cannot leak between them.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! A master's place in the simulation: the shipped daemon on a simulated network, clock and disk.
+//! Runs the production master daemon on a simulated network, clock and disk.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,7 +1,7 @@
-//! The simulated network, as tonic's servers and channels take it.
+//! Adapts the simulated network to tonic's servers and channels.
 //!
-//! Simulated TCP never sends a lost segment again: a connection over which one was lost hangs for ever, and no timeout of the system ends it.
-//! [`Breaks`] ends it, once the network is whole again.
+//! Simulated TCP never retransmits, so a connection that loses a segment hangs forever. [`Breaks`] closes such
+//! connections once the network has recovered.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Bugs that can be planted, to see that the invariants find them. The invariants know nothing of this.
+//! Injected bugs that the invariants must detect. The invariants do not depend on this module.
 
 use squall_master::Planted;
 use squall_raft::Planted as InLog;

@@ -1,4 +1,4 @@
-//! What a process says of the seed that it has simulated: a line of JSON.
+//! The result of one seed, which its process prints as a line of JSON.
 
 use serde::{Deserialize, Serialize};
 

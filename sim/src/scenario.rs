@@ -1,4 +1,4 @@
-//! What happens in the simulation of one seed, decided before it begins.
+//! The scenario of one seed, which is generated before the simulation starts.
 
 use std::time::Duration;
 

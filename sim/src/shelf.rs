@@ -1,4 +1,5 @@
-//! The folder of a master's packages: it outlives the master's processes. What was written and has no name yet may be lost, or half lost.
+//! A master's simulated package folder, which survives process restarts. A crash can lose or truncate unpublished
+//! files.
 
 use std::collections::BTreeMap;
 use std::io;

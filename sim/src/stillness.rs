@@ -1,7 +1,7 @@
-//! The machine's own clock stands still in this program.
+//! Freezes the system clock in this program.
 //!
-//! Whatever decides by the time is told the simulated one; but a crate far below may look at the machine's (HTTP/2 forgets streams that were
-//! reset once a second has passed), and a busy machine would then run a seed otherwise than an idle one.
+//! Squall's code uses simulated time, but dependencies may read the system clock. HTTP/2, for example, forgets reset
+//! streams after a second. A seed would then run differently on a busy machine than on an idle one.
 
 /// A time, as C has it.
 #[repr(C)]

@@ -1,4 +1,4 @@
-//! What a master takes from the outside, as simulated.
+//! The simulated environment of a master.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! What happened, in order, in simulated time: the same for the same seed, byte for byte.
+//! The ordered log of a run, in simulated time. The same seed gives the same bytes.
 
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};

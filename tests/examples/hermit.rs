@@ -1,6 +1,7 @@
-//! A topology that wants a master near it, and that hangs when it is told to.
+//! A topology that stops when no master is reachable, and that hangs on request.
 //!
-//! Settings: `dir`, where the bolt writes its token, once for each number that it gets; a file `hang` there has the next call hang for ever.
+//! The bolt writes its fencing token to a file in the folder `dir` (a setting), once per input row. If that folder has
+//! a file named `hang`, the next call hangs forever.
 
 use std::fs::File;
 use std::io::Write as _;

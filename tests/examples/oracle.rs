@@ -1,13 +1,15 @@
-//! A topology that keeps its own books on disk, so that a test can see after any number of deaths whether something acked is missing.
+//! A topology that records its messages on disk, so that a test can check that no acked message is lost in any crash.
 //!
-//! The spout numbers its messages and writes down each that was acked; the sink writes each down, and acks only once it is written. What
-//! was emitted and not acked when a process died is nobody's loss: the oracle promises nothing for it.
+//! The spout numbers its messages and records each ack. The sink records each message before it acks it. Messages that
+//! are unacked when a process dies have no guarantee. A counter bolt counts messages by key in keyed state, and records
+//! the total of each task.
 //!
-//! A counter keeps by key how many messages there were of each, in keyed state, and writes the sum of each of its tasks down.
-//!
-//! Settings: `dir`, where the books are; `rate`, messages a second of each spout. And, for a version that is not to make it: `refuses`, its
-//! components can't be prepared; `dies`, its process ends once its spouts are open; `misreads`, it keeps other things under the same name.
-//! With `fails`, a bolt fails every tuple. With `spawns`, each spout starts a child in a process group of its own.
+//! Settings: `dir` (folder for the records) and `rate` (messages per second per spout). These settings inject faults:
+//! - `refuses`: the components fail to prepare;
+//! - `dies`: the process exits once its spouts are open;
+//! - `misreads`: the state table keeps its name but has other types;
+//! - `fails`: a bolt fails every tuple;
+//! - `spawns`: each spout starts a child in a new process group.
 
 use std::fs::File;
 use std::io::Write as _;

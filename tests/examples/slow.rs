@@ -1,4 +1,4 @@
-//! A topology whose source is always ahead of its sink, which says at length what it has got: a number, and what fills its line.
+//! A topology whose spout always outruns its sink. The sink prints a long, padded line for each number.
 
 use std::process::ExitCode;
 use std::time::Duration;

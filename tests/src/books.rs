@@ -1,4 +1,4 @@
-//! The oracle topology, and the books that it keeps.
+//! Reads the records that the oracle topology keeps on disk.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

@@ -1,4 +1,4 @@
-//! A client of the public API that knows all masters, asks the next one when one fails, and keeps a request's id when it asks again.
+//! A client of the public API that fails over between masters and reuses the request id when it retries.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How many messages have arrived, over time: when a rate is back after a fault, and the worst second.
+//! Throughput over time, from which tests find the recovery time after a fault and the worst second.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;

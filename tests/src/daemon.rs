@@ -1,4 +1,4 @@
-//! A program of ours that runs beside the test.
+//! Runs a Squall program as a child process of the test.
 
 use std::fs::File;
 use std::io;

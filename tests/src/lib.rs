@@ -1,10 +1,10 @@
-//! What tests of whole clusters are made of: masters as real processes, a network between them that can be broken, and a checker that says
-//! whether a recorded history is linearizable.
+//! The harness for cluster tests: real master processes, a network that tests can partition, and a linearizability
+//! checker.
 //!
 //! Invariants:
-//! - nothing outlives its owner: dropping a cluster kills its processes and waits for them;
-//! - nothing sleeps for a fixed time: what is waited for is a condition, with a deadline;
-//! - the checker is independent of what it checks: it knows the meaning of a call, nothing of Raft.
+//! - dropping a cluster kills its processes and waits for them;
+//! - tests wait for conditions with a deadline, and never sleep for a fixed time;
+//! - the checker knows only the semantics of the API, and nothing of Raft.
 
 pub mod binary;
 pub mod books;

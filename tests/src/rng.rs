@@ -1,4 +1,4 @@
-//! The only source of chance: everything is drawn from a seed.
+//! The seeded random number generator, which is the harness's only source of randomness.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Waiting for what must come to hold.
+//! Waits for a condition, with a deadline.
 
 use std::fmt::Display;
 use std::future::Future;

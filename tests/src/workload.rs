@@ -1,4 +1,4 @@
-//! What clients do at once, recorded.
+//! Runs concurrent clients and records their history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

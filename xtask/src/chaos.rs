@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: a cluster on hosts of their own, under faults of a seeded schedule.
+//! `cargo xtask chaos`: runs a cluster on virtual hosts under a seeded schedule of faults.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,10 +12,10 @@ pub struct Options {
     /// The schedule's seed; without it a fresh one.
     #[arg(long)]
     seed: Option<u64>,
-    /// How long faults go on, as `90s` or `10m`.
+    /// Duration of the faults, such as `90s` or `10m`.
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = seconds)]
     time: u64,
-    /// How many messages a second each of two spouts emits.
+    /// Messages per second from each of the two spouts.
     #[arg(long, default_value_t = 1_000)]
     rate: u64,
 }

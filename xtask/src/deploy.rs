@@ -1,4 +1,4 @@
-//! What is in `deploy/`, as far as it can be checked without running it. That its configurations can be read is held by a test.
+//! Checks the files in `deploy/` without running them. A separate test checks that their configurations load.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What can go wrong in a chore.
+//! The errors of development tasks.
 
 use std::io;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ pub enum Error {
         seconds: u64,
     },
     /// A program printed something other than the JSON that was agreed on.
-    #[error("`{command}` printed what is not the agreed JSON")]
+    #[error("`{command}` printed unexpected JSON")]
     Json {
         /// The command as it would be typed.
         command: String,
@@ -80,13 +80,13 @@ pub enum Error {
     #[error("cannot read the feature level of commit {0}; in a shallow clone, run `git fetch --unshallow`")]
     NoCommit(String),
     /// What checks the units isn't installed.
-    #[error("systemd-analyze isn't there to check the units; install systemd, or leave that out with --skip deploy")]
+    #[error("systemd-analyze is needed to check the units; install systemd, or pass --skip deploy")]
     NoSystemd,
     /// The dashboard's checks and browser tests cannot run.
     #[error("the dashboard's checks and tests need Node.js 20 or later, with npm; install it and run them again")]
     NoNode,
     /// Figures that must be met were not; the table names them.
-    #[error("{0} figures are not met")]
+    #[error("{0} benchmark targets were missed")]
     NotMet(usize),
 }
 

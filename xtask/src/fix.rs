@@ -1,4 +1,4 @@
-//! `cargo xtask fix`: mends what a machine can mend. The only chore that changes the tree.
+//! `cargo xtask fix`: applies automatic fixes. It is the only task that changes the source tree.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The workspace as data: what cargo says of it, and the text of its files.
+//! Loads the workspace's cargo metadata and the text of its files.
 
 use std::collections::BTreeMap;
 use std::fs;

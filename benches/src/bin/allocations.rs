@@ -1,6 +1,6 @@
 //! Counts heap allocations per tuple in steady state and prints them as JSON.
 //!
-//! A program of its own, for its allocator counts. It counts rows, not time, so the figures hardly depend on the machine.
+//! It is a separate program because it installs a counting allocator. Its results hardly depend on the machine.
 #![allow(unsafe_code, reason = "a global allocator is an unsafe trait; it counts and passes on to the system's")]
 
 use std::alloc::{GlobalAlloc, Layout, System};

@@ -1,4 +1,4 @@
-//! A topology to be measured in a cluster: an open loop, a pass, and a sink that counts by key.
+//! The topology of the cluster benchmarks: a fixed-rate spout, a pass-through bolt and a sink that counts by key.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Events that go round three slots, and are looked at where they came from.
+//! A topology that sends events around three slots and measures their latency back in the first.
 
 use std::process::ExitCode;
 use std::time::Duration;

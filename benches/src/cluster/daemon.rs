@@ -1,4 +1,4 @@
-//! What is seen of a worker's daemon that dies and is back a second later: nothing.
+//! Checks that a topology is unaffected when a worker daemon is killed and restarted a second later.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How long less than what is offered arrives, after something has died.
+//! Measures how long throughput takes to recover after a slot or a node fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

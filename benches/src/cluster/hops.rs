@@ -1,4 +1,4 @@
-//! Low rates round three slots on three hosts, and round as many processes that pass on what gRPC brings them.
+//! Measures latency at low rates around three slots on three hosts, compared with three plain gRPC relays.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a worker costs that has nothing to do, and what a slot costs beyond its topology.
+//! Measures the cost of an idle worker, and the overhead of running a topology in a slot.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Whole clusters in release mode on hosts of their own: three, with a master and a worker on each, and an open loop running on all.
+//! Benchmarks of a release build on three virtual hosts, each with a master and a worker, under a fixed-rate load.
 //!
-//! It takes root, as the hosts do.
+//! The virtual hosts need root.
 
 pub mod daemon;
 pub mod failover;

@@ -1,4 +1,4 @@
-//! Executors that are split while a million keys have state in them.
+//! Measures a rebalance that splits executors while they hold state for a million keys.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What an event takes round processes that do nothing but pass on what gRPC brings them.
+//! Baseline latency of an event through processes that only forward gRPC messages.
 
 use std::pin::Pin;
 use std::process::ExitCode;

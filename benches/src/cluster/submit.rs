@@ -1,4 +1,4 @@
-//! From a submit to the first tuple.
+//! Measures the time from `squall submit` to the first tuple.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! How many changes a second are decided, and how long each takes.
+//! Measures the throughput and latency of commands that the masters commit.
 
 use std::time::{Duration, Instant};
 

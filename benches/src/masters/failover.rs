@@ -1,4 +1,4 @@
-//! How long nothing is decided when the leader dies.
+//! Measures how long the masters commit nothing after the leader dies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Masters that have nothing to do.
+//! Measures the CPU and memory use of idle masters.
 
 use std::time::Duration;
 

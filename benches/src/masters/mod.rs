@@ -1,4 +1,4 @@
-//! The control plane: three real masters in release mode, their data on a disk, nothing between them and their clients.
+//! Benchmarks of the control plane: three master processes of a release build, with real disks and direct clients.
 
 pub mod activates;
 pub mod failover;

@@ -1,4 +1,4 @@
-//! How long a master takes to come back.
+//! Measures a master's restart time.
 
 use std::time::{Duration, Instant};
 

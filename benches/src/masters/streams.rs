@@ -1,4 +1,4 @@
-//! What a leader costs whom workers talk to.
+//! Measures the leader's CPU use while many workers report to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

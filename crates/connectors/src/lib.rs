@@ -1,4 +1,4 @@
-//! Sources and sinks for files, HTTP, Kafka and PostgreSQL.
+//! Sources and sinks for files, S3, message brokers, databases and web protocols.
 
 #[cfg(feature = "bluesky")]
 pub mod bluesky;

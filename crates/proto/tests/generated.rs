@@ -1,6 +1,7 @@
-//! `generated/` is what `proto/` says. It is kept so that whoever builds Squall needs no compiler of protos, in whatever language.
+//! Checks that `generated/` matches `proto/`. The code is checked in so that building Squall needs no protobuf
+//! compiler.
 //!
-//! After a change of `proto/`: `SQUALL_WRITE_GOLDEN=1 cargo xtask test proto`.
+//! After changing `proto/`, run `SQUALL_WRITE_GOLDEN=1 cargo xtask test proto`.
 
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 

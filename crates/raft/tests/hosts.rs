@@ -1,4 +1,4 @@
-//! Hosts as a master runs them: real disks, real gRPC, real time.
+//! Tests Raft hosts with real disks, gRPC and time.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Randomness that a seed decides.
+//! A seeded random number generator.
 
 use std::cell::Cell;
 use std::rc::Rc;

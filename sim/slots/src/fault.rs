@@ -1,4 +1,4 @@
-//! What goes wrong, and when, as a seed decides.
+//! Generates a schedule of faults from a seed.
 
 use std::time::Duration;
 

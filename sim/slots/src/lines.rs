@@ -1,6 +1,7 @@
-//! The network between slots: the runtime's in-memory one, with time on the way, and with witnesses at both ends of each channel.
+//! The simulated network between slots: the runtime's in-memory transport, with latency and with observers at both ends
+//! of each channel.
 //!
-//! Invariant that is looked at here: who has let in a slot's life lets no earlier one in after that.
+//! Invariant checked here: a slot that has accepted one incarnation of a peer never accepts an earlier one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! A worker: the shipped daemon's core, what it remembers on its disk, and the processes of its slots.
+//! A simulated worker: the production state machine, its persisted state and its slot processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

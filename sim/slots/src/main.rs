@@ -1,8 +1,9 @@
-//! Workers and slots in a deterministic simulation: `squall-sim-slots run SEED` simulates what happens to a topology for half a minute, heals
-//! it, and says what did not hold; `many` does it for many seeds, `hunt` with bugs planted.
+//! A deterministic simulation of workers and slots. `squall-sim-slots run SEED` runs a topology under faults for half a
+//! minute, ends the faults and reports violated invariants. `many` runs many seeds, and `hunt` runs them with injected
+//! bugs.
 //!
-//! What runs is shipped: the slot's runtime with everything in it but threads and sockets, what a slot's process does with it, the worker daemon's
-//! core, and what leaders decide on the replicated state. Simulated are time, networks, processes, machines, and a log that loses nothing.
+//! The slot runtime and controller, the worker's state machine and the leader's decisions are production code. Time,
+//! threads, networks, processes, machines and a lossless log are simulated.
 
 #[cfg(not(tokio_unstable))]
 compile_error!("the simulation needs `--cfg tokio_unstable`: add it to RUSTFLAGS, or unset RUSTFLAGS");

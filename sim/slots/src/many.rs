@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own.
+//! Runs many seeds, each in a separate process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

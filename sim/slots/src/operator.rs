@@ -1,4 +1,4 @@
-//! What an operator asks of the cluster. What it refuses is asked again another time, or not at all.
+//! A simulated operator that requests changes to the cluster. A rejected request is retried later or dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

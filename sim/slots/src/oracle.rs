@@ -1,14 +1,16 @@
-//! What is written down of every root, row and mark, by those that see them, and what must hold of it. Knows nothing of how slots work.
+//! Records every root, row and mark, and checks the records without knowledge of how slots work.
 //!
 //! Invariants:
-//! - a root has one callback, to the instance of the spout that emitted it, and none times out;
-//! - when a root is acked, everything that comes of it has been at the sink;
-//! - no row crosses from one version of the topology to another;
-//! - a row is executed once at the most, and only where it was emitted: what was emitted is executed, under way, or lost with a slot or a line;
-//! - behind a watermark no earlier row comes, but from a spout whose earlier instance was taken for dead, lived on, and said it;
-//! - when all is over, every task has heard of event time until the end;
-//! - what is kept by key goes on from where it was, wherever its group moves; only behind a loss does it begin anew, or from what was handed over
-//!   before, and an event says so.
+//! - each root has one callback, on the spout instance that emitted it, and no root times out;
+//! - when a root is acked, every row derived from it has reached the sink;
+//! - no row crosses from one topology version to another;
+//! - a row is executed at most once, and only where it was sent: each emitted row is executed, in flight, or lost with
+//!   a slot or a connection;
+//! - no row follows a later watermark, unless that came from an earlier instance of its spout that was wrongly declared
+//!   dead;
+//! - at the end, every task has received the final watermark;
+//! - keyed state survives migration; only after a loss, which an event reports, does it restart empty or from an
+//!   earlier transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

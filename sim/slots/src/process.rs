@@ -1,4 +1,4 @@
-//! A slot's process: what the shipped one does with its topology, without sockets. Orders come to it, and it says how it does.
+//! A simulated slot process: the production slot controller without sockets. It takes commands and reports its status.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,11 +1,11 @@
-//! The topology that runs: it tells the oracle of everything.
+//! The simulated topology, which reports everything to the oracle.
 //!
 //! ```text
 //! numbers ×2 ──shuffle, local──► split ×2 ──fields(root)──► hold ×3 ──shuffle──► sink ×2
 //! ```
 //!
-//! `split` makes two rows of each; `hold` keeps some tuples for a while before it acks them, and counts rows by key group in keyed state; `sink`
-//! says that it blocks, so that each of its executors has a lane of its own.
+//! `split` emits two rows per input. `hold` delays some acks, and counts rows by key group in keyed state. `sink` is
+//! declared blocking, so each of its executors has a dedicated lane.
 
 use std::time::Duration;
 

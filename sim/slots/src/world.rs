@@ -1,9 +1,9 @@
-//! Three or four machines, a leader, an operator, and what goes wrong, five milliseconds at a time.
+//! Simulates three or four machines, a leader, an operator and faults, in steps of five milliseconds.
 //!
-//! Invariants that are looked at here:
-//! - an executor has one live process a version, at the most;
-//! - work is moved off a worker only if its machine or process was gone, nobody could reach it, or an operator asked;
-//! - once all is well, each executor runs where it is assigned, spouts come to their end, and everything rests.
+//! Invariants checked here:
+//! - an executor has at most one live process per topology version;
+//! - work leaves a worker only if its machine or process died, it was unreachable, or an operator requested it;
+//! - after the faults end, each executor runs where it is assigned, the spouts finish, and the cluster becomes idle.
 
 mod checkpoints;
 mod leading;

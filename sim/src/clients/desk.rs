@@ -1,4 +1,4 @@
-//! What clients and the simulation tell each other. All on one thread.
+//! State that the clients share with the simulation, on a single thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

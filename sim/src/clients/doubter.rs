@@ -1,4 +1,4 @@
-//! Who believes no master: it has something changed, and whatever it was told, each master must know of it at once.
+//! A client that checks read-after-write consistency: after each of its changes, every master must return it.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The host of all clients: those that change topologies, one that doubts what each master says, one that uploads packages, one that has
-//! executors move, one that watches events, and the operator who changes the masters. All speak the public API.
+//! The simulated clients, which use the public API to change topologies, check reads, upload packages, trigger
+//! migrations, watch events and change the masters.
 
 mod desk;
 mod doubter;

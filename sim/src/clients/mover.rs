@@ -1,4 +1,4 @@
-//! Who has executors move while they run: drains workers and lets them work again, has its own topology spread anew, and upgrades it.
+//! A client that triggers migrations: it drains and undrains workers, and rebalances and upgrades its own topology.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who changes the masters: asks how things are, takes the next step, and looks again, as a person would with `squall masters`.
+//! A client that changes the set of masters one step at a time, as an operator would with `squall masters`.
 
 use std::time::Duration;
 

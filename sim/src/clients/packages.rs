@@ -1,4 +1,4 @@
-//! Who uploads packages, and fetches them again once nothing is wrong any more: from each master.
+//! A client that uploads packages, and downloads them from each master after the faults have ended.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who watches events from the first on, at one master after the other: none may be missing, and none come twice.
+//! A client that watches events from the start, switching masters, and checks that none is missing or repeated.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What masters have replicated.
+//! Checks that all masters have the same state and events at each revision.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What was decided about topologies' places.
+//! Checks that a topology's assignments form an unbroken, immutable chain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

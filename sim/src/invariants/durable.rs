@@ -1,4 +1,4 @@
-//! What is committed outlives any minority.
+//! Checks that committed entries survive the loss of any minority of masters.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Whom leaders declare dead.
+//! Checks that leaders do not declare a healthy worker dead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Terms, commits, applied entries.
+//! Checks Raft terms, commits and applied entries.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What must hold at each step, whatever goes wrong. They know what masters show of themselves, and nothing of how they are built
-//! or of what might be broken in them.
+//! Invariants that must hold at every step, under any fault. They use only the state that masters expose, and know
+//! nothing of their implementation or of injected bugs.
 
 mod agreement;
 mod chain;

@@ -1,4 +1,4 @@
-//! Where packages are.
+//! Checks that each master listed as holding a package has it on disk.
 
 use std::collections::BTreeSet;
 

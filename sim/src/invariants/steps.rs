@@ -1,4 +1,4 @@
-//! How executors move.
+//! Checks that a migration switches only after all slots have reported that they are ready.
 
 use std::collections::BTreeMap;
 

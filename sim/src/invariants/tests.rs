@@ -1,3 +1,5 @@
+//! Unit tests of the invariants.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use squall_control::{Advance, EventKind};

@@ -1,4 +1,4 @@
-//! What goes wrong in a simulation, and what is done about it.
+//! Injects and repairs the faults of a simulation.
 
 use std::time::Duration;
 

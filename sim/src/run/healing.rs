@@ -1,4 +1,4 @@
-//! The end of a simulation: nothing is wrong any more.
+//! The last phase of a simulation, in which the faults have ended and the cluster must recover.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

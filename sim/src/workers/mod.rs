@@ -1,4 +1,5 @@
-//! Workers that run nothing: they say hello and beat, obey, answer probes and make them, as the protocol wants it.
+//! Simulated workers that follow the protocol without running topologies: they register, send heartbeats, apply desired
+//! states, and send and answer probes.
 
 mod link;
 mod pulse;

@@ -1,4 +1,4 @@
-//! What answers probes.
+//! Answers liveness probes for a simulated process.
 
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};

@@ -1,4 +1,4 @@
-//! A worker's slots: processes that run nothing, and take each step that they are told a little later.
+//! Simulated slot processes, which run nothing and complete each requested step after a short delay.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The invariants aren't blind: each finds a planted bug that it knows nothing of, most within a few seeds.
+//! Tests that each invariant detects an injected bug, most within a few seeds.
 
 use std::process::Command;
 

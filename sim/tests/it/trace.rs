@@ -1,4 +1,5 @@
-//! A seed decides everything. Each is run in a process of its own, as `cargo xtask sim` does: a process has counters that go on.
+//! Tests that a seed determines the whole run. As in `cargo xtask sim`, each seed runs in a separate process, because
+//! some counters are process-wide.
 
 use std::process::Command;
 

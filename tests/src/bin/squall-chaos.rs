@@ -1,4 +1,4 @@
-//! Chaos by hand: `cargo xtask chaos --seed N --for 10m`.
+//! The chaos driver behind `cargo xtask chaos --seed N --for 10m`.
 
 use std::time::Duration;
 

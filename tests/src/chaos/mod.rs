@@ -1,7 +1,7 @@
-//! Chaos: a cluster on hosts of their own, the oracle running in it, and faults of a seeded schedule, one or two at a time, each when all is
-//! well again after the one before. Nothing that was acked may be missing at the end.
+//! Chaos tests: runs the oracle topology on virtual hosts under a seeded schedule of faults. Faults come one or two at
+//! a time, after the cluster has recovered from the previous ones. No acked message may be missing at the end.
 //!
-//! The schedule is a pure function of its seed; what happens of it in a given time isn't, for the cluster takes the time it takes.
+//! The schedule is a pure function of the seed. How much of it runs in a given time depends on the cluster's speed.
 
 mod report;
 mod run;

@@ -1,4 +1,4 @@
-//! What a run came to.
+//! The results of a chaos run.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Carrying a schedule out.
+//! Executes a schedule of faults.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

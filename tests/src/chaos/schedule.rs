@@ -1,4 +1,4 @@
-//! What happens when: a pure function of a seed.
+//! Generates the schedule of faults as a pure function of a seed.
 
 use std::time::Duration;
 

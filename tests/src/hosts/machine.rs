@@ -1,4 +1,4 @@
-//! A machine within this one: processes that see each other and nobody else, with a network of their own.
+//! A virtual host, with its own process and network namespaces.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};

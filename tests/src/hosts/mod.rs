@@ -1,13 +1,13 @@
-//! Hosts of their own for daemons: network namespaces, joined by cables to a switch that is in a namespace too, so that no two tests share
-//! anything. Cables can be pulled, cut one way between two hosts, and spoilt.
+//! Virtual hosts for daemons: network namespaces linked to a switch in another namespace, so that tests share nothing.
+//! A link can be disconnected, cut in one direction, or made slow and lossy.
 //!
-//! Hosts need root and the programs `ip`, `tc`, `unshare` and `nsenter`. The kernel
-//! needs only standard features: bridges, veth, HTB with its filter `u32`. Packets are lost by one bit pattern of IP's running
-//! number, and one way is cut by sending to a hardware address that nobody has.
+//! Hosts need root and the programs `ip`, `tc`, `unshare` and `nsenter`. The kernel needs only standard features:
+//! bridges, veth, and HTB with the `u32` filter. Packet loss matches a bit pattern in the IP identification field, and
+//! a one-way cut sends packets to an unused hardware address.
 //!
 //! Invariants:
-//! - nothing outlives its owner: processes, networks and mounts are gone once it is dropped, or its process is;
-//! - this machine's own network isn't touched.
+//! - processes, networks and mounts are removed when their owner is dropped or its process exits;
+//! - the real machine's network is not changed.
 
 mod machine;
 

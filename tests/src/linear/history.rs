@@ -1,4 +1,4 @@
-//! What clients asked, when, and what they were told.
+//! A history of client requests, with their times and responses.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,8 @@
-//! Is a recorded history linearizable? The search of Wing and Gong with Lowe's memory of where it has been.
+//! Checks that a recorded history is linearizable, with the algorithm of Wing and Gong and Lowe's memoization.
 //!
-//! A history of one object is linearizable if its operations can be put in one order such that each takes effect at some moment between its
-//! call and its return, and each answer is the one that the object would give. Objects are independent, so each topology is searched alone.
+//! A history of one object is linearizable if its operations have a total order in which each takes effect between its
+//! call and its return, and gets the response that the object would give. Objects are independent, so each topology is
+//! checked separately.
 
 mod history;
 mod register;

@@ -1,4 +1,4 @@
-//! What a topology is to those who call: a register with a revision.
+//! Models a topology, as clients see it, as a register with a revision.
 
 use super::search::Model;
 

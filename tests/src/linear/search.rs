@@ -1,4 +1,4 @@
-//! The search for an order.
+//! Searches for a sequential order of operations that explains a concurrent history.
 
 use std::collections::HashSet;
 use std::hash::Hash;

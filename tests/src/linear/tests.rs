@@ -1,3 +1,5 @@
+//! Tests of the linearizability checker.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -1,4 +1,4 @@
-//! A cluster whose daemons run on hosts of their own.
+//! Runs a cluster's daemons on virtual hosts.
 
 use std::collections::BTreeMap;
 use std::fs::File;

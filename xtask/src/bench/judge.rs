@@ -1,4 +1,4 @@
-//! Whether a bound is met.
+//! Decides whether a result meets its target.
 
 use super::spec::Bound;
 

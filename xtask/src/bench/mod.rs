@@ -1,6 +1,7 @@
-//! `cargo xtask bench`: runs the benches and the probes beside them in interleaved rounds, and says which figures are met.
+//! `cargo xtask bench`: runs benchmarks and their probes in alternating rounds, and reports which targets are met.
 //!
-//! The machine's mood changes within minutes, so a figure is compared with its probe round by round, and the median of those ratios counts.
+//! A machine's speed can change within minutes, so each result is compared with its probe in the same round. The median
+//! of those ratios counts.
 
 use std::path::PathBuf;
 
@@ -27,27 +28,26 @@ use spec::Bench;
 /// What to measure, and how.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Folder of the limit probes; without it, what is compared with a probe is not judged.
+    /// Folder of the probe programs; without it, targets relative to a probe are not checked.
     #[arg(long, value_name = "DIR")]
     probes: Option<PathBuf>,
-    /// Print a JSON object a line instead of a table.
+    /// Print JSON lines instead of a table.
     #[arg(long)]
     json: bool,
     /// Print the results as a Markdown table.
     #[arg(long, conflicts_with = "json")]
     markdown: bool,
-    /// Measure nothing, but make the table of what `--json` has printed to this file; may be given several times, and of rows of the
-    /// same figure the last wins.
+    /// Tabulate the saved `--json` output in this file instead of measuring; if repeated, the last result wins.
     #[arg(long, value_name = "FILE", requires = "markdown", conflicts_with_all = ["probes", "only", "rounds", "seconds"])]
     from: Vec<PathBuf>,
-    /// Run this bench alone, or with a hyphen at its end all whose names begin so; may be given several times. Without it all run but
-    /// `cluster-`, `connector-` and `masters-`, which take long, and the first root too.
+    /// Run only this benchmark, or all with this prefix if it ends in `-`; may be repeated. By default all run except
+    /// the slow `cluster-` (needs root), `connector-` and `masters-` groups.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
     /// How often each bench runs; the median counts.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// How long a run measures, in seconds; a bench has its own default, a probe's is 3.
+    /// Length of a run, in seconds; each benchmark has its own default, and a probe's is 3.
     #[arg(long, value_name = "S")]
     seconds: Option<f64>,
 }

@@ -1,4 +1,4 @@
-//! The limit probes: what the machine can do with the design and nothing else. They are not part of the product.
+//! Runs the probes: external programs that do a benchmark's work without a framework, as an upper bound on speed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ fn metrics(text: &str, variant: &str) -> Result<Metrics, String> {
     let line =
         text.lines().find(|line| !line.trim().is_empty()).ok_or(format!("the probe has no variant {variant}"))?;
     let object: serde_json::Map<String, serde_json::Value> =
-        serde_json::from_str(line).map_err(|error| format!("the probe printed no agreed JSON: {error}"))?;
+        serde_json::from_str(line).map_err(|error| format!("the probe printed invalid JSON: {error}"))?;
     Ok(object.into_iter().filter_map(|(name, value)| Some((name, value.as_f64()?))).collect())
 }
 

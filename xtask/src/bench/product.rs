@@ -1,4 +1,4 @@
-//! The benches crate's program.
+//! Builds and runs the `squall-bench` program.
 
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,7 @@ impl Product {
         }
         match cmd.output() {
             Ok(text) => {
-                serde_json::from_str(&text).unwrap_or_else(|error| Outcome::failed(format!("no agreed JSON: {error}")))
+                serde_json::from_str(&text).unwrap_or_else(|error| Outcome::failed(format!("invalid JSON: {error}")))
             }
             Err(error) => Outcome::failed(error.to_string()),
         }

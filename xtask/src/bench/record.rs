@@ -1,4 +1,4 @@
-//! A judged row as it is saved: what `--json` prints and `--from` reads back.
+//! The saved form of a result, which `--json` prints and `--from` reads.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! From the rounds of a bench to the judgement of each of its rows.
+//! Combines a benchmark's rounds, and compares each result with its target.
 
 use super::judge::{Verdict, judge as judge_bound};
 use super::spec::{Bench, Better, Bound, Metrics, Outcome, Row};

@@ -1,4 +1,4 @@
-//! What the benches say of themselves, and what a run prints.
+//! The JSON that describes each benchmark, and the JSON that a run prints.
 
 use std::collections::BTreeMap;
 use std::fmt;

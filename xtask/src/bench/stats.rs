@@ -1,4 +1,4 @@
-//! Median, least and greatest of a few rounds.
+//! Computes the median, minimum and maximum of a few rounds.
 
 /// How a figure came out over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]

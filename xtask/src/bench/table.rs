@@ -1,4 +1,4 @@
-//! The judged rows as a table for a terminal.
+//! Renders results and their targets as a table for a terminal.
 
 use super::judge::Verdict;
 use super::rounds::Judged;

@@ -1,3 +1,5 @@
+//! Tests of splitting source files into product code and test code.
+
 use super::*;
 
 fn of(files: &[(&str, &str)]) -> Vec<Source> {

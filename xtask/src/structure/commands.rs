@@ -1,4 +1,4 @@
-//! README's two commands are what CI runs.
+//! Checks that CI runs the README's first two commands.
 
 use super::Finding;
 use crate::workspace::Files;

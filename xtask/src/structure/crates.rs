@@ -1,4 +1,4 @@
-//! What every crate's folder carries: the workspace's lints, and in the cores clippy's bans.
+//! Checks that every crate uses the workspace's lints, and that the pure crates have clippy's list of banned APIs.
 
 use super::Finding;
 use super::rings::is_core;

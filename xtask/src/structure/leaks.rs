@@ -1,4 +1,4 @@
-//! Nothing in the project points out of it.
+//! Checks that the project refers to no path outside the workspace.
 
 use super::Finding;
 use crate::workspace::{Files, Metadata};

@@ -1,4 +1,4 @@
-//! How long files are, and whether the cores carry at least as many lines of tests as of code.
+//! Checks the length of files, and that the pure crates have at least as many lines of tests as of code.
 
 use super::Finding;
 use crate::source::Source;

@@ -1,4 +1,4 @@
-//! What must hold of the project's shape. Each check is a function from data to findings, so that its tests can break it.
+//! Checks of the project's structure. Each is a pure function from data to findings, so it can be unit tested.
 
 use std::fmt;
 

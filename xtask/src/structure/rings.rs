@@ -1,4 +1,4 @@
-//! The rings: a crate depends only on crates of lower rings, and the cores on nothing that is not deterministic.
+//! Checks the crate layers, or rings: a crate depends only on lower rings, and pure crates only on deterministic ones.
 
 use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};

@@ -1,4 +1,5 @@
-//! The cores' sources: no files, sockets, threads or clocks. Clippy's bans say the same; this also sees what is not called.
+//! Checks that the pure crates use no files, sockets, threads or clocks. Unlike clippy's bans, this also finds uses
+//! that are not calls.
 
 use super::Finding;
 use super::rings::is_core;

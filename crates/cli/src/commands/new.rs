@@ -228,9 +228,9 @@ codegen-units = 1
         "//! Sentences are split into words, and words are counted by key. Prints the counts once the input has ended.\n\n{program}"
     );
     let readme = format!(
-        "# {name}\n\nA topology of Squall: sentences are split into words, and words are counted.\n\n\
-         ```sh\ncargo test                                  # its tests: simulated time, no cluster\ncargo run --release                         # runs here, on all cores\n\
-         squall up                                   # a cluster, in another terminal\nsquall submit target/release/{name}        # runs there\nsquall top {name}\n```\n"
+        "# {name}\n\nA Squall topology that splits sentences into words and counts them.\n\n\
+         ```sh\ncargo test                                  # test in simulated time\ncargo run --release                         # run locally, on all cores\n\
+         squall up                                   # start a cluster, in another terminal\nsquall submit target/release/{name}        # run on the cluster\nsquall top {name}\n```\n"
     );
     [("Cargo.toml", manifest), ("src/main.rs", program), ("README.md", readme), (".gitignore", "/target\n".to_owned())]
 }

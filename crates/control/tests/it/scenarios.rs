@@ -1,6 +1,6 @@
 //! Runs the placement scenarios in `tests/scenarios`.
 //!
-//! A line that begins a command is run; the indented lines below it are what it must say. `SQUALL_WRITE_GOLDEN=1` writes them anew.
+//! Each command is followed by its expected output, indented. `SQUALL_WRITE_GOLDEN=1` regenerates the output.
 
 use std::fs;
 use std::path::{Path, PathBuf};

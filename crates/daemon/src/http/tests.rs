@@ -1,3 +1,5 @@
+//! Tests of the monitoring endpoints.
+
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

@@ -1,3 +1,5 @@
+//! Tests of admission control.
+
 use super::*;
 
 const SECOND: u64 = 1_000_000_000;

@@ -1,27 +1,28 @@
-//! The at-least-once ledger of one spout task: which of its roots are pending, and how each ends.
+//! The at-least-once ledger of one spout task, which tracks its pending roots and their outcomes.
 //!
-//! A tracked tuple's tree starts with one edge. Each tuple, when a bolt is done with it, leaves one ack record: its own edge
-//! XOR the edges of the tuples that were made from it. So every edge comes up twice, in any order, and the sum over the tree
-//! is zero once all its tuples are acked. The ledger lives with the spout and keeps that sum, a time and the spout's id a
-//! root: no init message, no acker task, no hash map.
+//! A tracked tuple's tree starts with one edge. When a bolt finishes a tuple, it sends one ack record: the tuple's edge
+//! XOR the edges of the tuples derived from it. Every edge thus appears twice, in any order, and the XOR over the tree
+//! is zero once all its tuples are acked. The ledger runs next to the spout and stores that sum, a time and the spout's
+//! id for each root. It needs no init message, acker task or hash map.
 //!
-//! **Where a root is.** Sequence numbers are dense, so pending roots lie in a ring indexed by them. Ring order is the order
-//! of opening, hence of deadlines: timeouts need no wheel, and fire at their time. A root that stays pending while the ring
-//! moves on, or whose timeout was put off, moves to a side table. So the ring is never longer than four times what it holds
-//! pending plus 1,024, and one root that is held for minutes costs nothing to the rest. Each root moves at most once: all
-//! operations are O(1), amortised, but for the deadlines of the side table (a heap).
+//! **Storage.** Sequence numbers are dense, so they index a ring of pending roots. The ring is in order of creation,
+//! and hence of deadlines, so timeouts fire on time without a timer wheel. A root moves to a side table if the ring
+//! advances far past it or its timeout is extended. The ring's length is therefore at most four times its pending roots
+//! plus 1,024, and a root that is held for minutes does not slow the others. Each root moves at most once. All
+//! operations are amortised O(1), except on the side table's heap of deadlines.
 //!
-//! **What may come in.** Records for another task or another incarnation, for roots that have settled or never were, are
-//! counted and ignored. A root settles once. A record that is applied twice takes its first application back, so the root
-//! misses it, times out and is replayed: a duplicate can delay a root, never complete it early, because the edge of the
-//! topmost duplicated tuple has been consumed and nothing else cancels it. (Transports don't duplicate records.)
+//! **Stale and duplicate records.** Records for another task or incarnation, or for a settled or unknown root, are
+//! counted and ignored. A root settles once. Applying a record twice cancels it, so the root times out and is replayed.
+//! A duplicate can never complete a root early, because nothing else cancels the edge of the topmost duplicated tuple.
+//! Transports do not duplicate records.
 //!
-//! **False completion.** Edges are 64 pseudo-random bits. A record that arrives while its tree is incomplete leaves the sum
-//! of the edges outstanding, which is zero by accident with probability 2⁻⁶⁴ at most. One such record a root at 20 M roots/s
-//! is 2·10⁷ chances a second, of 5.4·10⁻²⁰ each: 1.1·10⁻¹² a second, once in 29,000 years; ten a root, once in 2,900.
+//! **False completion.** Edges are 64 pseudo-random bits. After a record for an incomplete tree, the sum of the
+//! outstanding edges is zero by accident with a probability of at most 2⁻⁶⁴, or 5.4·10⁻²⁰. At 20 M roots/s with one
+//! such record per root, that is 1.1·10⁻¹² per second, or once in 29,000 years. With ten per root, it is once in 2,900
+//! years.
 //!
-//! **Age.** A sequence has 36 bits. A root still pending when 2³⁶ − 2³³ later ones have been opened (50 minutes at 20 M/s)
-//! times out, whatever its deadline, so that no two pending roots share an id.
+//! **Age.** A sequence number has 36 bits. A root that is still pending after 2³⁶ − 2³³ later ones (50 minutes at 20
+//! M/s) times out regardless of its deadline, so that no two pending roots share an id.
 
 mod ring;
 mod settled;

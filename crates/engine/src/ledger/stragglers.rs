@@ -1,4 +1,4 @@
-//! The side table: roots that have been pending for long, and roots whose timeout was put off.
+//! The ledger's side table, for roots that have been pending for a long time or whose timeout was extended.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

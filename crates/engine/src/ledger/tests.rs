@@ -1,4 +1,4 @@
-//! One behaviour a test; trees of every shape against a model are in `model`.
+//! Unit tests of the ledger. `model` has the property tests.
 
 mod model;
 

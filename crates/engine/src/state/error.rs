@@ -1,3 +1,5 @@
+//! Errors from registering, saving and restoring keyed state.
+
 use squall_types::{Code, Retry};
 
 /// State that can't be registered, written or read back.

@@ -1,4 +1,4 @@
-//! What a type looks like where it is written, found out by having it read from a reader that takes notes.
+//! Derives the serialized shape of a type by tracing its `Deserialize` implementation.
 
 use serde::de::DeserializeOwned;
 use serde_reflection::{ContainerFormat, Format, Named, Registry, Samples, Tracer, TracerConfig};

@@ -1,3 +1,5 @@
+//! The entries of one state table in one key group, and the traits of their keys and values.
+
 use std::borrow::Borrow;
 use std::fmt;
 use std::hash::{BuildHasher, Hash};
@@ -7,16 +9,16 @@ use hashbrown::HashTable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What a state's keys can be. Implemented for every type that fits.
+/// A key of keyed state. Implemented for every type that meets the bounds.
 pub trait StateKey: Eq + Hash + Clone + Serialize + DeserializeOwned + Send + 'static {}
 impl<K: Eq + Hash + Clone + Serialize + DeserializeOwned + Send + 'static> StateKey for K {}
 
-/// What a state's values can be. Implemented for every type that fits.
+/// A value of keyed state. Implemented for every type that meets the bounds.
 pub trait StateValue: Serialize + DeserializeOwned + Send + 'static {}
 impl<V: Serialize + DeserializeOwned + Send + 'static> StateValue for V {}
 
-/// A borrowed form of the key `K`, that an owned one can be made from: `str` of `String`, `i64` of `i64`. Implemented for every type
-/// that fits.
+/// A borrowed form of the key `K` that converts to an owned one, such as `str` for `String`. Implemented for every
+/// type that meets the bounds.
 pub trait Key<K>: Eq + Hash {
     /// An equal key, owned.
     fn to_key(&self) -> K;

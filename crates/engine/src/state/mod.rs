@@ -1,9 +1,11 @@
-//! Keyed state that the runtime owns: tables of entries, filed under key groups, so that state moves with its groups.
+//! Keyed state that the runtime owns: tables whose entries are partitioned by key group, so that state can migrate.
 //!
-//! A component registers its tables by name. Within one group a table is a hash map whose order depends on the given seed and on what was
-//! done to it, never on the machine. A group of all tables together is written as bytes and read back; equal content gives equal bytes.
+//! A component registers its tables by name. Within a group, a table is a hash map whose order depends only on the seed
+//! and on past operations, never on the machine. A snapshot holds one group of all tables, and equal content gives
+//! equal bytes.
 //!
-//! Rows that came over no keyed edge carry [`KeyGroup::NONE`]; they have a place of their own, which behaves like a group.
+//! Rows from an unkeyed edge carry [`KeyGroup::NONE`]. Their state is stored separately and behaves like one more
+//! group.
 
 mod codec;
 mod encoding;

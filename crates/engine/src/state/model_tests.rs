@@ -1,4 +1,4 @@
-//! A store against the plainest model of one: a sorted map by table, group and key.
+//! Compares the state store with a model: a map sorted by table, group and key.
 
 use std::collections::BTreeMap;
 

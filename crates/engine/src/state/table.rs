@@ -1,4 +1,4 @@
-//! Tables, with their types and without.
+//! Typed state tables, and their type-erased interface.
 
 use std::any::{Any, TypeId};
 use std::ops::{Deref, DerefMut};

@@ -1,3 +1,5 @@
+//! Tests of keyed state.
+
 use proptest::prelude::*;
 use squall_types::Code;
 

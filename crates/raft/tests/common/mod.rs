@@ -1,4 +1,4 @@
-//! Hosts on real disks, joined by real gRPC over loopback.
+//! Starts Raft hosts on real disks, connected by gRPC over loopback.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on says where")]
 

@@ -1,7 +1,7 @@
-//! The rows that a bolt is given in one go.
+//! A run of rows that a bolt processes in one call.
 //!
-//! The loop over them is compiled for each bolt (a provided method of its trait), so that `execute` is inlined into it: a row costs no
-//! indirect call, and what doesn't change from row to row stays in registers.
+//! The row loop is a provided method of the bolt's trait, so it is compiled for each bolt with `execute` inlined. A row
+//! costs no indirect call, and loop invariants stay in registers.
 
 use std::sync::Arc;
 

@@ -83,7 +83,7 @@ impl CoordinatorHandle {
         let (stats, in_progress) = &*self.status();
         let late = in_progress.as_ref().filter(|it| it.began.elapsed() >= self.0.late_after).map(|late| {
             let cause = late.causes.values().min_by_key(|(indirect, _)| *indirect);
-            let cause = cause.map_or("a slot or the store does not answer", |(_, cause)| cause);
+            let cause = cause.map_or("a slot or the checkpoint store is not responding", |(_, cause)| cause);
             format!("checkpoint {} is late: {cause}", late.number)
         });
         CheckpointStats { late, ..stats.clone() }

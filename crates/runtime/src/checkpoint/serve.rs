@@ -148,9 +148,9 @@ impl Server {
     fn explain(&self, participant: &Participant, store_error: Option<String>) -> Report {
         let (cause, indirect) = match (self.pending, store_error) {
             (Some(Command::Barrier { .. }), Some(error)) => (format!("the store fails: {error}"), false),
-            (Some(Command::Barrier { checkpoint, .. }), None) => {
-                participant.slowest_lane(checkpoint).unwrap_or_else(|| ("the store is slow".to_owned(), false))
-            }
+            (Some(Command::Barrier { checkpoint, .. }), None) => participant
+                .slowest_lane(checkpoint)
+                .unwrap_or_else(|| ("the checkpoint store is slow".to_owned(), false)),
             _ => {
                 let members = participant.members();
                 let sink = members.sinks.iter().find(|(_, task)| !self.sinks.contains(task));

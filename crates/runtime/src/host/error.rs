@@ -28,7 +28,7 @@ pub enum HostError {
         folder: PathBuf,
     },
     /// Nobody has said what to run.
-    #[error("the slot received no orders from its worker")]
+    #[error("the slot received no commands from its worker")]
     Forgotten,
     /// It can't listen.
     #[error("cannot listen for connections from other slots")]
@@ -98,7 +98,7 @@ impl HostError {
             Self::NoAttachment(_) | Self::NoStore | Self::NoCheckpoints => {
                 "run the same release on the workers as on the masters"
             }
-            Self::Misfit(_) => "submit the topology again, with the program that it is to run",
+            Self::Misfit(_) => "submit the topology again, with the program that produced its description",
             Self::Start(error) => error.next_step(),
         }
     }

@@ -1,5 +1,5 @@
-//! The slot's files of stdout and stderr: rotated by the slot itself, for no daemon need be there. Beside each stands when how much of it was
-//! there, so that lines can be found by time whatever the program writes.
+//! Rotates the slot's stdout and stderr files. The slot does this itself, because the daemon may be down. An index next
+//! to each file records its length over time, so lines can be found by time whatever their format.
 
 use std::fs::File;
 use std::io::{self, Write as _};

@@ -1,7 +1,7 @@
 //! Runs a topology's program as a slot process under a worker.
 //!
 //! The worker passes a private directory in the environment. The process locks it and listens on a socket there. The
-//! topology keeps running while the worker restarts, and the newest connection wins. Orders are idempotent. The thread
+//! topology keeps running while the worker restarts, and the newest connection wins. Commands are idempotent. The thread
 //! that talks to the worker runs no user code, so heartbeats continue whatever the topology does.
 
 mod clock;

@@ -1,4 +1,4 @@
-//! Parses and validates the worker's orders.
+//! Parses and validates the commands that the worker sends to the slot.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(super) struct Orders {
 impl Part {
     /// Reads it. One that isn't known is none: nothing is done then.
     fn read(part: internal::UpgradePart) -> Result<Option<Self>, Misfit> {
-        let misfit = |error: &dyn std::fmt::Display| Misfit(format!("invalid slot in the worker's orders: {error}"));
+        let misfit = |error: &dyn std::fmt::Display| Misfit(format!("invalid slot in the worker's command: {error}"));
         let step = Revision::new(part.step);
         Ok(match part.kind() {
             internal::upgrade_part::Kind::Unspecified => None,
@@ -57,7 +57,7 @@ impl TryFrom<internal::Orders> for Orders {
 
     fn try_from(orders: internal::Orders) -> Result<Self, Misfit> {
         let misfit = |what: &str, error: &dyn std::fmt::Display| {
-            Misfit(format!("invalid {what} in the worker's orders: {error}"))
+            Misfit(format!("invalid {what} in the worker's command: {error}"))
         };
         let topology = serde_json::from_str(&orders.description).map_err(|error| misfit("topology", &error))?;
         let placement = orders.placement.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The bytes of what is said first, so that daemons and slots of two releases understand each other.
+//! Pins the bytes of the handshake, so that daemons and slots of different releases stay compatible.
 
 use prost::Message as _;
 use squall_proto::internal::{

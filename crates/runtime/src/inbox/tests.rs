@@ -1,3 +1,5 @@
+//! Tests of the lane inbox.
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::task::Wake;

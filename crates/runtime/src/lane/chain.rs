@@ -1,8 +1,8 @@
-//! A chain: a head and the bolts that its batches are handed to by reference, within one lane.
+//! A chain: a lane's first component and the bolts that read its batches by reference.
 //!
-//! One step runs one node over a stretch of rows, the deepest node that has rows left first, so a node appends to a stream
-//! only when everyone in the chain is done with what it appended before. Between steps full batches can leave. A chain is
-//! synchronous and takes its time as an argument: whoever drives it awaits.
+//! Each step runs one node over a range of rows. The deepest node with rows left runs first, so a node appends to a
+//! stream only after the chain has consumed its earlier rows. Full batches can be sent between steps. A chain is
+//! synchronous and takes the time as an argument; only its driver awaits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The lane's pure parts, without a topology around them.
+//! Unit tests of the lane's pure logic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! A spout that blocks, on a thread of its own.
+//! Runs a blocking spout on a dedicated thread.
 //!
-//! The lane sees a spout like any other: its `next` takes what the thread has made. The ledger stays in the lane, so acks are
-//! taken and timeouts fire while the thread blocks; `ack` and `fail` reach the spout between two calls of its `next`.
+//! The lane sees an ordinary spout, whose `next` takes the rows that the thread has produced. The ledger stays in the
+//! lane, so acks and timeouts are processed while the thread blocks. `ack` and `fail` reach the user's spout between
+//! two calls of its `next`.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -156,7 +157,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
             thread.run(&opened);
         })?;
         // The lane waits for the user's `open`, as it does for any spout's.
-        told.recv().unwrap_or_else(|_| Err(Failure::from("the spout's thread ended while it was opened")))
+        told.recv().unwrap_or_else(|_| Err(Failure::from("the spout's thread exited during `open`")))
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, S::Id>) -> Result<Next> {

@@ -1,7 +1,7 @@
 //! Tracks the anchors of a chain's input rows, called head rows.
 //!
-//! Within a chain a row has no edge of its own. Everything that is made of a head row, in whatever bolt of the chain, is
-//! XORed into that head's anchor; when the chain has run, the anchor is what is left to ack.
+//! Rows inside a chain have no edge ids. The edges of all tuples that the chain derives from a head row are XORed into
+//! that row's anchor, which is acked once the chain has run.
 
 use std::sync::Arc;
 

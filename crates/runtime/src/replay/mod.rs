@@ -427,7 +427,7 @@ impl<S: Spout> Spout for Replay<S> {
         }
         let told = self.inner.tell(self.inner.instance(), Spout::close);
         if let Some(failure) = told.err().or_else(|| self.failure.take()) {
-            tracing::error!(error = failure.chain(), "a spout failed while it was closed");
+            tracing::error!(error = failure.chain(), "a spout failed during `close`");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A topology with its code.
+//! Pairs a topology's description with the code of its components.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

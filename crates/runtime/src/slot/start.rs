@@ -33,7 +33,7 @@ pub enum StartError {
         name: String,
     },
     /// A thread could not be spawned.
-    #[error("no thread can be started")]
+    #[error("cannot start a thread")]
     NoThread(#[source] std::io::Error),
     /// The system's random number source is unavailable.
     #[error("failed to read the system's random number source")]
@@ -66,7 +66,7 @@ impl StartError {
                 "raise the limit of threads for this user, or lower the parallelism of blocking components"
             }
             Self::NoRandomness(_) => "make the system's source of randomness readable to this process",
-            Self::LaneEnded => "report it with the log",
+            Self::LaneEnded => "report this bug, and include the log",
         }
     }
 

@@ -185,7 +185,7 @@ fn name_stuck(registry: &Registry, longer_than_ns: u64, named: &mut BTreeSet<Com
             tracing::warn!(
                 component = %component,
                 held_ms = ns / 1_000_000,
-                "holds its core: declare it as blocking, so that it gets a thread of its own"
+                "a component is blocking a shared thread; declare it as blocking to give it a dedicated one"
             );
         }
     }

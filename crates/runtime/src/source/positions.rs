@@ -99,7 +99,7 @@ impl Positions {
 
     /// Saves the positions of a closing task, and reports a fatal error if that fails.
     pub async fn save_on_close(&self, health: &HealthReporter) {
-        let mut last = StoreError::unavailable("the store does not answer");
+        let mut last = StoreError::unavailable("timed out waiting for the store that holds source positions");
         let attempts = async {
             while let Err(error) = self.save().await {
                 last = error;
@@ -135,7 +135,7 @@ impl Positions {
                 return Ok(document.splits);
             }
         };
-        let timed_out = |_| Err(StoreError::unavailable("the store does not answer"));
+        let timed_out = |_| Err(StoreError::unavailable("timed out waiting for the store that holds source positions"));
         timeout(UPDATE_TIMEOUT, attempts).await.unwrap_or_else(timed_out)
     }
 

@@ -1,7 +1,7 @@
-//! Slots in one process, joined without a network: for tests and for the simulation.
+//! An in-memory transport between slots in one process, for tests and the simulation.
 //!
-//! Parcels are copied, as a network would, and each channel has a window: what the receiver hasn't taken stops the sender, and it alone.
-//! Lines can be cut, and slots can vanish.
+//! Messages are copied, as on a network. Each channel has a flow-control window, so a slow receiver blocks only that
+//! channel. Tests can cut connections and remove slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

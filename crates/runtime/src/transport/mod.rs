@@ -307,14 +307,14 @@ impl Sent {
 
 /// The peer, or the way to it, is lost. What was on its way may have arrived or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the peer is lost")]
+#[error("the connection to the peer was lost")]
 pub struct Lost;
 
 /// Why a peer can't be dialled.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// It doesn't answer.
-    #[error("the peer doesn't answer")]
+    #[error("the peer is not responding")]
     Unreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// It answers that it won't.
     #[error("the peer refused the request")]

@@ -4,7 +4,7 @@
 //!  0  format 1, kind 2, 0 u16
 //!  4  acked u32, failed u32, extended u32
 //! 16  root u64 and edge u64 of each acked
-//!     root u64 of each failed, then a byte of each: 0; 1 and 2 are taken for the same
+//!     root u64 of each failed, then one byte for each: written as 0; 1 and 2 are read as 0
 //!     root u64 of each extended
 //! ```
 

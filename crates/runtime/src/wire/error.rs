@@ -27,7 +27,7 @@ pub enum FrameError {
     #[error("a value in the frame is of type {0}, which doesn't exist")]
     Type(u8),
     /// Text that isn't UTF-8.
-    #[error("a text in the frame is not UTF-8")]
+    #[error("a string in the frame is not UTF-8")]
     Text,
     /// Lists in lists, or maps in maps, without end.
     #[error("a value in the frame nests deeper than 64 levels")]
@@ -59,9 +59,9 @@ impl FrameError {
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Version(_) => {
-                "build the topology's package once, and submit that: all its slots run the same binary then"
+                "build the topology once and submit that package, so that all its slots run the same binary"
             }
-            _ => "see what else talks to this port; between two slots of one topology, it is a defect: report it",
+            _ => "check which program connects to this port; if it is a slot of this topology, report a bug",
         }
     }
 }
@@ -89,9 +89,9 @@ impl Unsendable {
     /// What to do next.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::Large => "emit it in parts, or keep it in a store and emit where it lies",
+            Self::Large => "split the value, or store it externally and emit a reference",
             Self::Deep => "flatten the value before it is emitted",
-            Self::Anchors => "anchor to fewer tuples: join in steps, or in a window, which holds state and not tuples",
+            Self::Anchors => "anchor to fewer tuples: join in stages, or use a window that stores state instead",
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The binary frames that slots exchange.
 //!
-//! A frame is a header and columns, little-endian, written by hand: a batch of rows with its mark, a batch of ack records, or word of a slot
-//! that was lost. `docs/internals/wire-format.md` has the layout, and the tests have its bytes.
+//! A frame has a header and little-endian columns. It holds, for example, a batch of rows with its mark, a batch of ack
+//! records, or a report of a lost slot. `docs/internals/wire-format.md` describes the layout, and tests pin its bytes.
 //!
 //! Invariants:
-//! - no bytes, whoever sent them, panic or allocate more than a small multiple of their length and of [`limits`];
-//! - what is written is read back as it was, and what can't be read isn't written: a row over a limit is refused where it is sent;
-//! - a row is written and read without an allocation of its own, long text, bytes and nested values excepted.
+//! - no input causes a panic, or allocates more than a small multiple of its length and of [`limits`];
+//! - every encoded frame decodes to the same content, so the sender rejects a row that exceeds a limit;
+//! - encoding and decoding a row allocate only for long text, bytes and nested values.
 
 mod acks;
 mod error;

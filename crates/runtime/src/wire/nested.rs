@@ -1,4 +1,4 @@
-//! Lists and maps. Kept apart: they recurse, and must not weigh on rows that have none.
+//! Encodes lists and maps. The recursive code is separate, so that it does not slow down flat rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -259,7 +259,7 @@ fn read_more(bytes: &[u8], rows: usize, to: &mut Vec<(u32, Anchor)>) -> Result<(
         (u32::from_le_bytes(*row), anchor(rest))
     }));
     let in_order = to.is_sorted_by_key(|(row, _)| *row) && to.last().is_none_or(|(row, _)| (*row as usize) < rows);
-    if in_order { Ok(()) } else { Err(FrameError::Order("rows of further anchors")) }
+    if in_order { Ok(()) } else { Err(FrameError::Order("extra anchors")) }
 }
 
 pub(super) fn chunks<const N: usize>(bytes: &[u8]) -> std::slice::Iter<'_, [u8; N]> {

@@ -210,7 +210,7 @@ mod tests {
         let error = CommandError::Run(RunError::Start(StartError::NoThread(source)));
         let report = error.report();
         let lines: Vec<&str> = report.lines().collect();
-        assert_eq!(lines[..2], ["error[SQ2403]: no thread can be started", "cause: no more threads"]);
+        assert_eq!(lines[..2], ["error[SQ2403]: cannot start a thread", "cause: no more threads"]);
         assert!(lines[2].starts_with("next: raise the limit of threads") && lines.len() == 3, "{report}");
     }
 

@@ -214,7 +214,7 @@ fn a_component_that_holds_its_core_for_60_ms_once_is_named_however_short_the_run
     let output = run("--set numbers.limit=1000 --set work.hold_at=500");
     let stderr = text(&output.stderr);
     let named: Vec<&str> =
-        stderr.lines().filter(|line| line.contains("holds its core") && line.contains(" component=work ")).collect();
+        stderr.lines().filter(|line| line.contains("is blocking a") && line.contains(" component=work ")).collect();
     assert_eq!(named.len(), 1, "{stderr}");
 }
 
@@ -230,7 +230,7 @@ fn a_panic_fails_its_tuple_alone_and_is_said_with_its_place() {
 #[test]
 fn a_hung_execute_stops_neither_the_table_nor_the_drains_deadline_and_is_named() {
     let mut running = Running::start("--metrics-every 100ms --drain-timeout 200ms --set work.hang_at=5000");
-    running.until("holds its core");
+    running.until("is blocking a");
     running.until("component");
     running.signal("INT");
     let (code, said) = running.end();
@@ -243,7 +243,7 @@ fn a_hung_execute_stops_neither_the_table_nor_the_drains_deadline_and_is_named()
 #[test]
 fn a_second_signal_ends_at_once() {
     let mut running = Running::start("--drain-timeout 1h --set work.hang_at=5000");
-    running.until("holds its core");
+    running.until("is blocking a");
     running.signal("INT");
     running.until("draining");
     // An earlier signal would count as part of the first request.

@@ -1,4 +1,5 @@
-//! What goes between the leader and the workers: reports, questions, what is to run; and what is looked at of the leader's decisions.
+//! Simulates the reports, probes and desired states between the leader and the workers, and checks the leader's
+//! decisions.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The invariants aren't blind: they find each planted bug, of which they know nothing.
+//! Tests that the invariants detect each injected bug.
 
 use std::process::Command;
 

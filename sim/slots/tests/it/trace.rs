@@ -1,4 +1,4 @@
-//! A seed decides everything. Each is run in a process of its own, as `cargo xtask sim --slots` does.
+//! Tests that a seed determines the whole run. Each seed runs in a separate process, as in `cargo xtask sim --slots`.
 
 use std::process::Command;
 

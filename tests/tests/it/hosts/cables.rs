@@ -1,4 +1,4 @@
-//! Cables that are pulled, cut and spoilt.
+//! Tests network links that are disconnected, cut in one direction, slow or lossy.
 
 use squall_tests::hosts::Spoilt;
 

@@ -1,4 +1,4 @@
-//! Clusters on hosts of their own, in network namespaces: cables that are pulled, cut one way, slow and lossy, and masters that all die.
+//! Tests clusters on virtual hosts in network namespaces, under network faults and the loss of all masters.
 //!
 //! These tests need root. `cargo xtask test` runs them when it can, and otherwise reports them as skipped.
 

@@ -1,4 +1,4 @@
-//! No masters.
+//! Tests a cluster while all its masters are down.
 
 use std::time::Duration;
 

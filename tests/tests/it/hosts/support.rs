@@ -1,4 +1,4 @@
-//! A cluster on six hosts, with the oracle running.
+//! Starts a cluster on six virtual hosts, and runs the oracle topology on it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

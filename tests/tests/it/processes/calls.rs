@@ -1,4 +1,4 @@
-//! Any master takes any call.
+//! Tests that every master accepts every call.
 
 use squall_daemon::Sha256;
 use squall_proto::v1::blobs_client::BlobsClient;

@@ -1,4 +1,4 @@
-//! Disks that can't be trusted: the master stops with a code, and the others go on.
+//! Tests that a master with a corrupt disk stops with an error code, while the others continue.
 
 use std::fs::File;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Masters that die, are stopped, or lose their disks.
+//! Tests masters that are killed, paused or lose their disks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a master takes of the system.
+//! Tests a master's use of system resources.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Networks that break between masters.
+//! Tests network partitions between masters.
 
 use std::time::Duration;
 

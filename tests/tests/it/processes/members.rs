@@ -1,4 +1,4 @@
-//! Masters that come and go for good.
+//! Tests adding and removing masters.
 
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;

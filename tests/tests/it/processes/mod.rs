@@ -1,4 +1,4 @@
-//! Masters as processes: killed, stopped, cut off, wiped, damaged, changed, and called from outside.
+//! Tests master processes under kills, pauses, partitions, disk loss, corruption and membership changes.
 
 mod calls;
 mod damage;

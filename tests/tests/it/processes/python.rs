@@ -1,6 +1,6 @@
-//! The public API from another language: Python's grpcio, from the protos alone.
+//! Tests the public API with a Python client that is generated from the proto files.
 //!
-//! It needs `python3` with `venv`, and packages from its index the first time; they are kept below cargo's target folder.
+//! It needs `python3` with `venv`. The first run installs packages from PyPI below cargo's target folder.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};

@@ -1,4 +1,4 @@
-//! What a checker is worth: stale answers, of a real cluster and planted, must be caught.
+//! Tests that the linearizability checker detects stale responses, both real and injected.
 
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_proto::v1::{ListTopologiesRequest, TopologyState};

@@ -1,4 +1,4 @@
-//! What several tests ask for.
+//! Helpers shared by the tests of master processes.
 
 use std::time::Duration;
 

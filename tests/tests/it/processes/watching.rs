@@ -1,4 +1,4 @@
-//! Events, watched while leaders change.
+//! Tests watching events across leader changes.
 
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::{Event, WatchRequest};

@@ -1,4 +1,4 @@
-//! Whatever is killed: work goes on, and nothing that was acked is missing.
+//! Tests that a topology continues, and loses no acked message, whichever process is killed.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

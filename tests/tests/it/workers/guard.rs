@@ -1,4 +1,4 @@
-//! What hangs, stops, floods or is cut off, and what is seen of it.
+//! Tests how slots that hang, stop, flood or become isolated are handled and reported.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! From submit to the end.
+//! Tests a topology's lifecycle from submit to kill.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What slots write: kept within limits, and read through the masters.
+//! Tests that slot logs stay within their limits and can be read through the masters.
 
 use std::path::Path;
 

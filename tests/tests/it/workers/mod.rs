@@ -1,4 +1,4 @@
-//! Workers and their slots as real processes: a topology runs on several, and goes on when they die.
+//! Tests topologies on real worker and slot processes, including their recovery from failures.
 
 mod checkpoints;
 mod deaths;

@@ -1,4 +1,4 @@
-//! Executors move while the topology runs: whatever is killed meanwhile, work goes on, and nothing that was acked is missing.
+//! Tests that live migrations lose no acked message, whichever process is killed meanwhile.
 
 use squall_tests::hold::{Hold, Point};
 use squall_tests::until;

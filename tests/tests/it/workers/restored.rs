@@ -1,4 +1,4 @@
-//! Masters that go on from a backup, while slots run that it knows nothing of.
+//! Tests masters that are restored from a backup while slots unknown to that backup are running.
 
 use squall_tests::until;
 use squall_tests::whole::{SOON, Signal, Whole};

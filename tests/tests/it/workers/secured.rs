@@ -1,4 +1,4 @@
-//! Over TLS, tuples between slots too.
+//! Tests a cluster that uses TLS, including between slots.
 
 use squall_tests::whole::{SlotProcess, Whole, kill};
 

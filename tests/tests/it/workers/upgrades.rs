@@ -1,4 +1,4 @@
-//! New versions are started beside those that run: whatever becomes of them, nothing that was acked is missing, and what was counted is counted on.
+//! Tests that blue-green upgrades keep all acked messages and keyed state, whether they succeed or fail.
 
 use std::collections::BTreeSet;
 use std::process::Output;

@@ -1,3 +1,5 @@
+//! Tests of combining rounds and comparing results with targets.
+
 use super::*;
 
 fn bench(row: &str) -> Bench {

@@ -70,7 +70,7 @@ pub fn fsync(mut took: Vec<Duration>) -> Finding {
 /// The room on a disk.
 pub fn room(path: &str, free: u64, all: u64) -> Finding {
     const MIB: u64 = 1 << 20;
-    let what = format!("room on the disk of {path}");
+    let what = format!("free disk space for {path}");
     let found = format!("{} of {} free", crate::output::size(free), crate::output::size(all));
     let next = "free up space or move data_dir: on a full disk, masters stop and workers cannot download packages";
     if free < 512 * MIB {

@@ -1,4 +1,4 @@
-//! A real master in a process of its own, workers that say what they are told, and the binary as an operator calls it.
+//! Test fixtures: a real master process, scripted workers, and helpers that run the CLI.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;

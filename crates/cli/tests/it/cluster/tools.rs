@@ -145,7 +145,7 @@ fn the_doctor_looks_at_the_machine_and_asks_each_master() {
     command.args(["--connect", "127.0.0.1:1", "doctor", "--check", "--config"]).arg(&config);
     let (code, stdout, stderr) = ran(&mut command);
     assert!(stdout.contains("master's listen") && stdout.contains("accepting connections"), "{stdout}{stderr}");
-    assert!(stdout.contains("fsync") && stdout.contains("room on the disk of "), "{stdout}");
+    assert!(stdout.contains("fsync") && stdout.contains("free disk space for "), "{stdout}");
     assert!(stdout.contains("red: master 127.0.0.1:1\n  next: start the master"), "{stdout}");
     assert_eq!(code, 7);
 }

@@ -1,4 +1,4 @@
-//! A command of each kind.
+//! One sample of each replicated command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

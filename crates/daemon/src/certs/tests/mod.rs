@@ -1,3 +1,5 @@
+//! Tests of certificates and TLS connections.
+
 mod external;
 mod renewal;
 

@@ -1,4 +1,4 @@
-//! Random trees of tuples, acked in any order and with everything else going on, against a model that keeps whole trees.
+//! Property tests: random tuple trees, acked in any order, are compared with a model that stores whole trees.
 
 use std::collections::BTreeMap;
 

@@ -122,8 +122,8 @@ impl Topologies {
         };
         write("checkpoint_age_seconds", "Time since the latest checkpoint.", |it| it.age_ms as f64 / 1e3)?;
         write("checkpoint_size_bytes", "Size of the latest checkpoint.", |it| it.bytes as f64)?;
-        write("checkpoint_duration_seconds", "Time from its barrier to its commit.", |it| it.duration_ms as f64 / 1e3)?;
-        write("checkpoint_pause_seconds", "Longest time that it paused a lane.", |it| it.pause_ms as f64 / 1e3)
+        write("checkpoint_duration_seconds", "Duration of the latest checkpoint.", |it| it.duration_ms as f64 / 1e3)?;
+        write("checkpoint_pause_seconds", "Longest pause in the latest checkpoint.", |it| it.pause_ms as f64 / 1e3)
     }
 
     fn labelled(&self) -> impl Iterator<Item = (Labels<'_>, &Component)> {

@@ -1,4 +1,4 @@
-//! Decides what a slot must do as coordinator, given its orders. These functions are pure.
+//! Decides what a slot must do as coordinator, given its worker's commands. These functions are pure.
 
 use std::time::Duration;
 

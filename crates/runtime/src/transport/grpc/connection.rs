@@ -107,7 +107,7 @@ impl GrpcConnection {
         match Status::from_header_map(response.headers()) {
             Some(status) => return Err(refused(status)),
             None if response.status() != StatusCode::OK => {
-                return Err(unreachable(format!("it is no slot: HTTP status {}", response.status())));
+                return Err(unreachable(format!("the peer is not a slot: HTTP status {}", response.status())));
             }
             None => {}
         }
@@ -152,7 +152,7 @@ async fn heed(channel: Channel, body: Incoming, row_cost_ns: Arc<AtomicU32>) {
             Err(status) => {
                 // A connection that is lost says so to its owner.
                 if status.code() == tonic::Code::FailedPrecondition {
-                    tracing::warn!("the peer has ended channel {channel:?}: {}", status.message());
+                    tracing::warn!("the peer closed channel {channel:?}: {}", status.message());
                 }
                 return;
             }

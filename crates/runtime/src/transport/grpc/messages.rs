@@ -53,7 +53,7 @@ impl Messages {
                 Some(Ok(frame)) => self.pieces.piece = frame.into_data().unwrap_or_default(),
                 Some(Err(error)) => return Poll::Ready(Err(Status::cancelled(error.to_string()))),
                 None if self.pieces.begun.is_empty() => return Poll::Ready(Ok(None)),
-                None => return Poll::Ready(Err(Status::internal("the stream ends within a message"))),
+                None => return Poll::Ready(Err(Status::internal("the stream ended inside a message"))),
             }
         }
     }
@@ -102,8 +102,8 @@ impl Pieces {
         let length = u32::from_be_bytes(*length) as usize;
         match compressed {
             0 if length <= self.most => Ok(Some(MARK + length)),
-            0 => Err(Status::out_of_range(format!("a message has {} bytes at the most, not {length}", self.most))),
-            _ => Err(Status::unimplemented("no compression was agreed on")),
+            0 => Err(Status::out_of_range(format!("message of {length} bytes exceeds the limit of {}", self.most))),
+            _ => Err(Status::unimplemented("compression was not negotiated")),
         }
     }
 }

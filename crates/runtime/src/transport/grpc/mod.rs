@@ -1,14 +1,14 @@
-//! Tuples between slots over gRPC.
+//! The gRPC transport between slots.
 //!
-//! One HTTP/2 connection from a slot to each that it sends to, a stream for each of its channels. HTTP/2's flow control of each stream is the
-//! credit: a receiver without room reads nothing, so its stream's window fills, and that sender waits, and no other. The connection's window
-//! is larger than those of all its streams together, so it never holds anybody up.
+//! A slot opens one HTTP/2 connection to each receiving slot, with one stream per channel. HTTP/2's stream flow control
+//! provides back-pressure: a full receiver stops reading, its window fills, and only that sender waits. The
+//! connection's window exceeds the sum of its streams' windows, so it never blocks a sender.
 //!
 //! Invariants:
-//! - memory is bounded at both ends: a sender queues 128 KiB and what HTTP/2 has in hand, a receiver a stream's window and a frame;
-//! - a frame is written once, where it is sent from, and read where it arrives: only one that comes in several pieces is copied;
-//! - what a peer sends ends its own stream or connection at the worst;
-//! - each task belongs to the [`GrpcTransport`] or to [`serve`], and ends with its connection.
+//! - memory is bounded: a sender holds 128 KiB plus HTTP/2's buffers, and a receiver one stream window plus one frame;
+//! - frames are encoded and decoded in place; only a frame that arrives in several pieces is copied;
+//! - invalid input from a peer ends at most that peer's stream or connection;
+//! - each task is owned by the [`GrpcTransport`] or by [`serve`], and ends with its connection.
 
 mod client;
 mod connection;

@@ -113,13 +113,13 @@ impl Receiver {
 
     fn broken(&self, error: &FrameError) -> Status {
         let (from, channel, code) = (&self.from, self.channel, error.code());
-        tracing::warn!(%code, "slot {from} has sent what is no frame on channel {channel:?}: {error}; {}", error.next_step());
+        tracing::warn!(%code, "slot {from} sent an invalid frame on channel {channel:?}: {error}; {}", error.next_step());
         convert::refusal(&Refusal::Malformed, &format!("{code}: {error}"))
     }
 
     fn refused(&self, refusal: &Refusal) -> Status {
         let (from, channel) = (&self.from, self.channel);
-        tracing::warn!("what slot {from} has sent on channel {channel:?} is refused: {refusal}");
+        tracing::warn!("rejected data from slot {from} on channel {channel:?}: {refusal}");
         convert::refusal(refusal, &refusal.to_string())
     }
 }

@@ -68,7 +68,7 @@ pub async fn serve(
             continue;
         };
         let Ok(place) = places.clone().try_acquire_owned() else {
-            tracing::warn!("{from} was turned away: {CONNECTIONS} connections are open");
+            tracing::warn!("rejected connection from {from}: limit of {CONNECTIONS} reached");
             continue;
         };
         let port = port.clone();
@@ -133,7 +133,7 @@ impl Port {
         };
         tokio::select! {
             ended = &mut connection => Ok(ended?),
-            () = outstayed => Err("no slot has said hello on it".into()),
+            () = outstayed => Err("timed out waiting for Hello".into()),
         }
     }
 }

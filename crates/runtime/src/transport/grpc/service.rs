@@ -97,7 +97,7 @@ fn malformed(words: &str) -> Status {
 /// Each request carries what is known of its connection.
 fn caller<T>(request: &Request<T>) -> Result<Arc<Caller>, Status> {
     let caller = request.extensions().get::<Arc<Caller>>().cloned();
-    caller.ok_or_else(|| Status::internal("the connection isn't known"))
+    caller.ok_or_else(|| Status::internal("unknown connection"))
 }
 
 #[tonic::async_trait]
@@ -108,11 +108,11 @@ impl Peers for Service {
         let pack = said.pack;
         let hello = convert::read_hello(said).map_err(|error| malformed(&error.to_string()))?;
         if !self.security.is(caller.certificate.as_ref(), &hello.from) {
-            return Err(Status::permission_denied("the certificate is not that slot's"));
+            return Err(Status::permission_denied("the certificate belongs to another slot"));
         }
         let before = caller.state().hello.as_ref().map(|(before, _)| (before.from.clone(), before.incarnation));
         if before.is_some_and(|before| before != (hello.from.clone(), hello.incarnation)) {
-            return Err(malformed("another slot has said hello on this connection before"));
+            return Err(malformed("another slot has already sent Hello on this connection"));
         }
         let welcome = self.acceptor.greet(&hello).map_err(|refusal| refused(&refusal))?;
         caller.state().hello = Some((hello, pack));
@@ -125,7 +125,7 @@ impl Peers for Service {
         let caller = caller(&request)?;
         let ask = convert::read_ask(request.into_inner()).map_err(|error| malformed(&error.to_string()))?;
         if !self.security.is(caller.certificate.as_ref(), &ask.hello.from) {
-            return Err(Status::permission_denied("the certificate is not that slot's"));
+            return Err(Status::permission_denied("the certificate belongs to another slot"));
         }
         let giving = self.acceptor.give(&ask).map_err(|refusal| refused(&refusal))?;
         caller.state().asked = true;
@@ -159,7 +159,7 @@ impl Generations for Service {
         let hello = first.hello.ok_or_else(|| malformed("the first control message has no hello"))?;
         let hello = convert::read_hello(hello).map_err(|error| malformed(&error.to_string()))?;
         if !self.security.is(caller.certificate.as_ref(), &hello.from) {
-            return Err(Status::permission_denied("the certificate is not that slot's"));
+            return Err(Status::permission_denied("the certificate belongs to another slot"));
         }
         let (sender, outgoing) = control::outgoing();
         let session = Session { sender, receiver: control::incoming(messages, ()) };
@@ -185,7 +185,7 @@ impl Tuples for Service {
         let open = Open { caller, channel };
         let inbound = self.acceptor.accept(&hello, channel).map_err(|refusal| refused(&refusal))?;
         let body = request.extensions().get::<Past>().and_then(Past::take);
-        let body = body.ok_or_else(|| Status::internal("the request's body went another way"))?;
+        let body = body.ok_or_else(|| Status::internal("the request body is not available"))?;
         let (messages, told) = (Messages::new(body, MESSAGE), Told::default());
         let receiver = Receiver { from: hello.from, channel, inbound, packed, messages, told, _open: open };
         // It is the answer's stream that takes what comes: it lives as long as the request's, and is dropped with it.

@@ -1,4 +1,4 @@
-//! Format 1, to the byte. These never change: a change is format 2.
+//! Pins the bytes of format 1. Any change needs a new format number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

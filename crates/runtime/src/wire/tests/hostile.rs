@@ -1,4 +1,4 @@
-//! Bytes that mean harm.
+//! Tests decoding of malformed and malicious frames.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;

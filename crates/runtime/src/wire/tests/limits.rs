@@ -1,4 +1,4 @@
-//! Batches of any size go in frames of a bounded one, and what can't is refused where it is sent.
+//! Tests that large batches are split into bounded frames, and that the sender rejects oversized rows.
 
 use bytes::BytesMut;
 use squall_types::{Batch, EdgeId, KeyGroup, Mark, RootId, Route, Timestamp, Value};

@@ -1,4 +1,4 @@
-//! Batches of all sorts.
+//! Generates batches for the codec's tests.
 
 use std::sync::Arc;
 

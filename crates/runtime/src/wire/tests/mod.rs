@@ -1,4 +1,4 @@
-//! What a frame is, to the byte; that everything comes back as it was; and that no bytes do harm.
+//! Tests of the frame codec: exact bytes, round trips, limits and malformed input.
 
 mod golden;
 mod hostile;

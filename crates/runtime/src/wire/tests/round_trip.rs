@@ -1,3 +1,5 @@
+//! Tests that frames decode to the content that was encoded.
+
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;

@@ -1,4 +1,4 @@
-//! Components made of closures, and how a topology is run to its end.
+//! Test components built from closures, and helpers that run a topology to completion.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};

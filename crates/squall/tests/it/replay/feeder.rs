@@ -1,4 +1,4 @@
-//! Rows fed from outside.
+//! Tests feeding rows into a topology from other code.
 
 use std::thread;
 

@@ -1,4 +1,4 @@
-//! Rows are kept until they are acked, and none is unaccounted for.
+//! Tests that `Replay` buffers each row until it is acked, and accounts for every row.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

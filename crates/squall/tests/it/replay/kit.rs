@@ -1,4 +1,4 @@
-//! What the tests are made of: a numbered source, a bolt that does as a test says, and a run of the two.
+//! Test fixtures: a spout of numbered rows, a scripted bolt, and a helper that runs both.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,4 +1,4 @@
-//! A panic of the inner spout costs the call that panicked, and nothing that was kept.
+//! Tests that a panic in the wrapped spout loses only that call, and no buffered rows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -1,4 +1,4 @@
-//! Bolts that await.
+//! Tests async bolts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};

@@ -1,4 +1,4 @@
-//! Spouts and asynchronous bolts that name their rows' receivers. Bolts that compute are with the groupings.
+//! Tests direct emits from spouts and async bolts. `groupings` covers synchronous bolts.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What becomes of a tuple, its root and its task when something goes wrong.
+//! Tests the effect of errors and panics on a tuple, its root and its task.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};

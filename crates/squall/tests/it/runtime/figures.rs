@@ -1,4 +1,4 @@
-//! Metrics: counts are exact, latencies are there, users have their own.
+//! Tests built-in counters, latency histograms and user-defined metrics.
 
 use std::sync::Arc;
 use std::time::Duration;

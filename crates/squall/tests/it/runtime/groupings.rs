@@ -1,4 +1,4 @@
-//! Which task gets a row.
+//! Tests that each grouping routes rows to the right tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The end of a topology: everything is done first, everybody is told once, nothing stays behind.
+//! Tests shutdown: in-flight work finishes, each component is notified once, and nothing is left running.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};

@@ -1,4 +1,4 @@
-//! Watermarks: behind the rows that they speak of, the minimum over all senders, and at the end the end of time.
+//! Tests that watermarks follow their rows, take the minimum over all senders, and reach the maximum when input ends.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The runtime over the public API: what a topology promises, held with real threads.
+//! Tests the runtime's guarantees through the public API, with real threads.
 
 mod admission;
 mod async_bolts;

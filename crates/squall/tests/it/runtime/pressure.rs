@@ -1,4 +1,5 @@
-//! Back-pressure: bounded in rows and bytes, nothing dropped, no deadlock on cycles, the slow don't hold up the fast.
+//! Tests back-pressure: queues are bounded in rows and bytes, no row is dropped, cycles do not deadlock, and slow bolts
+//! do not block unrelated ones.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex};

@@ -1,4 +1,4 @@
-//! Keyed state: where it is given, and where not.
+//! Tests which components can use keyed state.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Tuples that a bolt keeps.
+//! Tests tokens, with which a bolt acks or fails a tuple later.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Whom a slot dials, where, and whether what goes there is compressed.
+//! Tests which peers a slot connects to, at which addresses, and whether the traffic is compressed.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

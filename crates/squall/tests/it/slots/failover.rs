@@ -1,4 +1,4 @@
-//! Executors of a lost slot come up elsewhere, routes are switched under healthy slots, and nothing of these is restarted or refused.
+//! Tests that a lost slot's executors restart elsewhere, and that healthy slots switch routes without a restart.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

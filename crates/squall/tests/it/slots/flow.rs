@@ -1,4 +1,4 @@
-//! Tuples and acks between slots: each edge delivers what was emitted on it, once, and every root is done.
+//! Tests that tuples cross slots exactly once, and that every root completes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A slot, or the way to it, is lost: what may have been lost with it fails at once, however long the timeout; the rest goes on.
+//! Tests that losing a slot or a connection fails the affected roots without a timeout, while the others continue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

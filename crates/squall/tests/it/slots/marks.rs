@@ -1,4 +1,5 @@
-//! Watermarks between slots: behind the rows that they speak of, the minimum over senders in all slots, at the end the end of time.
+//! Tests that watermarks cross slots after their rows, take the minimum over all senders, and reach the maximum when
+//! input ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

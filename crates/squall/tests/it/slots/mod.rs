@@ -1,4 +1,4 @@
-//! A topology in several slots: what it promises, held with real threads and an in-memory network between the slots.
+//! Tests the guarantees of a topology in several slots, with real threads and an in-memory network.
 
 #[allow(dead_code, reason = "shared with the tests of one slot; not all of it is used by both")]
 mod cluster;

@@ -1,4 +1,4 @@
-//! Executors move between running slots, or are split and joined: nothing is lost, nothing waits for a timeout, and keyed state comes along.
+//! Tests that executors migrate, split and merge with their keyed state, without losses or timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};

@@ -1,4 +1,4 @@
-//! Back-pressure across slots: a slow bolt stops those that send to it, wherever they are, and nobody else.
+//! Tests that a slow bolt blocks only its own senders, in any slot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};

@@ -1,4 +1,4 @@
-//! Random topologies on random placements: everything that was acked has arrived, everywhere, as often as it was sent.
+//! Tests random topologies and placements: each acked row has reached all its receivers as often as it was sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

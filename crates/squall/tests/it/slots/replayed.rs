@@ -1,4 +1,4 @@
-//! Rows that have failed and wait to be emitted again are not left behind where their spout goes on elsewhere.
+//! Tests that rows waiting for a replay are not lost when their spout migrates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};

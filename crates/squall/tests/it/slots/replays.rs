@@ -1,4 +1,4 @@
-//! A spout that emits again what failed, and what it was told.
+//! A test spout that replays failed rows and records its callbacks.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

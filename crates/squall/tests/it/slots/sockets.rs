@@ -1,4 +1,4 @@
-//! Slots that reach each other over gRPC, on loopback: the promises hold over real connections too.
+//! Tests the same guarantees between slots over real gRPC connections on loopback.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

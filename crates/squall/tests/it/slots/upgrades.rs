@@ -1,4 +1,4 @@
-//! A new version takes over from the one that runs, in slots of its own: with what is kept by key, and never while the other one emits.
+//! Tests that a new version takes over keyed state in its own slots, and that two versions never emit at once.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,3 +1,5 @@
+//! Example-based tests of the worker's state machine.
+
 use squall_types::TaskId;
 use squall_types::cluster::ExecutorId;
 use squall_types::codes;

@@ -1,4 +1,4 @@
-//! What a link does with what it has taken from its inbox.
+//! Tests how a link sends the messages that it takes from its inbox.
 
 use std::task::{Context, Waker};
 

@@ -1,4 +1,4 @@
-//! What is sent comes, in order, once.
+//! Tests that messages are delivered once and in order.
 
 use squall_types::cluster::SlotIncarnation;
 use squall_types::{Batch, EdgeId, Mark, RootId, TaskId, Timestamp, Value};

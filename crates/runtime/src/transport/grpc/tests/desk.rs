@@ -1,4 +1,4 @@
-//! A slot for tests: takes what comes, as slowly as it is told.
+//! A fake receiving slot with a configurable speed.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! What a slot of another version is given, over a connection on which nobody says hello.
+//! Tests the transfer of state to a slot of another topology version, over a connection without a `Hello`.
 
 use bytes::Bytes;
 use squall_types::cluster::{Refusal, Revision};

@@ -1,4 +1,4 @@
-//! A lane that takes nothing holds up those who send to it, and nobody else; and no more is queued for it than the windows say.
+//! Tests that a stalled lane blocks only its own senders, and that flow-control windows bound its queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

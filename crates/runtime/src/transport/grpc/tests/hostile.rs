@@ -1,4 +1,4 @@
-//! Who means harm harms himself.
+//! Tests that a misbehaving peer affects only its own connection.
 
 use std::net::SocketAddr;
 

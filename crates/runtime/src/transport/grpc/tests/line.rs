@@ -1,4 +1,4 @@
-//! The way between two slots, which can be counted, silenced and cut.
+//! A proxy between two slots that can count, stall or cut their traffic.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

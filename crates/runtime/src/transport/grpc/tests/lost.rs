@@ -1,4 +1,4 @@
-//! Both ends of a channel hear that it is lost.
+//! Tests that both ends of a channel detect its loss.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Slots that talk over real sockets on loopback.
+//! Tests of the gRPC transport over loopback sockets.
 
 mod carried;
 mod desk;

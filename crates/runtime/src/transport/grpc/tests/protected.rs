@@ -1,4 +1,4 @@
-//! With TLS, slots know each other by their certificates.
+//! Tests that slots authenticate each other by certificate under TLS.
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::CertificateDer;
@@ -100,7 +100,7 @@ async fn who_is_signed_for_may_call_and_is_no_slot() {
     let (security, _) = daemon.among(&known, vec![]);
     let said = try_connect(&transport_of(security.clone()), peer.address).await;
     let why = said.err().map(|error| format!("{:?}", std::error::Error::source(&error).map(ToString::to_string)));
-    assert!(why.as_ref().is_some_and(|why| why.contains("not that slot's")), "{why:?}");
+    assert!(why.as_ref().is_some_and(|why| why.contains("belongs to another slot")), "{why:?}");
     let Security::Tls(tls) = security else { panic!("it is") };
     let stream = tokio::net::TcpStream::connect(peer.address).await.unwrap();
     let name = rustls::pki_types::ServerName::try_from("any").unwrap();

@@ -1,4 +1,4 @@
-//! Who isn't let in hears why, and whose parcels make no sense loses that channel alone.
+//! Tests that a rejected peer learns the reason, and that a malformed frame closes only its channel.
 
 use std::net::SocketAddr;
 
