@@ -82,6 +82,20 @@ impl Converter {
         self.other_text(text)
     }
 
+    /// Writes a number in its most common form to `value`. Returns `false` if the cell needs [`text`](Self::text).
+    #[inline]
+    pub fn common_cell(&self, cell: &str, value: &mut Value) -> bool {
+        let written = match self.data_type {
+            _ if !self.null_values.is_empty() => None,
+            DataType::Float if self.decimal != Some(',') => {
+                number::short_decimal(cell).map(|it| *value = Value::Float(it))
+            }
+            DataType::Int => cell.parse().ok().map(|it| *value = Value::Int(it)),
+            _ => None,
+        };
+        written.is_some()
+    }
+
     fn other_text(&self, text: &str) -> Result<Value, String> {
         let trimmed = text.trim();
         if self.null_values.iter().any(|null| null == trimmed) {

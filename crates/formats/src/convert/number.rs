@@ -44,6 +44,27 @@ pub(crate) fn float(text: &str, decimal: Option<char>) -> Result<f64, String> {
     Ok(number)
 }
 
+/// Parses a number such as `-12.5` that has at most 15 digits. Returns `None` for any other text.
+///
+/// The digits and the power of ten are both exact as floats, so their quotient is correctly rounded.
+#[inline]
+pub(crate) fn short_decimal(text: &str) -> Option<f64> {
+    const POWERS: [f64; 15] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14];
+    let (sign, bytes) = text.as_bytes().strip_prefix(b"-").map_or((1.0, text.as_bytes()), |rest| (-1.0, rest));
+    if !(1..=POWERS.len()).contains(&bytes.len()) || bytes == b"." {
+        return None;
+    }
+    let (mut digits, mut decimals) = (0, None);
+    for (index, byte) in bytes.iter().enumerate() {
+        match byte {
+            b'0'..=b'9' => digits = 10 * digits + i64::from(byte - b'0'),
+            b'.' if decimals.is_none() => decimals = Some(bytes.len() - index - 1),
+            _ => return None,
+        }
+    }
+    Some(sign * (digits as f64 / POWERS[decimals.unwrap_or(0)]))
+}
+
 fn not_a_number(text: &str) -> String {
     format!("{} is not a number; declare the field as text, or list the value in `null_values`", quote(text))
 }
@@ -76,4 +97,23 @@ fn plain(text: &str, decimal: Option<char>) -> Result<Cow<'_, str>, String> {
     }
     let whole = groups.concat();
     Ok(fraction.map_or_else(|| format!("{sign}{whole}"), |fraction| format!("{sign}{whole}.{fraction}")).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn short_decimals_equal_the_standard_parser(
+            valid in "-?[0-9]{1,7}(\\.[0-9]{0,7})?",
+            any in "[-+.e 09]{0,4}|-?[0-9]{0,10}\\.?[0-9]{0,10}",
+        ) {
+            let parsed = |text: &str| text.parse().ok().map(f64::to_bits);
+            prop_assert_eq!(super::short_decimal(&valid).map(f64::to_bits), parsed(&valid));
+            prop_assert!(super::short_decimal(&any).is_none_or(|it| Some(it.to_bits()) == parsed(&any)));
+        }
+    }
 }

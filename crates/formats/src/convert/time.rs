@@ -163,7 +163,8 @@ pub(crate) fn epoch(text: &str, unit: Option<TimeUnit>) -> Option<Result<Timesta
         }
     };
     let micros = match whole {
-        Some(whole) => (i128::from(whole) * i128::from(nanos_per_unit)).div_euclid(1_000),
+        Some(whole) if nanos_per_unit == 1 => whole.div_euclid(1_000).into(),
+        Some(whole) => i128::from(whole) * i128::from(nanos_per_unit / 1_000),
         None => (number * (f64::from(nanos_per_unit) / 1e3)).round() as i128,
     };
     let valid = i64::try_from(micros).ok().filter(|&micros| jiff::Timestamp::from_microsecond(micros).is_ok());

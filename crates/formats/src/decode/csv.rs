@@ -42,6 +42,24 @@ impl<'a> Cells<'a> {
 /// Cells beyond this number are not split, which bounds the memory for one record.
 const MAX_CELLS: usize = 65_536;
 
+/// Calls `found` with each position of `byte`, testing eight bytes at a time. Cells are usually too short to repay a
+/// call of `memchr` for each.
+#[inline]
+fn for_each_position(byte: u8, bytes: &[u8], mut found: impl FnMut(usize)) {
+    const LOW_BITS: u64 = u64::from_le_bytes([0x7F; 8]);
+    let (words, rest) = bytes.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let difference = u64::from_le_bytes(*word) ^ u64::from_le_bytes([byte; 8]);
+        // Sets the high bit of each byte of `difference` that is zero.
+        let mut matches = !(((difference & LOW_BITS) + LOW_BITS) | difference | LOW_BITS);
+        while matches != 0 {
+            found(8 * index + matches.trailing_zeros() as usize / 8);
+            matches &= matches - 1;
+        }
+    }
+    (8 * words.len()..).zip(rest).filter(|(_, it)| **it == byte).for_each(|(position, _)| found(position));
+}
+
 impl Splitter {
     pub fn new(delimiter: u8) -> Self {
         Self { delimiter, padded: false, parser: None, unquoted: Vec::new(), ranges: Vec::new() }
@@ -52,10 +70,12 @@ impl Splitter {
         self.ranges.clear();
         let mut start = 0;
         if memchr::memchr(b'"', record.as_bytes()).is_none() {
-            for end in memchr::memchr_iter(self.delimiter, record.as_bytes()).take(MAX_CELLS) {
-                self.ranges.push(start..end);
-                start = end + 1 + usize::from(self.padded && record.as_bytes().get(end + 1) == Some(&b' '));
-            }
+            for_each_position(self.delimiter, record.as_bytes(), |end| {
+                if self.ranges.len() < MAX_CELLS {
+                    self.ranges.push(start..end);
+                    start = end + 1 + usize::from(self.padded && record.as_bytes().get(end + 1) == Some(&b' '));
+                }
+            });
             self.ranges.push(start..record.len());
             return Cells { text: record, ranges: &self.ranges };
         }

@@ -303,9 +303,12 @@ impl Decoder {
             return Ok(());
         }
         header.check(&cells)?;
-        emit(&self.plan, &mut self.row, out, |field, converter| {
+        emit_in_place(&self.plan, &mut self.row, out, |field, converter, value| {
             let cell = header.columns[field].iter().map(|&column| cells.get(column)).find(|cell| !cell.is_empty());
-            cell.map_or(Ok(Value::Null), |cell| converter.text(cell))
+            if !cell.is_some_and(|cell| converter.common_cell(cell, value)) {
+                *value = cell.map_or(Ok(Value::Null), |cell| converter.text(cell))?;
+            }
+            Ok(())
         })
     }
 }
@@ -321,13 +324,26 @@ fn emit(
     out: &mut impl Output,
     convert: impl Fn(usize, &Converter) -> Result<Value, String>,
 ) -> Decoded {
+    emit_in_place(plan, row, out, |field, converter, value| convert(field, converter).map(|it| *value = it))
+}
+
+/// Like [`emit`], with a function that writes each value into the row. Copying a value that was just written stalls
+/// the CPU for longer than it takes to parse a short number.
+#[inline]
+fn emit_in_place(
+    plan: &Plan,
+    row: &mut [Value],
+    out: &mut impl Output,
+    convert: impl Fn(usize, &Converter, &mut Value) -> Decoded,
+) -> Decoded {
     let fill = |row: &mut [Value], fields: &[usize]| {
         for &field in fields {
-            match convert(field, &plan.converters[field]) {
-                Ok(Value::Null) if plan.converters[field].required => {
+            let (converter, value) = (&plan.converters[field], &mut row[field]);
+            match convert(field, converter, value) {
+                Ok(()) if converter.required && value.is_null() => {
                     return Err(field_error(plan, field, "a value is required, but it is missing or null"));
                 }
-                Ok(value) => row[field] = value,
+                Ok(()) => {}
                 Err(reason) => return Err(field_error(plan, field, &reason)),
             }
         }
