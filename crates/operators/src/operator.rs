@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
-use squall::{Bolt, BoltDeclarer, Collector, Declarer, OnError, Result, TopologyBuilder, Tuple, Value};
+use squall::{
+    Bolt, BoltDeclarer, Collector, Declarer, IntoRow, OnError, Result, RowWriter, TopologyBuilder, Tuple, Value,
+};
 use squall_sql::{Environment, StreamSchema};
 
 use crate::topology::{can_chain_to, check_fields, size};
@@ -164,7 +166,7 @@ pub fn add_operator(
     let mut components = Vec::new();
     if key.is_empty() {
         let (name, fields, on_error) = (format!("{id}.key"), operator.input.clone(), settings.on_error);
-        let bolt = builder.bolt(&name, move || ConstantKey { fields: fields.clone(), on_error, row: Vec::new() });
+        let bolt = builder.bolt(&name, move || ConstantKey { fields: fields.clone(), on_error });
         inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.custom((from.as_str(), stream.as_str()), Pinned::default));
         (inputs, key) = (vec![(name.clone(), "default".to_owned())], vec![CONSTANT_KEY]);
         components.push(name);
@@ -180,7 +182,6 @@ pub fn add_operator(
 struct ConstantKey {
     fields: Vec<String>,
     on_error: OnError,
-    row: Vec<Value>,
 }
 
 impl Bolt for ConstantKey {
@@ -189,9 +190,21 @@ impl Bolt for ConstantKey {
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        self.row.clear();
-        self.row.extend(tuple.values().iter().cloned().chain([Value::Null]));
-        out.emit(self.row.as_slice());
+        out.emit(Values(tuple.values().iter().cloned().chain([Value::Null])));
         Ok(())
+    }
+}
+
+/// A row that an iterator yields, so that its values go to the output without another copy.
+pub(crate) struct Values<I>(pub I);
+
+impl<I: Iterator<Item = Value>> IntoRow for Values<I> {
+    fn fields() -> Option<&'static [&'static str]> {
+        None
+    }
+
+    #[inline]
+    fn write(self, row: &mut RowWriter<'_>) {
+        row.extend(self.0);
     }
 }

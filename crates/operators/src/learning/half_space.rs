@@ -3,7 +3,10 @@
 //! Each tree splits the feature space at random, independently of the data. A node's mass is the number of rows that
 //! passed through it. Rows are scored against the masses of the previous window while those of the next are counted.
 
+use std::hint::select_unpredictable;
+
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::Model;
 
@@ -74,17 +77,20 @@ impl Model for HalfSpaceTrees {
         let trees = self.splits.len() / inner;
         masses.current.resize(trees * nodes, 0);
         let (min_mass, mut sum) = ((MIN_MASS * self.window as f64).ceil() as u32, 0_u64);
-        for (tree, splits) in self.splits.chunks_exact(inner).enumerate() {
-            let (mut node, mut is_scoring) = (0, !masses.previous.is_empty());
-            for depth in 0..=self.height {
-                let index = tree * nodes + node;
-                masses.current[index] += 1;
-                if is_scoring {
-                    sum += u64::from(masses.previous[index]) << depth;
-                    is_scoring = masses.previous[index] >= min_mass;
-                }
-                if let Some((feature, threshold)) = splits.get(node) {
-                    node = 2 * node + 1 + usize::from(features[*feature] >= *threshold);
+        // Each step in a tree depends on the one before. Descending all trees level by level, without branching on the
+        // data, lets the CPU overlap the steps of different trees.
+        let mut paths = SmallVec::<[(usize, bool); 32]>::from_elem((0, true), trees);
+        let (previous, current) = (masses.previous.as_slice(), masses.current.as_mut_slice());
+        for depth in 0..=self.height {
+            for (tree, (node, is_scoring)) in paths.iter_mut().enumerate() {
+                let index = tree * nodes + *node;
+                current[index] += 1;
+                let mass = previous.get(index).copied().unwrap_or(0);
+                sum += u64::from(select_unpredictable(*is_scoring, mass, 0)) << depth;
+                *is_scoring &= mass >= min_mass;
+                if depth < self.height {
+                    let (feature, threshold) = self.splits[tree * inner + *node];
+                    *node = 2 * *node + 1 + usize::from(features[feature] >= threshold);
                 }
             }
         }

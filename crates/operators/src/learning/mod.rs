@@ -91,14 +91,23 @@ pub(crate) fn compile_number(input: &OperatorInput<'_>, option: &str, sql: &str)
 }
 
 /// Returns the expression's value, or `None` if it is NULL, NaN or too large.
+#[inline]
 pub(crate) fn number(expr: &Expr, row: &[Value]) -> Result<Option<f64>, String> {
-    let number = match *expr.eval_ref(row).map_err(|error| error.to_string())? {
+    match expr.as_column().and_then(|column| row.get(column)) {
+        Some(value) => Ok(usable(value)),
+        None => expr.eval_ref(row).map(|value| usable(&value)).map_err(|error| error.to_string()),
+    }
+}
+
+#[inline]
+fn usable(value: &Value) -> Option<f64> {
+    let number = match *value {
         Value::Bool(truth) => Some(f64::from(truth)),
         Value::Int(number) => Some(number as f64),
         Value::Float(number) => Some(number),
         _ => None,
     };
-    Ok(number.filter(|number| number.abs() <= MAX_MAGNITUDE))
+    number.filter(|number| number.abs() <= MAX_MAGNITUDE)
 }
 
 impl<M: Model> Logic for Scorer<M> {
@@ -109,7 +118,9 @@ impl<M: Model> Logic for Scorer<M> {
     fn row(&self, state: &mut Self::State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String> {
         let mut features = smallvec::SmallVec::<[f64; 32]>::new();
         for feature in &self.features {
-            features.extend(number(feature, row)?);
+            if let Some(value) = number(feature, row)? {
+                features.push(value);
+            }
         }
         let label = self.label.as_ref().map_or(Ok(None), |label| number(label, row))?;
         let mut score = None;

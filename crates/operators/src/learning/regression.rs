@@ -122,9 +122,8 @@ impl Regression {
         }
     }
 
-    fn predict(&self, intercept: f64, features: &[Feature], values: &[f64]) -> f64 {
-        let sum =
-            intercept + features.iter().zip(values).map(|(it, value)| it.weight * self.input(it, *value)).sum::<f64>();
+    fn predict(&self, intercept: f64, features: &[Feature], inputs: impl Iterator<Item = f64>) -> f64 {
+        let sum = intercept + features.iter().zip(inputs).map(|(it, input)| it.weight * input).sum::<f64>();
         if self.is_logistic { 1.0 / (1.0 + (-sum).exp()) } else { sum }
     }
 
@@ -134,16 +133,18 @@ impl Regression {
         }
         let rows = (model.rows + 1) as f64;
         let mut next = SmallVec::<[Feature; 32]>::from_slice(&model.features);
-        for (feature, value) in next.iter_mut().zip(values) {
-            let deviation = value - feature.mean;
+        let mut inputs = SmallVec::<[f64; 32]>::from_slice(values);
+        for (feature, value) in next.iter_mut().zip(&mut inputs) {
+            let deviation = *value - feature.mean;
             feature.mean += deviation / rows;
-            feature.variance += (deviation * (value - feature.mean) - feature.variance) / rows;
+            feature.variance += (deviation * (*value - feature.mean) - feature.variance) / rows;
+            *value = self.input(feature, *value);
         }
-        let error = self.predict(model.intercept, &next, values) - label;
+        let error = self.predict(model.intercept, &next, inputs.iter().copied()) - label;
         // The derivative of the log loss, or of the squared error.
         let gradient = if self.is_logistic { error } else { 2.0 * error };
-        for (feature, value) in next.iter_mut().zip(values) {
-            feature.weight -= self.rate * (gradient * self.input(feature, *value) + self.l2 * feature.weight);
+        for (feature, input) in next.iter_mut().zip(&inputs) {
+            feature.weight -= self.rate * (gradient * input + self.l2 * feature.weight);
         }
         let intercept = model.intercept - self.rate * gradient;
         if !next.iter().map(|it| it.weight).chain([intercept]).all(|weight| weight.abs() <= MAX_MAGNITUDE) {
@@ -162,7 +163,8 @@ impl Model for Regression {
 
     fn step(&self, model: &mut Parameters, values: &[f64], label: Option<f64>) -> Result<Option<f64>, String> {
         model.features.resize(values.len(), Feature::default());
-        let prediction = self.predict(model.intercept, &model.features, values);
+        let inputs = model.features.iter().zip(values).map(|(feature, value)| self.input(feature, *value));
+        let prediction = self.predict(model.intercept, &model.features, inputs);
         label.map_or(Ok(()), |label| self.train(model, values, label))?;
         Ok(Some(prediction).filter(|it| it.is_finite()))
     }

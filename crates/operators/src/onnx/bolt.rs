@@ -10,7 +10,7 @@ use super::OnnxOptions;
 use super::model::Model;
 use crate::expression::check_output;
 use crate::learning::{compile_number, number};
-use crate::operator::{Operator, OperatorError, OperatorInput};
+use crate::operator::{Operator, OperatorError, OperatorInput, Values};
 
 const DEFAULT_BATCH_SIZE: usize = 256;
 const MAX_BATCH_SIZE: usize = 4_096;
@@ -87,7 +87,10 @@ impl Batch {
     fn push_features(&mut self, plan: &Plan, row: &[Value]) -> Result<bool, String> {
         let start = self.features.len();
         let pushed = plan.features.iter().try_for_each(|feature| {
-            number(feature, row).map(|value| self.features.extend(value.filter(|it| plan.model.accepts(*it))))
+            if let Some(value) = number(feature, row)?.filter(|it| plan.model.accepts(*it)) {
+                self.features.push(value);
+            }
+            Ok(())
         });
         let is_complete = self.features.len() == start + plan.features.len();
         if !is_complete {
@@ -154,11 +157,13 @@ impl Bolt for OnnxBolt {
         batch.score(plan);
         // Under this policy a rejection can discard the call's output, so no row of the batch may be acked.
         let fails = self.on_error == OnError::Fail && batch.rows.iter().any(|row| row.error.is_some());
-        for (row, values) in batch.rows.drain(..).zip(batch.values.chunks(plan.output.len())) {
+        for (row, values) in batch.rows.drain(..).zip(batch.values.chunks_mut(plan.output.len())) {
             match &row.error {
                 Some(reason) => out.reject_row(&plan.input, &values[..plan.input.len()], reason),
                 None if fails => {}
-                None => out.emit_joined(StreamHandle::DEFAULT, [&row.token], values),
+                None => {
+                    out.emit_kept(StreamHandle::DEFAULT, &row.token, Values(values.iter_mut().map(std::mem::take)));
+                }
             }
             if fails { row.token.fail() } else { row.token.ack() }
         }

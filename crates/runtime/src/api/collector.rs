@@ -84,7 +84,19 @@ impl Collector<'_> {
         tokens: impl IntoIterator<Item = &'t Token>,
         row: R,
     ) {
-        let Some(index) = self.append(stream, row) else { return };
+        if let Some(index) = self.append(stream, row) {
+            self.anchor_to(stream, index, tokens);
+        }
+    }
+
+    /// Emits a row anchored to a kept tuple and not to the input tuple, as in a bolt that processes rows in batches.
+    pub fn emit_kept<R: IntoRow>(&mut self, stream: StreamHandle, token: &Token, row: R) {
+        if let Some(index) = self.append_unanchored(stream, row) {
+            self.anchor_to(stream, index, [token]);
+        }
+    }
+
+    fn anchor_to<'t>(&mut self, stream: StreamHandle, index: usize, tokens: impl IntoIterator<Item = &'t Token>) {
         if !self.outputs.has_takers(stream) {
             return;
         }
@@ -97,6 +109,10 @@ impl Collector<'_> {
 
     /// Emits an unanchored row. Its failure does not fail any root.
     pub fn emit_unanchored<R: IntoRow>(&mut self, stream: StreamHandle, row: R) {
+        self.append_unanchored(stream, row);
+    }
+
+    fn append_unanchored<R: IntoRow>(&mut self, stream: StreamHandle, row: R) -> Option<usize> {
         let mut nobody = EdgeId::ZERO;
         self.outputs.append(stream, row, false, || Origin {
             head: NO_HEAD,
@@ -104,7 +120,7 @@ impl Collector<'_> {
             sum: &mut nobody,
             more: &mut [],
             source: self.row.source,
-        });
+        })
     }
 
     /// Defers the input tuple's ack until the returned token is acked. Dropping the token fails the tuple.
