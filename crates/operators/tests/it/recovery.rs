@@ -44,6 +44,32 @@ fn crashes_change_no_result() {
 }
 
 #[test]
+fn live_silence_that_fired_after_the_last_checkpoint_fires_again_and_resolves() {
+    let run = |crash: Option<u64>| {
+        let alert = options::<AlertOptions>(json!({ "key": ["k"], "no_data": "30s" }));
+        let mut builder = Pipeline::new(1, 1).operator("a", &alert, true).builder;
+        builder.checkpoints(Checkpoints::new(Duration::from_secs(7)));
+        // `x` is silent for 32 s. `y` is silent for 29 s, and for longer if the rollback delays its row.
+        let input = (0..45).fold(Mock::new(), |mock, at| {
+            let key = match at {
+                0 | 32 => "x",
+                10 | 39 => "y",
+                _ => "z",
+            };
+            mock.row(event(key, 0, at)).watermark(second(at)).wait(Duration::from_secs(1))
+        });
+        let settings = CompleteOptions::new().mock("a", input).mock("b", Mock::new());
+        let settings = crash.into_iter().fold(settings, |it, at| it.crash_at(Duration::from_millis(at)));
+        let done = complete_topology(builder, settings).expect("it runs");
+        assert_eq!(done.rollbacks(), u32::from(crash.is_some()));
+        Vec::from_iter(rows(&done, "q").iter().map(|row| [1, 2, 5].map(|column| row[column].to_string())))
+    };
+    let expected = run(None);
+    assert_eq!(Vec::from_iter(expected.iter().map(|row| row[..2].join(" "))), ["x firing", "x resolved"]);
+    assert_eq!(run(Some(31_500)), expected);
+}
+
+#[test]
 fn an_edited_rule_keeps_its_state_unless_its_key_changes() {
     let state = |rule: serde_json::Value| {
         let builder = Pipeline::new(1, 1).operator("a", &options::<AlertOptions>(rule), true).builder;

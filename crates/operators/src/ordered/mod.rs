@@ -2,6 +2,12 @@
 //!
 //! With event time, rows wait in keyed state until the watermark has passed them, so the results do not depend on when
 //! rows or watermarks arrive. Without it, a row's time is its arrival.
+//!
+//! Rows wait in the [`Queues`] of their key groups. If deadlines use the wall clock, a key must know whether it has
+//! waiting rows, so they wait in its [`Entry`] instead. An update can switch between the two, so both are always read.
+
+mod key;
+mod queue;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +22,10 @@ use squall::{
 use squall_sql::StreamSchema;
 use squall_sql::stage::layout_version;
 
+use self::key::Key;
+use self::queue::Queues;
 use crate::keyed::watermark;
-use crate::operator::{Operator, OperatorInput};
+use crate::operator::{Operator, OperatorInput, Values};
 use crate::transform::event_time;
 
 /// The decisions of an operator. All times are in microseconds.
@@ -79,6 +87,21 @@ pub(crate) struct Silence {
     pub grace: Duration,
 }
 
+/// A wall-clock deadline that a restart no longer postpones.
+///
+/// A rollback forgets that a deadline expired after the checkpoint, although a sink may have sent the result. Each
+/// deadline is therefore fixed shortly before it expires. The checkpoint then has it, and it expires again even if a
+/// row arrives first. Fixing all deadlines instead would make every key silent after a long outage.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Fixed {
+    deadline: i64,
+    /// The time at which it expires.
+    due: i64,
+}
+
+/// A deadline is fixed for the last quarter of [`Silence::grace`].
+const FIXED_SHARE: u32 = 4;
+
 /// The context and results of one call of a [`Logic`].
 pub(crate) struct Step<'a> {
     /// The component's name.
@@ -106,7 +129,9 @@ pub(crate) fn operator<L: Logic>(
     let state_version = layout_version(&format!("{layout} of {} by {key:?} at {time:?}", columns.join(", ")));
     // Silence in recorded data ends at the newest row of any key, which only a single task knows.
     let is_single_task = key.is_empty() || (silence.is_some() && !wall_clock);
-    let plan = Plan { logic, input: names(input.schema), output: names(&output), key, time, silence, wall_clock };
+    let fixed_for = silence.filter(|_| wall_clock).map(|it| (it.grace / FIXED_SHARE).as_micros() as i64);
+    let plan =
+        Plan { logic, input: names(input.schema), output: names(&output), key, time, silence, wall_clock, fixed_for };
     let plan = Arc::new(plan);
     Operator {
         input: plan.input.clone(),
@@ -146,9 +171,9 @@ struct Plan<L> {
     silence: Option<Silence>,
     /// Whether deadlines use the wall clock.
     wall_clock: bool,
+    /// The time for which a deadline is [`Fixed`] before it expires. `None` if restarts postpone no deadline.
+    fixed_for: Option<i64>,
 }
-
-type Key = Box<[Value]>;
 
 /// The indexes of the two kinds of timers.
 const EVENT: usize = 0;
@@ -170,6 +195,8 @@ struct Entry<S> {
 struct Handles<S> {
     state: StateHandle<Key, Entry<S>>,
     timers: [TimerHandle<Key>; 2],
+    queues: Queues,
+    fixed: StateHandle<Key, Fixed>,
 }
 
 /// The parts of a task that are not saved.
@@ -179,6 +206,8 @@ struct Task {
     counter: Counter,
     /// The earliest time at which a wall-clock deadline can expire.
     not_before: i64,
+    /// The fixed deadline of the current key.
+    fixed: Option<Fixed>,
     /// The time of the first call since the last flush, which saves a clock read per row.
     now: Option<i64>,
     /// The newest event time of any key. Set at the end of input.
@@ -192,6 +221,15 @@ struct Task {
 impl Task {
     fn step<'a>(&'a mut self, key: &'a [Value]) -> Step<'a> {
         Step { name: &self.name, key, output: &mut self.output, scratch: &mut self.scratch, count: &mut self.count }
+    }
+
+    fn fixed_at(&self, deadline: i64) -> Option<Fixed> {
+        self.fixed.filter(|it| it.deadline == deadline)
+    }
+
+    /// Returns the time at which a wall-clock deadline of the current key expires.
+    fn due(&self, deadline: i64) -> i64 {
+        self.fixed_at(deadline).map_or(deadline.saturating_add(1).max(self.not_before), |it| it.due)
     }
 }
 
@@ -221,18 +259,36 @@ impl<L: Logic> Plan<L> {
     }
 
     fn expire_by_wall_clock(&self, entry: &mut Entry<L::State>, key: &[Value], now: i64, task: &mut Task) {
-        while let Some(at) = self.wall_deadline(entry).filter(|at| *at < now && now >= task.not_before) {
+        while let Some(at) = self.wall_deadline(entry).filter(|at| task.due(*at) <= now) {
             self.logic.expire(&mut entry.state, at, &mut task.step(key));
         }
     }
 
-    /// Accepts a row at `time`, which is its event time if it has one.
-    fn arrive(&self, entry: &mut Entry<L::State>, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
-        if self.time.is_some() && entry.last.is_some_and(|last| time < last) {
+    /// Fixes the next wall-clock deadline if it is near.
+    fn fix_deadline(&self, entry: &Entry<L::State>, now: i64, task: &mut Task) {
+        if let Some((deadline, fixed_for)) = self.wall_deadline(entry).zip(self.fixed_for) {
+            let due = task.due(deadline);
+            if due - fixed_for <= now {
+                task.fixed = Some(Fixed { deadline, due });
+            }
+        }
+    }
+
+    /// Rejects a row that is older than its key's last processed row. Returns `true` if it did.
+    fn reject_late(entry: &Entry<L::State>, row: &[Value], time: i64, task: &mut Task) -> bool {
+        let is_late = entry.last.is_some_and(|last| time < last);
+        if is_late {
             task.rejected.push((row.to_vec(), "the row is late: a newer row of its key has been processed".to_owned()));
+        }
+        is_late
+    }
+
+    /// Accepts a row if deadlines use the wall clock. `time` is the row's event time if it has one.
+    fn arrive(&self, entry: &mut Entry<L::State>, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
+        if self.time.is_some() && Self::reject_late(entry, row, time, task) {
             return;
         }
-        if let Some(now) = task.now.filter(|_| self.wall_clock) {
+        if let Some(now) = task.now {
             self.expire_by_wall_clock(entry, key, now, task);
             if self.silence.is_some() {
                 self.logic.heard(&mut entry.state, now, &mut task.step(key));
@@ -260,20 +316,42 @@ impl<L: Logic> Plan<L> {
         }
     }
 
-    /// Processes the waiting rows before the watermark. A row at the watermark waits, because more can follow.
-    fn advance(&self, entry: &mut Entry<L::State>, key: &[Value], watermark: i64, task: &mut Task) {
-        let (due, width) = (entry.times.partition_point(|at| *at < watermark), self.input.len());
-        for (time, row) in entry.times.drain(..due).zip(entry.rows.chunks_exact(width)) {
-            if !self.wall_clock {
-                self.expire(&mut entry.state, time, &mut task.step(key));
-                if self.silence.is_some() {
-                    self.logic.heard(&mut entry.state, time, &mut task.step(key));
-                }
+    /// Processes the key's next row in event time, after the deadlines before it.
+    fn process_next(&self, state: &mut L::State, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
+        if !self.wall_clock {
+            self.expire(state, time, &mut task.step(key));
+            if self.silence.is_some() {
+                self.logic.heard(state, time, &mut task.step(key));
             }
-            self.process(&mut entry.state, key, row, time, task);
+        }
+        self.process(state, key, row, time, task);
+    }
+
+    /// Processes the entry's waiting rows that are older than `until`.
+    fn process_waiting(&self, entry: &mut Entry<L::State>, key: &[Value], until: i64, task: &mut Task) {
+        let (due, width) = (entry.times.partition_point(|at| *at < until), self.input.len());
+        if due == 0 {
+            return;
+        }
+        for (time, row) in entry.times.drain(..due).zip(entry.rows.chunks_exact(width)) {
+            self.process_next(&mut entry.state, key, row, time, task);
             entry.last = Some(time);
         }
         entry.rows.drain(..due * width);
+    }
+
+    /// Processes a row from the queue of the key's group.
+    fn process_queued(&self, entry: &mut Entry<L::State>, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
+        if !Self::reject_late(entry, row, time, task) {
+            self.process_waiting(entry, key, time + 1, task);
+            self.process_next(&mut entry.state, key, row, time, task);
+            entry.last = Some(time);
+        }
+    }
+
+    /// Processes the rows and deadlines before the watermark. A row at the watermark waits, because more can follow.
+    fn advance(&self, entry: &mut Entry<L::State>, key: &[Value], watermark: i64, task: &mut Task) {
+        self.process_waiting(entry, key, watermark, task);
         if !self.wall_clock {
             let until = task.end.unwrap_or(watermark);
             self.expire(&mut entry.state, until, &mut task.step(key));
@@ -282,18 +360,44 @@ impl<L: Logic> Plan<L> {
 
     /// Returns the times at which the key next needs attention.
     fn timers(&self, entry: &Entry<L::State>, task: &Task) -> [Option<i64>; 2] {
-        let deadline = if self.wall_clock { self.wall_deadline(entry) } else { self.logic.deadline(&entry.state) };
-        let deadline = deadline.map(|at| at.saturating_add(1));
         let row = entry.times.first().map(|at| at + 1);
         if self.wall_clock {
-            [row, deadline.map(|at| at.max(task.not_before))]
+            let early = |at| self.fixed_for.filter(|_| task.fixed_at(at).is_none()).unwrap_or(0);
+            [row, self.wall_deadline(entry).map(|at| task.due(at) - early(at))]
         } else {
-            [row.into_iter().chain(deadline.filter(|_| task.end.is_none())).min(), None]
+            let deadline = self.logic.deadline(&entry.state).filter(|at| task.end.is_none_or(|end| *at < end));
+            [row.into_iter().chain(deadline.map(|at| at.saturating_add(1))).min(), None]
         }
     }
 }
 
 impl<L: Logic> OrderedBolt<L> {
+    fn handles(&self) -> &Handles<L::State> {
+        self.handles.as_ref().expect("the bolt is prepared")
+    }
+
+    fn select_key(&mut self, row: &[Value]) {
+        self.key.clear();
+        self.key.extend(self.plan.key.iter().map(|column| row[*column].clone()));
+    }
+
+    /// Processes the rows before the watermark in the queue of the current key group.
+    fn drain_queue(&mut self, out: &mut Collector<'_>, watermark: i64) {
+        let (times, rows) = self.handles().queues.pop_before(out, watermark);
+        for (time, row) in times.into_iter().zip(rows.chunks_exact(self.plan.input.len())) {
+            self.select_key(row);
+            self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, time, task));
+        }
+    }
+
+    /// Returns the newest event time of any key.
+    fn newest_time(&self, out: &mut Collector<'_>) -> Option<i64> {
+        let newest = |entry: &Entry<L::State>| entry.times.last().copied().or(entry.last);
+        let groups = out.state_groups(&self.handles().state);
+        let in_entries = groups.filter_map(|group| group.iter().filter_map(|(_, it)| newest(it)).max()).max();
+        in_entries.max(self.handles().queues.newest_time(out))
+    }
+
     /// Changes the entry of `self.key`, then updates its timers and emits the results.
     fn update(
         &mut self,
@@ -302,9 +406,13 @@ impl<L: Logic> OrderedBolt<L> {
     ) {
         let (plan, task, key) = (&*self.plan, &mut self.task, self.key.as_slice());
         let handles = self.handles.as_ref().expect("the bolt is prepared");
+        if plan.fixed_for.is_some() {
+            task.fixed = out.state(&handles.fixed).remove(key);
+        }
         let state = out.state(&handles.state);
         let entry = state.get_or_default(key);
         change(plan, entry, key, task);
+        let fixed = task.fixed.filter(|it| plan.wall_deadline(entry) == Some(it.deadline));
         let (before, wanted) = (entry.timers, plan.timers(entry, task));
         // A timer that is too early stays, and sets the next one when it fires. Most rows then change no timer.
         let mut after = [EVENT, WALL].map(|clock| before[clock].into_iter().chain(wanted[clock]).min());
@@ -314,6 +422,9 @@ impl<L: Logic> OrderedBolt<L> {
         } else {
             entry.timers = after;
         }
+        if let Some(fixed) = fixed {
+            out.state(&handles.fixed).insert(key.to_vec().into(), fixed);
+        }
         for clock in [EVENT, WALL].into_iter().filter(|clock| before[*clock] != after[*clock]) {
             if let Some(at) = before[clock] {
                 out.cancel_timer(&handles.timers[clock], key, Timestamp::from_micros(at));
@@ -322,12 +433,18 @@ impl<L: Logic> OrderedBolt<L> {
                 out.set_timer(&handles.timers[clock], key, Timestamp::from_micros(at));
             }
         }
-        task.output.chunks_exact(plan.output.len()).for_each(|row| out.emit(row));
-        if let Some(list) = &self.alerts {
-            task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
+        if !task.output.is_empty() {
+            for row in task.output.chunks_exact_mut(plan.output.len()) {
+                if let Some(list) = &self.alerts {
+                    plan.logic.update_list(list, row);
+                }
+                out.emit(Values(row.iter_mut().map(std::mem::take)));
+            }
+            task.output.clear();
         }
-        task.output.clear();
-        task.rejected.drain(..).for_each(|(row, reason)| out.reject_row(&plan.input, &row, reason));
+        if !task.rejected.is_empty() {
+            task.rejected.drain(..).for_each(|(row, reason)| out.reject_row(&plan.input, &row, reason));
+        }
     }
 
     /// Fills the alert list from the state. `prepare` cannot, because restored or migrated state arrives after it.
@@ -348,13 +465,15 @@ impl<L: Logic> OrderedBolt<L> {
 impl<L: Logic> Bolt for OrderedBolt<L> {
     fn declare(&self, streams: &mut Declarer) {
         streams.stream("default", &self.plan.output).rejected(self.on_error);
-        streams.keyed_state::<Key, Entry<L::State>>("state");
+        streams.keyed_state::<Key, Entry<L::State>>("state").keyed_state::<Key, Fixed>("fixed");
+        Queues::declare(streams);
         streams.timers::<Key>("order", TimeDomain::Event).timers::<Key>("clock", TimeDomain::Processing);
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let timers = [context.timers("order")?, context.timers("clock")?];
-        self.handles = Some(Handles { state: context.keyed_state("state")?, timers });
+        let (state, fixed) = (context.keyed_state("state")?, context.keyed_state("fixed")?);
+        self.handles = Some(Handles { state, timers, queues: Queues::open(context)?, fixed });
         self.task.name = context.component().to_string();
         if L::LISTS_ALERTS {
             self.alerts = Some(AlertList::new(context, self.plan.output.clone()));
@@ -368,9 +487,9 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let row = &tuple.values()[..self.plan.input.len()];
         let now = *self.task.now.get_or_insert_with(|| out.now().micros());
         match self.plan.time.map_or(Ok(now), |column| event_time(&row[column])) {
+            Ok(time) if !self.plan.wall_clock => self.handles().queues.push(out, time, row),
             Ok(time) => {
-                self.key.clear();
-                self.key.extend(self.plan.key.iter().map(|column| row[*column].clone()));
+                self.select_key(row);
                 self.update(out, |plan, entry, key, task| plan.arrive(entry, key, row, time, task));
             }
             Err(reason) => out.reject(reason),
@@ -379,22 +498,24 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let handles = self.handles.as_ref().expect("the bolt is prepared");
-        let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timer.key(&handles.timers[clock])?)));
-        let (clock, key) = fired.ok_or("unknown timer")?;
-        self.key.clear();
-        self.key.extend_from_slice(key);
+        let timers = self.handles().timers;
+        let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timer.key(&timers[clock])?)));
         let watermark = watermark(out);
         if watermark == i64::MAX && self.plan.silence.is_some() && !self.plan.wall_clock && self.task.end.is_none() {
-            let newest = |entry: &Entry<L::State>| entry.times.last().copied().or(entry.last);
-            let groups = out.state_groups(&handles.state);
-            self.task.end = groups.filter_map(|group| group.iter().filter_map(|(_, it)| newest(it)).max()).max();
+            self.task.end = self.newest_time(out);
         }
+        // The key of a timer may have queued rows, which must come before its deadlines.
+        self.drain_queue(out, watermark);
+        // The only other timers are those of the queues.
+        let Some((clock, key)) = fired else { return Ok(()) };
+        self.key.clear();
+        self.key.extend_from_slice(key);
         let now = if clock == WALL { out.now().max(timer.at()).micros() } else { watermark };
         self.update(out, |plan, entry, key, task| {
-            entry.timers[clock] = None;
+            entry.timers[clock].take_if(|at| *at == timer.at().micros());
             if clock == WALL {
                 plan.expire_by_wall_clock(entry, key, now, task);
+                plan.fix_deadline(entry, now, task);
             } else {
                 plan.advance(entry, key, watermark, task);
             }
