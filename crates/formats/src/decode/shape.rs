@@ -12,6 +12,8 @@ const LEARN_AT: u8 = 3;
 /// After this many, matching pauses until the count wraps around.
 const PAUSE_AT: u8 = 8;
 const MAX_RECORD: usize = 16 << 10;
+/// Longer numbers go to the parser, which limits their length.
+const MAX_PLAIN_NUMBER: usize = 32;
 
 /// Returns `true` if the record has no escape and no control character, so that every quote starts or ends a string.
 #[inline]
@@ -135,6 +137,22 @@ fn find_quote(text: &[u8]) -> Option<usize> {
 /// Returns the length of the valid number, bool or null at the start of `text`.
 #[inline]
 fn scalar_length(text: &[u8]) -> Option<usize> {
+    plain_number_length(text).or_else(|| parsed_length(text))
+}
+
+/// Handles the common numbers, which are short and have no exponent, faster than the parser.
+#[inline]
+fn plain_number_length(text: &[u8]) -> Option<usize> {
+    let digits = |from: usize| text[from..].iter().position(|byte| !byte.is_ascii_digit()).filter(|count| *count > 0);
+    let start = usize::from(*text.first()? == b'-');
+    let mut end = start + digits(start).filter(|count| *count == 1 || text[start] != b'0')?;
+    if text[end] == b'.' {
+        end += 1 + digits(end + 1)?;
+    }
+    (end <= MAX_PLAIN_NUMBER && !matches!(text[end], b'e' | b'E')).then_some(end)
+}
+
+fn parsed_length(text: &[u8]) -> Option<usize> {
     if !matches!(text.first()?, b'0'..=b'9' | b'-' | b't' | b'f' | b'n') {
         return None;
     }
@@ -159,6 +177,19 @@ mod tests {
                 assert_eq!(strip_prefix(&quoted, &plain[..at]), Some(&quoted[at..]));
             }
         }
+    }
+
+    #[test]
+    fn plain_numbers_have_the_length_that_the_parser_finds() {
+        let symbols = b"01-.eE,";
+        for length in 0..=6 {
+            for index in 0..symbols.len().pow(length) {
+                let symbol = |place| symbols[index / symbols.len().pow(place) % symbols.len()];
+                let text: Vec<u8> = (0..length).map(symbol).collect();
+                assert_eq!(scalar_length(&text), parsed_length(&text), "{}", text.escape_ascii());
+            }
+        }
+        assert_eq!(plain_number_length(b"-10.25}"), Some(6));
     }
 
     #[test]
