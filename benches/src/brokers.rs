@@ -18,7 +18,7 @@ use crate::harness::{Figures, figures};
 use crate::web::{run_source, runtime};
 
 /// Mosquitto keeps all of them in memory.
-const ROWS: usize = 500_000;
+const ROWS: usize = 200_000;
 /// The number of messages that a bare loop sends or requests at once.
 const BATCH: usize = 2_000;
 

@@ -106,7 +106,7 @@ fn web_sources() -> [Bench; 4] {
         Bench::new("connector-sse", 0.0, crate::web::sse),
         Bench::new("connector-http", 0.0, crate::web::ingest),
     ]
-    .map(|bench| bench.told("mrows_s", "M rows/s"))
+    .map(|bench| bench.told("mrows_s", "M rows/s").told("decoded_mrows_s", "M rows/s"))
 }
 
 fn mode(delivery: Delivery) -> &'static str {

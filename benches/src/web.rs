@@ -1,8 +1,10 @@
-//! Compares the WebSocket, server-sent events, Bluesky and HTTP sources with loops that only count the same input.
+//! Compares the WebSocket, server-sent events, Bluesky and HTTP sources with bare loops over the same input.
 //!
-//! The topologies use acks, and decode and filter every record. Their times include start-up.
+//! The topologies use acks, and decode and filter every record. Their times include start-up. Each is compared with a
+//! loop that only counts the records (`mrows_s`), and with one that also decodes and filters them (`decoded_mrows_s`).
 
 use std::fmt::Write as _;
+use std::hint::black_box;
 use std::io::{self, BufRead as _, BufReader, Cursor, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
@@ -10,21 +12,86 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use axum::extract::DefaultBodyLimit;
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use serde::Deserialize;
 use squall_test_servers::Port;
+use squall_types::Timestamp;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
 
-use crate::connectors::{FIELDS, ROWS, expect_rows, failed, lines, rates};
+use crate::connectors::{FIELDS, ROWS, expect_rows, failed, lines};
 use crate::error::Error;
-use crate::harness::Figures;
+use crate::harness::{Figures, figures};
 
 /// The clients of the HTTP source, and the records in each of their requests.
 const CLIENTS: usize = 16;
 const REQUEST_ROWS: usize = 5_000;
 /// A run that takes longer fails.
 const LIMIT: &str = "5m";
+
+/// The work of a bare loop for each record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Count,
+    Decode,
+}
+
+/// The fields that the topologies declare.
+#[derive(Deserialize)]
+struct Record<'a> {
+    id: i64,
+    device: &'a str,
+    temp: f64,
+    at: &'a str,
+}
+
+impl Work {
+    fn record(self, json: &str) -> Result<(), Error> {
+        if self == Self::Decode {
+            let Record { id, device, temp, at } = serde_json::from_str(json).map_err(failed)?;
+            black_box((id, device == "sensor-999", temp, at.parse::<Timestamp>().map_err(failed)?));
+        }
+        Ok(())
+    }
+
+    /// Processes the lines that start with `prefix`, and returns the number of line breaks.
+    ///
+    /// `partial` holds the start of a line that continues in the next call.
+    fn lines(self, bytes: &[u8], prefix: &str, partial: &mut Vec<u8>) -> Result<u64, Error> {
+        if self == Self::Count {
+            return Ok(bytes.iter().map(|byte| u64::from(*byte == b'\n')).sum());
+        }
+        partial.extend_from_slice(bytes);
+        let (end, mut breaks) = (partial.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1), 0);
+        for line in str::from_utf8(&partial[..end]).map_err(failed)?.lines() {
+            line.strip_prefix(prefix).map_or(Ok(()), |json| self.record(json))?;
+            breaks += 1;
+        }
+        partial.drain(..end);
+        Ok(breaks)
+    }
+}
+
+/// Times `bare_loop` with each kind of work, and then runs `source`, which returns its own seconds.
+fn rates(
+    bare_loop: impl Fn(Work) -> Result<(), Error>,
+    source: impl FnOnce() -> Result<f64, Error>,
+) -> Result<Figures, Error> {
+    let rate = |seconds: f64| ROWS as f64 / 1e6 / seconds;
+    let base = |work| {
+        let began = Instant::now();
+        bare_loop(work).map(|()| rate(began.elapsed().as_secs_f64()))
+    };
+    let (counted, decoded, own) = (base(Work::Count)?, base(Work::Decode)?, rate(source()?));
+    Ok(figures([
+        ("mrows_s", own),
+        ("mrows_s_base", counted),
+        ("decoded_mrows_s", own),
+        ("decoded_mrows_s_base", decoded),
+    ]))
+}
 
 /// Returns one JSON record per line. Each has the `time_us` of a Jetstream event.
 fn records() -> Result<String, Error> {
@@ -60,17 +127,17 @@ pub(crate) fn run_source(options: &str, records: u64) -> Result<f64, Error> {
     Ok(seconds)
 }
 
-/// Serves `stream` to a bare loop and then to a source. `open` answers each client's request.
+/// Serves `stream` to both bare loops and then to a source. `open` answers each client's request.
 fn compare(
     stream: Vec<u8>,
     open: fn(&TcpStream) -> io::Result<()>,
-    bare_loop: impl AsyncFnOnce(&str) -> Result<(), Error>,
+    bare_loop: impl AsyncFn(&str, Work) -> Result<(), Error>,
     options: impl FnOnce(&str) -> String,
 ) -> Result<Figures, Error> {
     let listener = TcpListener::bind("127.0.0.1:0").map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?.to_string();
     let server = thread::spawn(move || {
-        listener.incoming().take(2).try_for_each(|socket| {
+        listener.incoming().take(3).try_for_each(|socket| {
             let mut socket = socket?;
             open(&socket)?;
             socket.write_all(&stream)?;
@@ -79,12 +146,9 @@ fn compare(
             io::Result::Ok(())
         })
     });
-    let began = Instant::now();
-    runtime()?.block_on(bare_loop(&address))?;
-    let base_seconds = began.elapsed().as_secs_f64();
-    let seconds = run_source(&options(&address), ROWS)?;
+    let rates = rates(|work| runtime()?.block_on(bare_loop(&address, work)), || run_source(&options(&address), ROWS))?;
     server.join().map_err(|_| failed("the server panicked"))?.map_err(failed)?;
-    Ok(rates(seconds, base_seconds))
+    Ok(rates)
 }
 
 /// Reads a WebSocket with the source `kind`, against a `tokio-tungstenite` loop.
@@ -101,19 +165,20 @@ pub fn websocket(kind: &str) -> Result<Figures, Error> {
     drop(encoder);
     let open =
         |socket: &TcpStream| tungstenite::accept(socket).map(drop).map_err(|it| io::Error::other(it.to_string()));
-    let bare_loop = async |address: &str| -> Result<(), Error> {
+    let bare_loop = async |address: &str, work: Work| -> Result<(), Error> {
         let socket = tokio::net::TcpStream::connect(address).await.map_err(failed)?;
         let (mut socket, _) =
             tokio_tungstenite::client_async(format!("ws://{address}"), socket).await.map_err(failed)?;
         for _ in 0..ROWS {
-            socket.next().await.ok_or_else(|| failed("the stream ended"))?.map_err(failed)?;
+            let message = socket.next().await.ok_or_else(|| failed("the stream ended"))?.map_err(failed)?;
+            work.record(message.to_text().map_err(failed)?)?;
         }
         Ok(())
     };
     compare(frames.into_inner(), open, bare_loop, |address| format!("type = \"{kind}\"\nurl = \"ws://{address}\""))
 }
 
-/// Reads server-sent events, against a `reqwest` loop that counts line breaks.
+/// Reads server-sent events, against a `reqwest` loop.
 ///
 /// # Errors
 /// Fails if a run fails or its row count is wrong.
@@ -121,23 +186,19 @@ pub fn sse(_: f64) -> Result<Figures, Error> {
     let mut stream = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n".to_owned();
     stream.extend(records()?.lines().flat_map(|line| ["data: ", line, "\n\n"]));
     let open = |socket: &TcpStream| read_head(&mut BufReader::new(socket)).map(drop);
-    let bare_loop = async |address: &str| -> Result<(), Error> {
+    let bare_loop = async |address: &str, work: Work| -> Result<(), Error> {
         // This fails only if the process has already chosen a provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().map_err(failed)?;
         let mut response = client.get(format!("http://{address}")).send().await.map_err(failed)?;
-        let mut breaks = 0;
+        let (mut breaks, mut partial) = (0, Vec::new());
         while breaks < 2 * ROWS {
             let chunk = response.chunk().await.map_err(failed)?.ok_or_else(|| failed("the stream ended"))?;
-            breaks += count_lines(&chunk);
+            breaks += work.lines(&chunk, "data: ", &mut partial)?;
         }
         Ok(())
     };
     compare(stream.into(), open, bare_loop, |address| format!("type = \"sse\"\nurl = \"http://{address}\""))
-}
-
-fn count_lines(bytes: &[u8]) -> u64 {
-    bytes.iter().map(|byte| u64::from(*byte == b'\n')).sum()
 }
 
 fn read_head(reader: &mut BufReader<&TcpStream>) -> io::Result<String> {
@@ -150,7 +211,7 @@ fn read_head(reader: &mut BufReader<&TcpStream>) -> io::Result<String> {
     Ok(head)
 }
 
-/// Posts JSON lines to the HTTP source, against an `axum` handler that counts line breaks.
+/// Posts JSON lines to the HTTP source, against an `axum` handler.
 ///
 /// # Errors
 /// Fails if a request or a run fails, or if the row count is wrong.
@@ -158,21 +219,26 @@ pub fn ingest(_: f64) -> Result<Figures, Error> {
     let records = records()?;
     let bodies: Vec<_> =
         Vec::from_iter(records.split_inclusive('\n')).chunks(REQUEST_ROWS).map(<[_]>::concat).collect();
-    let (port, runtime) = (Port::reserve(), tokio::runtime::Runtime::new().map_err(failed)?);
-    let listener = runtime.block_on(tokio::net::TcpListener::bind(port.address())).map_err(failed)?;
-    let count = |body: Bytes| async move { count_lines(&body).to_string() };
-    let app = axum::Router::new().fallback(count).layer(DefaultBodyLimit::disable());
-    runtime.spawn(async { axum::serve(listener, app).await });
-    let began = Instant::now();
-    post_all(&port, &bodies).map_err(failed)?;
-    let base_seconds = began.elapsed().as_secs_f64();
-    drop(runtime);
-    thread::scope(|scope| {
-        let clients = scope.spawn(|| post_all(&port, &bodies));
-        let seconds = run_source(&format!("type = \"http\"\nlisten = \"{}\"", port.address()), ROWS)?;
-        clients.join().map_err(|_| failed("a client panicked"))?.map_err(failed)?;
-        Ok(rates(seconds, base_seconds))
-    })
+    let port = Port::reserve();
+    let bare_loop = |work: Work| {
+        let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
+        let listener = runtime.block_on(tokio::net::TcpListener::bind(port.address())).map_err(failed)?;
+        let count = move |body: Bytes| async move {
+            work.lines(&body, "", &mut Vec::new()).map(|lines| lines.to_string()).map_err(|_| StatusCode::BAD_REQUEST)
+        };
+        let app = axum::Router::new().fallback(count).layer(DefaultBodyLimit::disable());
+        runtime.spawn(async { axum::serve(listener, app).await });
+        post_all(&port, &bodies).map_err(failed)
+    };
+    let source = || {
+        thread::scope(|scope| {
+            let clients = scope.spawn(|| post_all(&port, &bodies));
+            let seconds = run_source(&format!("type = \"http\"\nlisten = \"{}\"", port.address()), ROWS)?;
+            clients.join().map_err(|_| failed("a client panicked"))?.map_err(failed)?;
+            Ok(seconds)
+        })
+    };
+    rates(bare_loop, source)
 }
 
 fn post_all(port: &Port, bodies: &[String]) -> io::Result<()> {
