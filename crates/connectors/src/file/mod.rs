@@ -3,6 +3,7 @@
 //! The source has one reading thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
 //! Each path is a split.
 
+mod done;
 pub(crate) mod feed;
 pub(crate) mod folder;
 mod identity;

@@ -1,6 +1,6 @@
 //! An output file that ends with a whole record after every append, failure or crash.
 
-use std::fs::{File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -120,6 +120,18 @@ impl Output {
         }
         Ok(whole)
     }
+}
+
+/// Creates a folder and its missing parents, durably.
+pub(super) fn create_folder(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    if parent(path) != path {
+        create_folder(parent(path))?;
+    }
+    fs::create_dir_all(path)?;
+    sync_parent(path)
 }
 
 /// Makes the creation or renaming of `path` durable.

@@ -12,8 +12,6 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use squall::SinkError;
 
-use super::folder::finished_path;
-use super::segments::finish;
 use super::sink::io_error;
 use crate::OUTPUT_AHEAD;
 
@@ -25,7 +23,7 @@ pub(super) type Warn<'a> = &'a dyn Fn(&str);
 pub(super) struct Patch {
     pub path: PathBuf,
     inode: u64,
-    offset: u64,
+    pub offset: u64,
     bytes: Vec<u8>,
     /// Whether the file is in a folder of rolled files.
     pub is_segment: bool,
@@ -54,27 +52,13 @@ impl Patch {
         self.offset + self.bytes.len() as u64
     }
 
-    /// Applies the patch to a file that the sink does not have open, and finishes it if it is a segment.
+    /// Applies the patch to a single file that the sink does not have open.
     ///
     /// A file that is missing or has been replaced is left alone: it was moved away after it was written.
     pub fn apply_elsewhere(&self, warn: Warn<'_>) -> Result<(), SinkError> {
         let io = |error| io_error(&self.path, &error);
-        let finished = self.is_segment.then(|| finished_path(&self.path));
-        for path in [&self.path].into_iter().chain(&finished) {
-            let file = match File::options().read(true).write(true).open(path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                opened => opened.map_err(io)?,
-            };
-            if self.is_segment || file.metadata().map_err(io)?.ino() == self.inode {
-                self.apply(&file, warn)?;
-            }
-            return if self.is_segment { finish(&self.path).map_err(io) } else { Ok(()) };
-        }
-        if self.is_segment {
-            let path = self.path.display();
-            warn(&format!("{path} is missing; its rows are lost unless a reader has taken the finished file"));
-        }
-        Ok(())
+        let Some(file) = open_existing(&self.path).map_err(io)? else { return Ok(()) };
+        if file.metadata().map_err(io)?.ino() == self.inode { self.apply(&file, warn) } else { Ok(()) }
     }
 
     /// Writes and syncs the bytes. `file` must not be in append mode.
@@ -103,6 +87,14 @@ impl Patch {
             file.write_all_at(&self.bytes, length).map_err(io)?;
         }
         if size > 0 { file.sync_data().map_err(io) } else { Ok(()) }
+    }
+}
+
+/// Opens a file for patches. Returns `None` if it does not exist.
+pub(super) fn open_existing(path: &Path) -> io::Result<Option<File>> {
+    match File::options().read(true).write(true).open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
     }
 }
 

@@ -1,19 +1,20 @@
 //! Writes a folder of rolled files under checkpoints.
 //!
 //! A hidden file is created empty when its first rows are staged. It grows by one [`Patch`] per checkpoint, and loses
-//! its dot after the last. A commit never creates a file, so a file that has neither name was finished and then
-//! removed by a reader.
+//! its dot after the last. A commit never creates a file. A file that has neither name was removed by a reader if it
+//! has a [`DoneMarker`], and is lost otherwise.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use squall::SinkError;
+use squall::{CommitId, SinkError};
 
+use super::done::DoneMarker;
 use super::folder::{FolderSettings, finished_path};
 use super::output::sync_parent;
-use super::patch::{Patch, Warn};
+use super::patch::{Patch, Warn, open_existing};
 use super::sink::io_error;
 
 /// One task's files.
@@ -26,12 +27,14 @@ pub(super) struct Segments {
     current: Option<(PathBuf, File, Instant)>,
     /// Whether a patch is staged but not committed.
     is_pending: bool,
+    /// The last commit to the unfinished file, and the file's length after it.
+    committed: Option<(CommitId, u64)>,
 }
 
 impl Segments {
     pub fn new(settings: FolderSettings, task: u32) -> Self {
         let writer = format!("{task}-c{}", std::process::id());
-        Self { settings, writer, last_name: 0, current: None, is_pending: false }
+        Self { settings, writer, last_name: 0, current: None, is_pending: false, committed: None }
     }
 
     /// Returns the patch for `rows`. It names the unfinished file even without rows, so that a recovery finishes it.
@@ -50,6 +53,10 @@ impl Segments {
             return Err(io::Error::new(ErrorKind::InvalidData, cause));
         }
         let mut patch = Patch::new(path, file, header, rows)?;
+        if self.committed.as_ref().is_some_and(|(_, length)| patch.offset < *length) {
+            let cause = format!("the unfinished file {} was truncated, and has lost committed rows", path.display());
+            return Err(io::Error::new(ErrorKind::InvalidData, cause));
+        }
         patch.is_segment = true;
         patch.is_last = patch.end() >= self.settings.roll_size || since.elapsed() >= self.settings.roll_interval;
         self.is_pending = true;
@@ -57,32 +64,65 @@ impl Segments {
     }
 
     /// Applies a patch. The file of an earlier generation is then finished, because no task continues it.
-    pub fn commit(&mut self, patch: &Patch, warn: Warn<'_>) -> Result<(), SinkError> {
+    pub fn commit(&mut self, id: &CommitId, patch: &Patch, warn: Warn<'_>) -> Result<(), SinkError> {
         let io = |error| io_error(&patch.path, &error);
         let Some((_, file, _)) = self.current.as_ref().filter(|(path, ..)| *path == patch.path) else {
-            return patch.apply_elsewhere(warn);
+            return recover(id, patch, warn);
         };
         patch.apply(file, warn)?;
-        self.is_pending = false;
+        (self.is_pending, self.committed) = (false, Some((id.clone(), patch.end())));
         if patch.is_last { self.close().map_err(io) } else { Ok(()) }
     }
 
     /// Finishes the current file, unless a recovery may still add rows to it.
     pub fn close(&mut self) -> io::Result<()> {
-        if let Some((path, ..)) = self.current.as_ref().filter(|_| !self.is_pending) {
-            finish(path)?;
-            self.current = None;
+        if let (Some((path, ..)), Some((id, _)), false) = (&self.current, &self.committed, self.is_pending) {
+            finish(path, &DoneMarker::new(path, id))?;
+            (self.current, self.committed) = (None, None);
         }
         Ok(())
     }
 }
 
-/// Removes the dot from a file's name, unless that has been done.
-pub(super) fn finish(hidden: &Path) -> io::Result<()> {
+/// Repeats the commit of an earlier generation and finishes its file. Fails if committed rows are lost.
+pub(super) fn recover(id: &CommitId, patch: &Patch, warn: Warn<'_>) -> Result<(), SinkError> {
+    let (path, marker) = (&patch.path, DoneMarker::new(&patch.path, id));
+    let io = |error| io_error(path, &error);
+    if !marker.path.try_exists().map_err(io)?
+        && let Some(file) = open_either(path).map_err(io)?
+    {
+        if file.metadata().map_err(io)?.len() < patch.offset {
+            return Err(io(lost("the file was truncated", &marker)));
+        }
+        patch.apply(&file, warn)?;
+    }
+    finish(path, &marker).map_err(io)
+}
+
+/// Opens a file under its hidden or its finished name.
+fn open_either(hidden: &Path) -> io::Result<Option<File>> {
+    open_existing(hidden)?.map_or_else(|| open_existing(&finished_path(hidden)), |file| Ok(Some(file)))
+}
+
+/// Creates the marker and removes the dot from a file's name. The call can be repeated.
+fn finish(hidden: &Path, marker: &DoneMarker) -> io::Result<()> {
+    // The marker is checked last, because another generation may be finishing the file at the same time.
+    if !(hidden.try_exists()? || finished_path(hidden).try_exists()? || marker.path.try_exists()?) {
+        return Err(lost("the file was deleted or is on another machine", marker));
+    }
+    marker.create()?;
     match fs::rename(hidden, finished_path(hidden)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => sync_parent(hidden),
     }
+}
+
+fn lost(cause: &str, marker: &DoneMarker) -> io::Error {
+    let message = format!(
+        "{cause}, so committed rows are missing; restore it, or create the empty file {} to continue without the rows",
+        marker.path.display()
+    );
+    io::Error::new(ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -100,29 +140,68 @@ mod tests {
     fn files(folder: &Path) -> Vec<(String, bool)> {
         let file =
             |it: fs::DirEntry| (fs::read_to_string(it.path()).unwrap(), it.file_name().as_encoded_bytes()[0] == b'.');
-        fs::read_dir(folder).unwrap().flatten().map(file).collect()
+        fs::read_dir(folder).unwrap().flatten().filter(|it| it.path().is_file()).map(file).collect()
+    }
+
+    fn commit(segments: &mut Segments, checkpoint: u64, patch: &Patch) -> Result<(), SinkError> {
+        segments.commit(&CommitId::new("a", "out", 0, checkpoint), patch, &|warning| panic!("{warning}"))
+    }
+
+    /// Commits one row and stages another for the next checkpoint.
+    fn two_rows(segments: &mut Segments, checkpoint: u64) -> Patch {
+        let first = segments.stage(b"n\n", b"1\n").unwrap().unwrap();
+        commit(segments, checkpoint, &first).unwrap();
+        segments.stage(b"n\n", b"2\n").unwrap().unwrap()
     }
 
     #[test]
     fn a_recovery_finishes_the_file_and_a_replaced_task_changes_nothing() {
-        let (folder, warn): (_, Warn<'_>) = (tempfile::tempdir().unwrap(), &|warning| panic!("{warning}"));
+        let folder = tempfile::tempdir().unwrap();
         let mut old = open(folder.path());
-        let first = old.stage(b"n\n", b"1\n").unwrap().unwrap();
-        old.commit(&first, warn).unwrap();
-        let second = old.stage(b"n\n", b"2\n").unwrap().unwrap();
+        let second = two_rows(&mut old, 1);
         old.close().unwrap();
         assert_eq!(files(folder.path()), [("n\n1\n".to_owned(), true)]);
 
-        open(folder.path()).commit(&second, warn).unwrap();
-        old.commit(&second, warn).unwrap();
+        commit(&mut open(folder.path()), 2, &second).unwrap();
+        commit(&mut old, 2, &second).unwrap();
         assert!(old.stage(b"n\n", b"3\n").is_err());
-        open(folder.path()).commit(&second, warn).unwrap();
+        commit(&mut open(folder.path()), 2, &second).unwrap();
         assert_eq!(files(folder.path()), [("n\n1\n2\n".to_owned(), false)]);
+    }
 
-        fs::remove_file(finished_path(&second.path)).unwrap();
-        let warnings = std::cell::Cell::new(0);
-        open(folder.path()).commit(&second, &|_| warnings.set(warnings.get() + 1)).unwrap();
-        assert_eq!(warnings.get(), 1);
+    #[test]
+    fn a_reader_may_remove_a_finished_file_and_only_the_newest_marker_remains() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut segments = open(folder.path());
+        for checkpoint in [2, 4] {
+            let last = two_rows(&mut segments, checkpoint - 1);
+            commit(&mut segments, checkpoint, &last).unwrap();
+            segments.close().unwrap();
+            fs::remove_file(finished_path(&last.path)).unwrap();
+            commit(&mut open(folder.path()), checkpoint, &last).unwrap();
+        }
         assert_eq!(files(folder.path()), []);
+        assert_eq!(files(&folder.path().join(".squall/squall-a-out-0")).len(), 1);
+    }
+
+    #[test]
+    fn a_truncated_or_deleted_unfinished_file_stops_the_sink() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut old = open(folder.path());
+        let second = two_rows(&mut old, 1);
+        commit(&mut old, 2, &second).unwrap();
+        let recover = || commit(&mut open(folder.path()), 2, &second);
+
+        fs::write(&second.path, "n\n").unwrap();
+        assert!(old.stage(b"n\n", b"3\n").is_err_and(|error| error.to_string().contains("truncated")));
+        assert!(recover().unwrap_err().to_string().contains("truncated"));
+
+        fs::remove_file(&second.path).unwrap();
+        assert!(old.close().unwrap_err().to_string().contains("was deleted"));
+        let (error, marker) = (recover().unwrap_err(), folder.path().join(".squall/squall-a-out-0/2.done"));
+        assert!(error.is_fatal() && error.to_string().contains(marker.to_str().unwrap()), "{error}");
+        fs::create_dir_all(marker.parent().unwrap()).unwrap();
+        fs::write(marker, "").unwrap();
+        recover().unwrap();
     }
 }

@@ -16,7 +16,7 @@ use squall_formats::{EncodeOptions, Encoder, Format, Size};
 use super::folder::{Folder, FolderSettings};
 use super::option_error;
 use super::patch::Patch;
-use super::segments::Segments;
+use super::segments::{self, Segments};
 use super::single::{Claims, OpenFile, SingleFile};
 use crate::registry::{Commits, OptionError, SinkConnector};
 
@@ -228,12 +228,13 @@ impl FileSink {
     }
 
     /// Applies a patch, which may come from an earlier generation or version.
-    fn apply(&mut self, patch: &Patch) -> Result<(), SinkError> {
+    fn apply(&mut self, id: &CommitId, patch: &Patch) -> Result<(), SinkError> {
         let (_, logger) = self.task()?;
         let warn = |message: &str| logger.warn(message);
         match &mut self.target {
             Some(Target::Patched(file)) if patch.path == self.options.path => patch.apply(file, &warn),
-            Some(Target::Segments(segments)) if patch.is_segment => segments.commit(patch, &warn),
+            Some(Target::Segments(segments)) if patch.is_segment => segments.commit(id, patch, &warn),
+            _ if patch.is_segment => segments::recover(id, patch, &warn),
             // An update has changed `path`, or another program has replaced the file.
             _ => patch.apply_elsewhere(&warn),
         }
@@ -310,9 +311,9 @@ impl Sink for FileSink {
         Ok(patch)
     }
 
-    async fn commit(&mut self, _: Option<CommitId>, patch: &Option<Patch>, _: &mut Rejects) -> Result<(), SinkError> {
-        if let Some(patch) = patch {
-            return self.apply(patch);
+    async fn commit(&mut self, id: Option<CommitId>, patch: &Option<Patch>, _: &mut Rejects) -> Result<(), SinkError> {
+        if let (Some(id), Some(patch)) = (&id, patch) {
+            return self.apply(id, patch);
         }
         // With checkpoints, the buffer holds the rows of the next one.
         if self.uses_patches || self.buffer.is_empty() {
