@@ -24,6 +24,7 @@ pub mod ingest;
 mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;
+mod loss;
 #[cfg(any(feature = "kafka", feature = "postgres", feature = "s3"))]
 #[cfg_attr(not(any(feature = "kafka", feature = "postgres")), allow(dead_code, reason = "S3 uses only `Marker`"))]
 mod marker;
@@ -60,6 +61,7 @@ pub mod table;
 #[cfg(feature = "websocket")]
 pub mod websocket;
 
+pub use loss::OnLoss;
 #[cfg(feature = "s3")]
 pub use object::{Partition, Period};
 

@@ -19,6 +19,8 @@ pub(crate) enum Event<P> {
     CaughtUp(SplitHandle),
     Behind(SplitHandle),
     Finished(SplitHandle),
+    /// The file of the split's position is gone, so its next records are new.
+    Restarted(SplitHandle),
     Fatal(String),
 }
 
@@ -115,6 +117,7 @@ impl<P: Send + 'static> Feed<P> {
                     }
                     out.finished(split);
                 }
+                Event::Restarted(split) => out.restarted(split),
                 Event::Fatal(message) => self.health.fatal(&message),
             }
         }

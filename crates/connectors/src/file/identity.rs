@@ -31,7 +31,7 @@ pub(super) struct Position {
     /// The start of the last record, if a bounded read found no line ending after it.
     #[serde(default)]
     pub unterminated: Option<Cursor>,
-    /// Whether the file was longer than `size` when this position was reached.
+    /// Whether the source has found data in the file and has not reached its end since. Set only with checkpoints.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unread: bool,
 }
@@ -47,15 +47,9 @@ impl Position {
         Self { inode: Some(inode(metadata)), ..self }
     }
 
-    /// Returns the position that follows when the file is gone. Fails if the file is known to have had unread data.
-    pub fn after_loss(self) -> io::Result<Self> {
-        if !self.has_unread {
-            return Ok(Self::default());
-        }
-        Err(io::Error::other(
-            "the file was truncated, replaced or deleted before it was read to its end; put it back, or rename the \
-             source to read all its files from the start",
-        ))
+    /// Returns the position at an earlier `cursor` in the same file.
+    pub fn at(self, cursor: Cursor) -> Self {
+        Self { cursor, unterminated: None, ..self }
     }
 
     /// Returns `true` if the file still holds the bytes that were read, and extends the hash if the file has grown.
@@ -82,19 +76,4 @@ pub(super) fn locate(path: &Path, wanted: Inode) -> Option<PathBuf> {
     let is_wanted = |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.is_file() && inode(&it) == wanted);
     let sibling = || fs::read_dir(parent(path)).ok()?.flatten().map(|entry| entry.path()).find(is_wanted);
     Some(path.to_owned()).filter(is_wanted).or_else(sibling)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_file_without_unread_data_may_vanish() {
-        let restored = |has_unread| {
-            let saved = serde_json::to_string(&Position { size: 5, has_unread, ..Position::default() }).unwrap();
-            serde_json::from_str::<Position>(&saved).unwrap().after_loss()
-        };
-        assert_eq!(restored(false).unwrap(), Position::default());
-        assert!(restored(true).unwrap_err().to_string().contains("put it back"));
-    }
 }

@@ -41,6 +41,14 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
     Ok(files)
 }
 
+/// Returns `true` if `path` would select the file `name` if that existed. It does no I/O.
+pub(super) fn selects(path: &str, name: &str) -> bool {
+    let (path, options) = (normalize(path), MatchOptions { require_literal_separator: true, ..MatchOptions::new() });
+    name == path
+        || Path::new(name).parent() == Some(Path::new(&path))
+        || Pattern::new(&path).is_ok_and(|pattern| pattern.matches_with(name, options))
+}
+
 /// Removes `.` components and repeated slashes.
 fn normalize(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
@@ -59,5 +67,20 @@ pub(super) fn no_match(path: &str) -> String {
     match squall_types::nearest(name, names.iter().map(String::as_str)).filter(|similar| *similar != name) {
         Some(similar) => format!("no file matches {path}{place}; did you mean {similar:?}?"),
         None => format!("no file matches {path}{place}; check `path`"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_selects_names_that_no_longer_exist() {
+        for path in ["in/a[1].csv", "./in/", "in//*.csv", "**/*.csv"] {
+            assert!(selects(path, "in/a[1].csv"), "{path}");
+        }
+        for path in ["in/b.csv", "other/", "in/*.json", "*.csv", "."] {
+            assert!(!selects(path, "in/a[1].csv"), "{path}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use squall_formats::{Format, Pushdown};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::identity::parent;
-use super::output::sync_parent;
+use super::output::{create_folder, sync_parent};
 use super::sink::io_error;
 use super::{FileSinkOptions, FileSourceOptions, listing};
 use crate::object::{Object, Origin, SinkSettings, SourceFactory, Target, check_decoding};
@@ -41,7 +41,8 @@ impl FileSourceOptions {
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         let (origin, options) =
             (LocalFiles(self.path.to_string_lossy().into_owned()), self.decode.for_path(&self.path));
-        Ok(SourceFactory::new(origin, self.follow.then_some(RELIST), &options, pushdown)?.add(topology, id, settings))
+        let factory = SourceFactory::new(origin, self.follow.then_some(RELIST), self.on_loss, &options, pushdown)?;
+        Ok(factory.add(topology, id, settings))
     }
 }
 
@@ -83,6 +84,10 @@ impl Origin for LocalFiles {
         listing::no_match(&self.0)
     }
 
+    fn would_list(&self, name: &str) -> bool {
+        listing::selects(&self.0, name)
+    }
+
     async fn list(&self) -> Result<Vec<Object>, Fault> {
         let names = listing::list(&self.0).map_err(Fault::setup)?;
         names.iter().filter_map(|name| identify(name).map(|found| Some(found?.1)).transpose()).collect()
@@ -101,18 +106,6 @@ pub(crate) struct LocalFolder(pub PathBuf);
 fn fault(path: &Path, error: &io::Error) -> Fault {
     let error = io_error(path, error);
     Fault { message: error.to_string(), is_setup: error.is_fatal() }
-}
-
-/// Creates a folder and its missing parents, durably.
-fn create_folder(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    if parent(path) != path {
-        create_folder(parent(path))?;
-    }
-    fs::create_dir_all(path)?;
-    sync_parent(path)
 }
 
 fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {

@@ -127,10 +127,13 @@ impl Reading {
                 Ok(Command::Assign(assigned)) => {
                     for (handle, path, sent) in assigned {
                         let backlog = self.watcher.as_ref().map(|it| it.watch(&path)).unwrap_or_default();
-                        let tail = Tail::new(path, sent, backlog);
+                        let tail = Tail::new(path, sent, backlog, &self.shared);
                         self.send(Event::Progress(handle, sent.size, tail.length))?;
                         let (paused, caught_up, finished) = (false, false, false);
-                        splits.push(Split { handle, tail, sent, paused, caught_up, finished, failure: None });
+                        let position = tail.position;
+                        let mut split = Split { handle, tail, sent, paused, caught_up, finished, failure: None };
+                        self.move_to(&mut split, position)?;
+                        splits.push(split);
                     }
                 }
                 Ok(Command::Pause(handle, paused)) => {
@@ -159,15 +162,23 @@ impl Reading {
         let is_claimed = |inode| before.iter().chain(after.iter()).any(|other| other.tail.claim() == Some(inode));
         loop {
             let outcome = split.tail.step(&mut self.shared, &is_claimed);
-            let (handle, position) = (split.handle, split.tail.position);
-            if !matches!(outcome, Ok(Outcome::Moved)) {
-                return self.report(split, outcome);
+            match outcome {
+                Ok(Outcome::Abandoned) => self.send(Event::Restarted(split.handle))?,
+                Ok(Outcome::Moved) => {}
+                _ => return self.report(split, outcome),
             }
-            if (position.inode, position.cursor) != (split.sent.inode, split.sent.cursor) {
-                split.sent = position;
-                self.send(Event::Batch(handle, position, RecordBatch::new(self.shared.decoder.width())))?;
-            }
+            self.move_to(split, split.tail.position)?;
         }
+    }
+
+    /// Sends a position without records, unless the task already has it.
+    fn move_to(&self, split: &mut Split, position: Position) -> Result<(), Stop> {
+        let key = |it: Position| (it.inode, it.cursor, it.has_unread);
+        if key(position) == key(split.sent) {
+            return Ok(());
+        }
+        split.sent = position;
+        self.send(Event::Batch(split.handle, position, RecordBatch::new(self.shared.decoder.width())))
     }
 
     fn report(&self, split: &mut Split, outcome: Result<Outcome, String>) -> Result<bool, Stop> {
@@ -176,6 +187,8 @@ impl Reading {
         split.failure = None;
         match outcome {
             Ok(Outcome::Chunk(chunk)) => {
+                // A checkpoint inside the chunk saves the position before it, which must show the unread data.
+                self.move_to(split, position.at(split.sent.cursor))?;
                 split.sent = position;
                 if !self.sender.chunk(handle, position, chunk) {
                     return Err(Stop);
@@ -185,10 +198,12 @@ impl Reading {
             }
             Ok(Outcome::Finished) => {
                 split.finished = true;
+                self.move_to(split, position)?;
                 self.send(Event::Progress(handle, length, length))?;
                 self.send(Event::Finished(handle)).map(|()| true)
             }
-            Ok(Outcome::Idle | Outcome::Moved) => {
+            Ok(Outcome::Idle | Outcome::Moved | Outcome::Abandoned) => {
+                self.move_to(split, position)?;
                 split.caught_up = true;
                 if !was_caught_up {
                     self.send(Event::Progress(handle, length, length))?;

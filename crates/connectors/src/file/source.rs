@@ -19,6 +19,7 @@ use super::reading::{Command, Listing, Reading};
 use super::rotation::Watcher;
 use super::tail::Shared;
 use super::{listing, option_error};
+use crate::OnLoss;
 use crate::registry::{OptionError, SourceConnector};
 
 /// Reads records from local files.
@@ -30,6 +31,9 @@ pub struct FileSourceOptions {
     /// Whether to keep reading as files grow, rotate and appear.
     #[serde(default)]
     pub follow: bool,
+    /// With checkpoints, the action when a file is deleted or replaced before it is read to its end.
+    #[serde(default)]
+    pub on_loss: OnLoss,
     /// The format of the files.
     #[serde(flatten)]
     pub decode: DecodeOptions,
@@ -38,7 +42,7 @@ pub struct FileSourceOptions {
 impl FileSourceOptions {
     /// Creates options that read `path` once.
     pub fn new(path: impl Into<PathBuf>, decode: DecodeOptions) -> Self {
-        Self { path: path.into(), follow: false, decode }
+        Self { path: path.into(), follow: false, on_loss: OnLoss::Fail, decode }
     }
 
     /// Creates the source of one task, for code that wraps it.
@@ -52,10 +56,11 @@ impl FileSourceOptions {
     fn factory(&self, pushdown: &Pushdown) -> Result<impl Fn() -> FileSource + use<>, OptionError> {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let decoder = Decoder::new(&self.decode.for_path(&self.path), pushdown).map_err(option_error)?;
-        let (path, follow) = (self.path.to_string_lossy().into_owned(), self.follow);
+        let (path, follow, on_loss) = (self.path.to_string_lossy().into_owned(), self.follow, self.on_loss);
         Ok(move || FileSource {
             path: path.clone(),
             follow,
+            on_loss,
             fields: columns.iter().map(|column| column.name.clone()).collect(),
             decoder: decoder.clone(),
             listing: Listing::default(),
@@ -117,6 +122,7 @@ impl SourceConnector for FileSourceOptions {
 struct FileSource {
     path: String,
     follow: bool,
+    on_loss: OnLoss,
     fields: Vec<String>,
     decoder: Decoder,
     listing: Listing,
@@ -156,7 +162,8 @@ impl Source for FileSource {
                 decoder,
                 logger,
                 follow: self.follow,
-                accepts_copies: context.has_checkpoints(),
+                has_checkpoints: context.has_checkpoints(),
+                on_loss: self.on_loss,
                 drained: VecDeque::new(),
             },
             watcher: self.follow.then(Watcher::start).transpose()?,
@@ -196,6 +203,11 @@ impl Source for FileSource {
 
     fn pause(&mut self, split: SplitHandle, paused: bool) {
         self.command(Command::Pause(split, paused));
+    }
+
+    fn needs_unlisted(&self, id: &str, position: &Position) -> bool {
+        // An update may have changed `path` to leave the file out.
+        position.has_unread && listing::selects(&self.path, id)
     }
 
     fn close(&mut self) {

@@ -12,6 +12,7 @@ use squall_formats::{Chunk, Decoder, ReadError, Reader, Step};
 
 use super::identity::{Inode, Position, inode, locate};
 use super::rotation::{Backlog, Waiting};
+use crate::OnLoss;
 
 /// The time for which a renamed or deleted file is still watched, if no new file with data replaces it.
 const LINGER: Duration = Duration::from_secs(30);
@@ -23,9 +24,10 @@ pub(super) struct Shared {
     pub decoder: Decoder,
     pub logger: Logger,
     pub follow: bool,
-    /// Whether a position is valid in a copy of its file. A checkpoint may be restored on a machine where the same
-    /// file has another device or inode, and reading it from the start would count its rows twice.
-    pub accepts_copies: bool,
+    /// With checkpoints, `on_loss` applies, and a position is valid in a copy of its file. A checkpoint may be restored
+    /// where the same file has another device or inode, and reading it from the start would count its rows twice.
+    pub has_checkpoints: bool,
+    pub on_loss: OnLoss,
     /// The ends of rotated files. A pattern may match them again under their new names.
     pub drained: VecDeque<Position>,
 }
@@ -36,6 +38,8 @@ pub(super) enum Outcome {
     Chunk(Chunk),
     /// The position has moved to another file, or to the start of a truncated one.
     Moved,
+    /// The file of the position is gone, and the position has been reset.
+    Abandoned,
     /// The file has no new record.
     Idle,
     /// A bounded read has reached the end.
@@ -57,15 +61,18 @@ pub(super) struct Tail {
     released: bool,
     /// Whether the current file has left the path, and is being read for the last time.
     draining: bool,
+    /// Whether a file at the path was given up. A bounded read then accepts that the path is missing.
+    abandoned: bool,
     last_record: Instant,
     /// The state of the path before the last read, if that read found nothing.
     idle_at: Option<Stamp>,
 }
 
 impl Tail {
-    pub fn new(path: String, position: Position, backlog: Arc<Backlog>) -> Self {
+    pub fn new(path: String, mut position: Position, backlog: Arc<Backlog>, shared: &Shared) -> Self {
         let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         let released = position.inode.is_none();
+        position.has_unread = shared.has_checkpoints && (position.has_unread || released && length > 0);
         Self {
             path,
             position,
@@ -74,6 +81,7 @@ impl Tail {
             backlog,
             released,
             draining: false,
+            abandoned: false,
             last_record: Instant::now(),
             idle_at: None,
         }
@@ -144,19 +152,27 @@ impl Tail {
                 return Ok(self.begin(Arc::new(file), self.position, shared));
             }
         }
-        if shared.accepts_copies && Path::new(&self.path).is_file() {
+        if shared.has_checkpoints && Path::new(&self.path).is_file() {
             let file = File::open(&self.path)?;
             let mut position = self.position.in_copy(&file.metadata()?);
             if position.verify(&file, &file.metadata()?)? {
                 return Ok(self.begin(Arc::new(file), position, shared));
             }
         }
-        // Only a source with checkpoints accepts copies, and only it promises to lose no row.
-        let next = if shared.accepts_copies { self.position.after_loss()? } else { Position::default() };
-        let path = &self.path;
-        shared.logger.warn(&format!("{path} was truncated, replaced or deleted; reading it from the start"));
-        (self.position, self.released) = (next, true);
-        Ok(Outcome::Moved)
+        self.abandon(shared)
+    }
+
+    /// Gives up the file of the position. If it had unread data, `on_loss` decides whether that is an error.
+    fn abandon(&mut self, shared: &Shared) -> io::Result<Outcome> {
+        let cause = format!("{} was truncated, replaced or deleted", self.path);
+        if self.position.has_unread {
+            let cause = format!("{cause} before it was read to its end");
+            shared.on_loss.apply_to_file(&cause, &shared.logger).map_err(io::Error::other)?;
+        } else {
+            shared.logger.warn(&format!("{cause}; reading it from the start"));
+        }
+        (self.position, self.released, self.abandoned) = (Position::default(), true, true);
+        Ok(Outcome::Abandoned)
     }
 
     /// Opens the oldest unread file that was seen at the path.
@@ -172,6 +188,7 @@ impl Tail {
                 shared.logger.warn(&format!("a rotated file of {} was removed before it could be read", self.path));
             }
             self.backlog.remove(inode);
+            self.position.has_unread = false;
         }
         self.open_path(shared, is_claimed)
     }
@@ -183,14 +200,18 @@ impl Tail {
             Ok(_) => Err(io::Error::other("it is not a regular file")),
             Err(error) => Err(error),
         };
+        let is_missing = file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         let file = match file {
-            Err(error) if error.kind() == ErrorKind::NotFound && shared.follow => {
+            _ if is_missing && self.position.has_unread => return self.abandon(shared),
+            _ if is_missing && shared.follow => {
                 self.idle_at = Some(None);
                 return Ok(Outcome::Idle);
             }
+            _ if is_missing && self.abandoned => return Ok(Outcome::Finished),
             file => file?,
         };
         if shared.follow && is_claimed(inode(&file.metadata()?)) {
+            self.position.has_unread = false;
             return Ok(Outcome::Idle);
         }
         self.enter(Arc::new(file), shared)
@@ -229,7 +250,8 @@ impl Tail {
         if !self.position.verify(&file, &metadata)? {
             return self.restart(file, &metadata, shared);
         }
-        self.position.has_unread = metadata.len() > self.position.size;
+        // The reader and the decompressor have buffers, so the file's length does not tell whether records remain.
+        self.position.has_unread = shared.has_checkpoints && matches!(step, Step::Chunk(_));
         if let Step::Chunk(chunk) = step {
             (self.position.cursor, self.last_record) = (chunk.end(), Instant::now());
             self.position.unterminated = chunk.unterminated().filter(|_| !shared.follow);

@@ -7,4 +7,6 @@ mod source;
 
 pub use client::{ClientOptions, Mechanism, Property, Sasl, Tls};
 pub use sink::{Compression, KafkaSinkOptions};
-pub use source::{KafkaSourceOptions, KeyType, OnLoss, Start};
+pub use source::{KafkaSourceOptions, KeyType, Start};
+
+pub use crate::OnLoss;

@@ -39,6 +39,9 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     /// Returns the message for a bounded source that has nothing to read.
     fn no_match(&self) -> String;
 
+    /// Returns `true` if an object with this name would be listed if it existed. It does no I/O.
+    fn would_list(&self, name: &str) -> bool;
+
     /// Lists the objects. It may stop once it has more than [`MAX_OBJECTS`].
     async fn list(&self) -> Result<Vec<Object>, Fault>;
 

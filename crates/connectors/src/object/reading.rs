@@ -9,7 +9,8 @@ use squall_formats::{Cursor, Reader, Step};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::Origin;
-use super::source::{Listing, Position, RETRY, report};
+use super::source::{Listing, Position, RETRY, name_of, report};
+use crate::OnLoss;
 use crate::file::feed::{Event, Sender};
 use crate::parquet::ParquetReader;
 
@@ -39,6 +40,8 @@ struct Split {
     paused: bool,
     /// The last error and the time of the next attempt.
     failure: Option<(String, Instant)>,
+    /// Whether the content could not be read. Deleting or replacing the object then resolves the problem.
+    is_damaged: bool,
 }
 
 /// The thread must stop, because the task has closed or a fatal error was reported.
@@ -47,6 +50,7 @@ struct Stop;
 pub(super) struct Reading<O> {
     pub origin: O,
     pub follow: bool,
+    pub on_loss: OnLoss,
     pub is_parquet: bool,
     pub listing: Listing,
     pub sender: Sender<Position>,
@@ -84,7 +88,16 @@ impl<O: Origin> Reading<O> {
         match command {
             Command::Assign(handle, id, position) => {
                 let size = self.listing.get(&id).map_or(0, |object| object.size);
-                let split = Split { handle, id, size, position, records: None, paused: false, failure: None };
+                let split = Split {
+                    handle,
+                    id,
+                    size,
+                    position,
+                    records: None,
+                    paused: false,
+                    failure: None,
+                    is_damaged: false,
+                };
                 if position == Position::End {
                     return self.finish(&split);
                 }
@@ -96,6 +109,14 @@ impl<O: Origin> Reading<O> {
                 Ok(())
             }
         }
+    }
+
+    /// Sends `first` before a split's first batch, so that a checkpoint inside that batch shows a partly read object.
+    fn begin(&self, split: &Split, first: Position) -> Result<(), Stop> {
+        if split.position != Position::Start {
+            return Ok(());
+        }
+        self.send(Event::Batch(split.handle, first, RecordBatch::new(self.sender.decoder.width())))
     }
 
     fn finish(&self, split: &Split) -> Result<(), Stop> {
@@ -110,7 +131,9 @@ impl<O: Origin> Reading<O> {
     async fn step(&self, splits: &mut VecDeque<Split>, index: usize) -> Result<(), Stop> {
         let is_open = splits[index].records.is_some();
         let outcome = if is_open {
-            self.read(&mut splits[index])?
+            let outcome = self.read(&mut splits[index])?;
+            splits[index].is_damaged = outcome.is_err();
+            outcome
         } else {
             // The last open split is needed again latest.
             if splits.iter().filter(|it| it.records.is_some()).count() >= MAX_OPEN_OBJECTS
@@ -139,11 +162,12 @@ impl<O: Origin> Reading<O> {
 
     /// Opens a split. Returns `None` after a failed request, and `Ok(false)` if the object no longer exists.
     async fn open(&self, split: &mut Split) -> Option<Result<bool, String>> {
-        let name = split.id.rsplit_once('@').map_or(split.id.as_str(), |(name, _)| name);
-        let gone = || format!("{name} was deleted or replaced before all its rows were read");
+        let name = name_of(&split.id);
+        let gone = || format!("{name} was deleted or replaced before it was read to its end");
         let Some(object) = self.listing.get(&split.id) else {
-            self.logger.warn(&gone());
-            return Some(Ok(false));
+            let is_superseded = split.position == Position::Start && self.listing.has_name(name);
+            let on_loss = if is_superseded || split.is_damaged { OnLoss::Skip } else { self.on_loss };
+            return Some(on_loss.apply_to_file(&gone(), &self.logger).map(|()| false));
         };
         let file = match self.origin.open(&object).await {
             Ok(Some(file)) => file,
@@ -164,6 +188,7 @@ impl<O: Origin> Reading<O> {
             true => ParquetReader::new(file, name, decoder, row).map(|reader| Records::Parquet(reader.into())),
             false => Ok(Records::Text(Reader::resume(Arc::new(file), name, decoder, cursor).into())),
         };
+        split.is_damaged = records.is_err();
         Some(records.map(|records| {
             split.records = Some(records);
             true
@@ -176,6 +201,7 @@ impl<O: Origin> Reading<O> {
             Some(Records::Text(reader)) => match reader.next(false) {
                 Ok(Step::Chunk(chunk)) => {
                     let end = chunk.end();
+                    self.begin(split, Position::Cursor(Cursor::default()))?;
                     split.position = Position::Cursor(end);
                     (self.sender.chunk(split.handle, split.position, chunk), end.offset)
                 }
@@ -184,8 +210,9 @@ impl<O: Origin> Reading<O> {
             },
             Some(Records::Parquet(reader)) => match reader.next() {
                 Ok(Some(columns)) => {
-                    split.position = Position::Row(reader.row());
-                    let done = (reader.progress() * split.size as f64) as u64;
+                    let (row, done) = (reader.row(), (reader.progress() * split.size as f64) as u64);
+                    self.begin(split, Position::Row(0))?;
+                    split.position = Position::Row(row);
                     let (handle, position, mut decoder) = (split.handle, split.position, self.sender.decoder.clone());
                     // The values and their rows exist together while the job runs.
                     let is_sent = self.sender.submit(2 * columns.bytes, move || {

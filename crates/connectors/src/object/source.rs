@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::reading::{Command, Reading};
 use super::{MAX_OBJECTS, Object, Origin};
+use crate::OnLoss;
 use crate::file::feed::Feed;
 use crate::file::option_error;
 use crate::outage::Fault;
@@ -51,12 +52,22 @@ impl Listing {
     pub(super) fn get(&self, id: &str) -> Option<Object> {
         self.lock().as_ref()?.get(id).cloned()
     }
+
+    /// Returns `true` if any version of the object `name` is listed.
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.lock().iter().flat_map(BTreeMap::values).any(|object| object.name == name)
+    }
 }
 
 /// A replaced object gets a new ID, so it is read from its start.
 fn split_id(object: &Object) -> String {
     let version = format!("{}/{}", object.size, object.version.as_deref().unwrap_or_default());
     format!("{}@{:016x}", object.name, xxh3_64(version.as_bytes()))
+}
+
+/// Returns the object name in a split ID.
+pub(super) fn name_of(id: &str) -> &str {
+    id.rsplit_once('@').map_or(id, |(name, _)| name)
 }
 
 /// Validates decoding options, whose format may be Parquet, and returns the columns.
@@ -74,6 +85,7 @@ pub(crate) struct SourceFactory<O> {
     origin: O,
     /// The time between listings, or `None` to list once.
     follow: Option<Duration>,
+    on_loss: OnLoss,
     fields: Vec<String>,
     decoder: Decoder,
     is_parquet: bool,
@@ -83,6 +95,7 @@ impl<O: Origin> SourceFactory<O> {
     pub(crate) fn new(
         origin: O,
         follow: Option<Duration>,
+        on_loss: OnLoss,
         options: &DecodeOptions,
         pushdown: &Pushdown,
     ) -> Result<Self, OptionError> {
@@ -93,7 +106,7 @@ impl<O: Origin> SourceFactory<O> {
             false => Decoder::new(options, pushdown),
         };
         let fields = columns.into_iter().map(|column| column.name).collect();
-        Ok(Self { origin, follow, fields, decoder: decoder.map_err(option_error)?, is_parquet })
+        Ok(Self { origin, follow, on_loss, fields, decoder: decoder.map_err(option_error)?, is_parquet })
     }
 
     pub(crate) fn add<'a>(
@@ -196,7 +209,7 @@ impl<O: Origin> Source for ObjectSource<O> {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
-        let SourceFactory { origin, follow, decoder, is_parquet, .. } = self.settings.clone();
+        let SourceFactory { origin, follow, on_loss, decoder, is_parquet, .. } = self.settings.clone();
         let (sender, feed) = Feed::open(&decoder, follow.is_some(), context)?;
         // Commands follow from splits and batches, whose numbers are bounded.
         let (commands, receiver) = mpsc::unbounded_channel();
@@ -209,6 +222,7 @@ impl<O: Origin> Source for ObjectSource<O> {
         let reading = Reading {
             origin: origin.reporting_to(context.health()),
             follow: follow.is_some(),
+            on_loss: if context.has_checkpoints() { on_loss } else { OnLoss::Skip },
             is_parquet,
             listing: self.listing.clone(),
             sender,
@@ -242,6 +256,11 @@ impl<O: Origin> Source for ObjectSource<O> {
 
     fn pause(&mut self, split: SplitHandle, paused: bool) {
         self.command(Command::Pause(split, paused));
+    }
+
+    fn needs_unlisted(&self, id: &str, position: &Position) -> bool {
+        // An update may have changed the selection to leave the object out.
+        *position != Position::End && self.settings.origin.would_list(name_of(id))
     }
 
     fn close(&mut self) {

@@ -15,9 +15,9 @@ use squall_formats::{DecodeOptions, EncodeOptions, Pushdown, Size};
 
 use self::client::Connection;
 use self::origin::Selection;
-use crate::Partition;
 use crate::object::{SinkSettings, SourceFactory, check_decoding};
 use crate::registry::{Commits, OptionError, SinkConnector, SourceConnector};
+use crate::{OnLoss, Partition};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,6 +38,9 @@ pub struct S3SourceOptions {
     #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
     #[schemars(with = "Option<String>")]
     pub poll_interval: Option<Duration>,
+    /// With checkpoints, the action when an object is deleted or replaced before it is read to its end.
+    #[serde(default)]
+    pub on_loss: OnLoss,
     /// The format of the objects.
     #[serde(flatten)]
     pub decode: DecodeOptions,
@@ -46,7 +49,7 @@ pub struct S3SourceOptions {
 impl S3SourceOptions {
     /// Creates options that read `url` once.
     pub fn new(url: impl Into<String>, bucket: Bucket, decode: DecodeOptions) -> Self {
-        Self { url: url.into(), bucket, follow: false, poll_interval: None, decode }
+        Self { url: url.into(), bucket, follow: false, poll_interval: None, on_loss: OnLoss::Fail, decode }
     }
 
     fn decoding(&self) -> DecodeOptions {
@@ -91,7 +94,8 @@ impl SourceConnector for S3SourceOptions {
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let follow = self.follow.then(|| self.poll_interval.unwrap_or(POLL_INTERVAL));
-        Ok(SourceFactory::new(self.selection()?, follow, &self.decoding(), pushdown)?.add(topology, id, settings))
+        let factory = SourceFactory::new(self.selection()?, follow, self.on_loss, &self.decoding(), pushdown)?;
+        Ok(factory.add(topology, id, settings))
     }
 }
 

@@ -71,6 +71,10 @@ impl Origin for Selection {
         format!("no object matches {}; check `url`", self.connection.url)
     }
 
+    fn would_list(&self, name: &str) -> bool {
+        self.selects(name) || name == self.connection.key()
+    }
+
     async fn list(&self) -> Result<Vec<Object>, Fault> {
         let (connection, prefix) = (&self.connection, path(&self.prefix)?);
         let (client, mut objects) = (connection.client()?, Vec::new());

@@ -107,6 +107,15 @@ impl Job {
         self.wait()
     }
 
+    /// Reads slowly with checkpoints, and kills the process once it has committed rows. Later runs resume at full speed.
+    pub fn interrupt(&mut self) {
+        (self.spec.checkpoints, self.spec.durable, self.spec.rate) = (true, true, Some(20.0));
+        self.start();
+        self.wait_until("a commit", |job| job.rows().len() >= 2);
+        self.kill();
+        self.spec.rate = None;
+    }
+
     /// Drains the job, and asserts that it succeeded.
     pub fn stop(&mut self) {
         self.child.as_mut().unwrap().stdin = None;

@@ -67,6 +67,25 @@ pub trait Source: Send + 'static {
         let _ = (split, upto);
     }
 
+    /// Returns the position after the first `records` records of a batch from the latest poll. `end` is the position
+    /// that was handed over with the batch.
+    ///
+    /// Called when a checkpoint falls inside a batch. With `None`, the checkpoint saves the position before the batch
+    /// and the number of records to skip. That is correct only if none of those records can disappear.
+    fn position_in_batch(&self, split: SplitHandle, end: &Self::Position, records: usize) -> Option<Self::Position> {
+        let _ = (split, end, records);
+        None
+    }
+
+    /// Returns `true` if a split of the restored checkpoint must be assigned although [`discover`](Self::discover) does
+    /// not list it. A source uses this to report a split that has disappeared with unread records.
+    ///
+    /// The task is chosen by the hash of `id`.
+    fn needs_unlisted(&self, id: &str, position: &Self::Position) -> bool {
+        let _ = (id, position);
+        false
+    }
+
     /// Called once when the task stops or migrates.
     fn close(&mut self) {}
 }
@@ -157,6 +176,8 @@ pub enum SourceEvent<P> {
     Behind,
     /// From [`SourceCollector::finished`].
     Finished,
+    /// From [`SourceCollector::restarted`].
+    Restarted,
 }
 
 /// The lag and progress of a split.
@@ -216,6 +237,12 @@ impl<'a, P> SourceCollector<'a, P> {
     /// Reports that the split has no further records.
     pub fn finished(&mut self, split: SplitHandle) {
         self.reports.events.push_back((split, SourceEvent::Finished));
+    }
+
+    /// Reports that the split's next records do not continue from its assigned position, for example because its file
+    /// was replaced. The runtime then skips none of them as already read.
+    pub fn restarted(&mut self, split: SplitHandle) {
+        self.reports.events.push_back((split, SourceEvent::Restarted));
     }
 
     /// Sets the number of unread records or bytes in a split. The gauge `lag` is the sum over all splits.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use squall_types::Timestamp;
 
 use super::positions::Saved;
+use super::splits::encode;
 use super::spout::Task;
 use super::{Rewind, Source, SplitHandle};
 use crate::checkpoint::format::{SplitEntry, TaskEntry};
@@ -53,10 +54,15 @@ impl<S: Source> Rewindable for Task<S> {
             let mut saved =
                 SplitEntry { position: position.to_string(), event_time: *event_time, skip: self.splits.skips[split] };
             // A rate limit can spread a batch over many checkpoints, so the barrier does not wait for its end.
-            if let Some((cursor, _)) = self.current.as_ref().filter(|(_, end)| end.split.0 == split)
+            if let Some((cursor, end)) = self.current.as_ref().filter(|(_, end)| end.split.0 == split)
                 && self.settings.rewind == Rewind::Replayable
             {
-                saved.skip += cursor.consumed() as u64;
+                let exact = self.source.position_in_batch(end.split, &end.position, cursor.consumed());
+                match exact.as_ref().map(encode) {
+                    Some(Ok(position)) => saved.position = position.to_string(),
+                    // A position that cannot be encoded halts the task at the end of the batch.
+                    _ => saved.skip += cursor.consumed() as u64,
+                }
                 saved.event_time = saved.event_time.max(micros(self.tracker.high(split)));
             }
             entry.splits.insert(id.clone(), saved);

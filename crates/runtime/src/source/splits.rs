@@ -130,15 +130,30 @@ impl Splits {
         }
         let is_first = self.known.is_none();
         if self.due_ns().is_some_and(|due_ns| is_first || due_ns <= now_ns) {
-            let Discovery { splits, complete, pending } = source.discover().map_err(Stop::Retry)?;
+            let Discovery { mut splits, complete, pending } = source.discover().map_err(Stop::Retry)?;
             if pending {
                 self.discover_ns = Some(now_ns + PENDING_NS);
             } else {
+                if is_first {
+                    // They come first, so that a loss is reported before other splits are read.
+                    splits = self.unlisted(source, &splits).into_iter().chain(splits).collect();
+                }
                 self.claim(splits)?;
                 self.discover_ns = (!complete).then_some(now_ns + OPEN_NS);
             }
         }
         Ok(())
+    }
+
+    /// Returns the restored splits that are not listed, but that the source needs.
+    fn unlisted<S: Source>(&self, source: &S, listed: &[Split<S::Position>]) -> Vec<Split<S::Position>> {
+        let listed: BTreeSet<&String> = listed.iter().map(|split| &split.id).collect();
+        let needed = self.restored.iter().filter(|(id, _)| !listed.contains(id)).filter_map(|(id, (saved, _))| {
+            // A position that does not fit comes from another type of source.
+            let position = S::Position::deserialize(&saved.position).ok()?;
+            source.needs_unlisted(id, &position).then(|| Split::new(id, position))
+        });
+        needed.collect()
     }
 
     /// Starts loading the positions of this task's new splits.

@@ -43,7 +43,7 @@ const RESTARTED: &str = "the source restarted with unacked rows, and reading the
 /// The end of a batch.
 pub(super) struct BatchEnd<P> {
     pub split: SplitHandle,
-    position: P,
+    pub position: P,
     /// The split's highest event time.
     high: Timestamp,
     bytes: usize,
@@ -419,6 +419,7 @@ impl<S: Source> Task<S> {
             SourceEvent::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
             SourceEvent::Behind => self.tracker.set_status(split.0, Status::Behind),
             SourceEvent::Finished => self.tracker.set_status(split.0, Status::Finished),
+            SourceEvent::Restarted => self.splits.skips[split.0] = 0,
         }
     }
 

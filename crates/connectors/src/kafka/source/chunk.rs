@@ -104,10 +104,12 @@ impl Chunk {
         values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))
     }
 
-    pub(super) fn decode(self) -> RecordBatch {
+    /// Returns the records and the offset of each. A blank message may have no record.
+    pub(super) fn decode(self) -> (RecordBatch, Vec<i64>) {
         let Layout { topic, decoder, extras, keeps_tombstones } = &*self.layout;
         let mut decoder = decoder.clone();
         let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.len());
+        let mut offsets = Vec::with_capacity(self.messages.len());
         for (index, entry) in self.messages.iter().enumerate() {
             let extras = &self.extras[index * extras.len()..][..extras.len()];
             let position = || format!("{topic}/{}@{}", self.partition, entry.offset);
@@ -117,8 +119,9 @@ impl Chunk {
                 (None, None) => decoder.null_message(extras, &mut batch),
                 (Some(value), None) => decoder.message(value, extras, position, &mut batch),
             }
+            offsets.resize(batch.records(), entry.offset);
         }
-        batch
+        (batch, offsets)
     }
 }
 

@@ -18,6 +18,7 @@ use squall_formats::{DecodeOptions, Decoder, Pushdown, SchemaRegistryOptions};
 
 use self::chunk::{Extra, Layout};
 use super::ClientOptions;
+use crate::OnLoss;
 use crate::registry::{OptionError, SourceConnector};
 
 /// Reads a Kafka topic. Each message is one record.
@@ -70,18 +71,6 @@ pub enum Start {
     Earliest,
     /// The next message that is written.
     Latest,
-}
-
-/// The action when a partition no longer holds the next offset.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum OnLoss {
-    /// Stops reading the partition and reports a fatal error.
-    #[default]
-    Fail,
-    /// Logs a warning and continues with the oldest retained message.
-    Skip,
 }
 
 /// The type of message keys.

@@ -16,10 +16,10 @@ use rdkafka::{Message, Offset};
 use squall::RecordBatch;
 use squall_formats::pool::Jobs;
 
-use super::OnLoss;
 use super::chunk::{Chunk, Layout};
 use super::monitor::{Monitor, offsets};
 use super::task::{Event, Shared};
+use crate::OnLoss;
 use crate::kafka::link::{Link, lock};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
@@ -171,7 +171,10 @@ impl Reader<'_> {
         }
         self.partitions.entry(number).and_modify(|partition| partition.next = next);
         // This fails only when the task stops, which the main loop notices.
-        self.jobs.submit(chunk.bytes(), move || (number, Event::Records(chunk.decode(), next)));
+        self.jobs.submit(chunk.bytes(), move || {
+            let (batch, offsets) = chunk.decode();
+            (number, Event::Records(batch, offsets, next))
+        });
     }
 
     /// Retries until the chunk's schemas are loaded. Returns `false` if the task stops first.
@@ -194,7 +197,7 @@ impl Reader<'_> {
     fn move_to(&mut self, number: i32, next: i64) {
         if let Some(partition) = self.partitions.get_mut(&number).filter(|partition| partition.next != next) {
             partition.next = next;
-            self.jobs.send((number, Event::Records(RecordBatch::new(self.layout.width()), next)));
+            self.jobs.send((number, Event::Records(RecordBatch::new(self.layout.width()), Vec::new(), next)));
         }
     }
 

@@ -101,8 +101,8 @@ impl Shared {
 
 /// A report from the reader about a partition.
 pub(super) enum Event {
-    /// Records, and the offset after them.
-    Records(RecordBatch, i64),
+    /// Records, the offset of each, and the offset after them.
+    Records(RecordBatch, Vec<i64>, i64),
     CaughtUp,
     Finished,
 }
@@ -127,6 +127,8 @@ struct Running {
     partitions: BTreeMap<i32, Reported>,
     /// The partition numbers by split index.
     numbers: BTreeMap<usize, i32>,
+    /// The batches of the latest poll: the split, the offset after the batch and the offsets of its records.
+    polled: Vec<(SplitHandle, i64, Vec<i64>)>,
     connected: bool,
     records: usize,
     reader: JoinHandle<()>,
@@ -216,9 +218,19 @@ impl Source for KafkaSource {
             reader::run(&for_reader, layout, jobs);
             drop(stopped_signal);
         })?;
-        let (partitions, numbers) = Default::default();
-        self.running =
-            Some(Running { shared, events, partitions, numbers, connected: false, records: 0, reader, stop, stopped });
+        let (partitions, numbers, polled) = Default::default();
+        self.running = Some(Running {
+            shared,
+            events,
+            partitions,
+            numbers,
+            polled,
+            connected: false,
+            records: 0,
+            reader,
+            stop,
+            stopped,
+        });
         Ok(())
     }
 
@@ -251,13 +263,15 @@ impl Source for KafkaSource {
 
     fn poll(&mut self, out: &mut SourceCollector<'_, i64>) -> Result<Next> {
         let Some(running) = &mut self.running else { return Ok(Next::Wait) };
+        running.polled.clear();
         let sampled = running.records >= SAMPLE_RECORDS;
         while out.has_capacity()
             && let Some((number, event)) = running.events.try_next()
         {
             let Some(partition) = running.partitions.get_mut(&number) else { continue };
             match event {
-                Event::Records(batch, next) => {
+                Event::Records(batch, offsets, next) => {
+                    running.polled.push((partition.split, next, offsets));
                     running.records += batch.records();
                     (partition.next, partition.caught_up) = (next, partition.caught_up && batch.records() == 0);
                     out.batch(partition.split, next, batch);
@@ -288,6 +302,12 @@ impl Source for KafkaSource {
 
     fn commit(&mut self, split: SplitHandle, upto: &i64) {
         self.update(split, |partition| partition.acked = *upto);
+    }
+
+    /// A count of records is not a safe position, because compaction may remove some of them before a restore.
+    fn position_in_batch(&self, split: SplitHandle, end: &i64, records: usize) -> Option<i64> {
+        let (.., offsets) = self.running.as_ref()?.polled.iter().find(|it| (it.0, it.1) == (split, *end))?;
+        Some(offsets.get(records).copied().unwrap_or(*end))
     }
 
     fn close(&mut self) {

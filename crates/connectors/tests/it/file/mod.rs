@@ -1,6 +1,7 @@
 //! Tests of the file, stdin and generator connectors in real local runs.
 
 mod generator;
+mod loss;
 mod sink;
 mod source;
 mod support;

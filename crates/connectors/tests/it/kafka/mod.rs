@@ -35,6 +35,7 @@ fn source_and_sink() {
         source::tombstones_differ_from_empty_values,
         source::commits_only_acked_offsets_and_resumes_from_the_group,
         source::reads_across_the_gaps_of_compaction,
+        source::compaction_before_a_restore_skips_no_message,
         source::replays_a_failed_record_that_kafka_has_deleted,
         source::a_final_transaction_marker_leaves_no_lag,
         source::deleted_offsets_are_reported,

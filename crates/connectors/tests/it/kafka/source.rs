@@ -147,6 +147,23 @@ pub fn reads_across_the_gaps_of_compaction(kafka: &Kafka) {
     job.wait_until("a commit", |_| committed(kafka, "gaps", "compacted") == Some(6));
 }
 
+pub fn compaction_before_a_restore_skips_no_message(kafka: &Kafka) {
+    let settings = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    kafka.create_topic_with("restored", 1, &settings);
+    let keyed = |key: i64, id: i64| format!("{key}={{\"id\":{id}}}\n");
+    let send = |lines: String| kafka.kcat(&["-P", "-t", "restored", "-K", "="], lines);
+    send((0..1_000).map(|id| keyed(id, id)).collect());
+    let mut job = reader(kafka, "restored", json!({ "bounded": true }));
+    job.interrupt();
+
+    // The first message replaces one that the checkpoint covers, and the second closes its segment.
+    send(keyed(0, 1_000));
+    send(keyed(1_001, 1_001));
+    wait_for("compaction", || consume(kafka, "restored", "%o ").starts_with("1 ").then_some(()).ok_or("not yet"));
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows()), Vec::from_iter(0..1_002));
+}
+
 pub fn replays_a_failed_record_that_kafka_has_deleted(kafka: &Kafka) {
     kafka.create_topic("replayed", 1);
     produce(kafka, "replayed", 0, 0..1);
