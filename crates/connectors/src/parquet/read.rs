@@ -67,10 +67,22 @@ fn guarded<T>(name: &str, call: impl FnOnce() -> Result<T>) -> Result<T, String>
     Err(format!("cannot read {name} as Parquet: {cause}"))
 }
 
+/// Opens a file. The footer has no checksum, so its row counts are compared: a wrong one would drop rows.
+fn read_footer(file: File) -> Result<SerializedFileReader<File>> {
+    let file = SerializedFileReader::new(file)?;
+    let total = file.metadata().file_metadata().num_rows();
+    let in_groups = file.metadata().row_groups().iter().map(|group| group.num_rows()).fold(0, i64::saturating_add);
+    if in_groups < total {
+        return Err(ParquetError::General(format!("the file has {total} rows, but its row groups have {in_groups}")));
+    }
+    Ok(file)
+}
+
 impl ParquetReader {
     /// Reads the footer. The first `from` rows are skipped.
     pub(crate) fn new(file: File, name: &str, decoder: &Decoder, from: u64) -> Result<Self, String> {
-        let file = guarded(name, || SerializedFileReader::new(file))?;
+        let file = guarded(name, || read_footer(file))
+            .map_err(|error| format!("{error}; replace it with a complete Parquet file, or remove it"))?;
         let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
         let selected = decoder.select_columns(&columns.iter().map(|column| column.name()).collect::<Vec<_>>());
         let (name, readers) = (name.into(), Vec::new());

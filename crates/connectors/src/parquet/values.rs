@@ -43,9 +43,11 @@ fn flat(reader: ColumnReader, column: ColumnDescPtr) -> Values {
     match reader {
         ColumnReader::BoolColumnReader(reader) => read(reader, column, |_, truth| Ok(Value::Bool(truth))),
         ColumnReader::Int32ColumnReader(reader) => {
-            read(reader, column, |column, number| Ok(value(&Field::convert_int32(column, number))))
+            read(reader, column, |column, number| Ok(value(&Field::convert_int32(column, number), column.self_type())))
         }
-        ColumnReader::Int64ColumnReader(reader) => read(reader, column, |column, number| Ok(int64(column, number))),
+        ColumnReader::Int64ColumnReader(reader) => {
+            read(reader, column, |column, number| Ok(value(&Field::convert_int64(column, number), column.self_type())))
+        }
         ColumnReader::Int96ColumnReader(reader) => read(reader, column, |_, time| Ok(timestamp(time.to_micros(), 1))),
         ColumnReader::FloatColumnReader(reader) => read(reader, column, |_, number| Ok(Value::Float(number.into()))),
         ColumnReader::DoubleColumnReader(reader) => read(reader, column, |_, number| Ok(Value::Float(number))),
@@ -76,10 +78,11 @@ fn read<T: DataType>(
 
 /// Reads a list, map or struct with the library's record reader, which is much slower than its column readers.
 fn nested(group: &dyn RowGroupReader, root: TypePtr) -> Result<Values> {
-    let projection = Type::group_type_builder("schema").with_fields(vec![root]).build()?;
+    let projection = Type::group_type_builder("schema").with_fields(vec![root.clone()]).build()?;
     let mut rows = TreeBuilder::new().as_iter(Arc::new(SchemaDescriptor::new(projection.into())), group)?;
     Ok(Box::new(move |count| {
-        let first = |row: parquet::record::Row| row.get_column_iter().next().map_or(Value::Null, |it| value(it.1));
+        let first =
+            |row: parquet::record::Row| row.get_column_iter().next().map_or(Value::Null, |it| value(it.1, &root));
         rows.by_ref().take(count).map(|row| row.map(first)).collect()
     }))
 }
@@ -88,14 +91,45 @@ fn timestamp(count: i64, micros_per_unit: i64) -> Value {
     Value::Timestamp(Timestamp::from_micros(count.saturating_mul(micros_per_unit)))
 }
 
-fn int64(column: &ColumnDescPtr, number: i64) -> Value {
-    match column.logical_type_ref() {
+/// Converts an `INT64` that the library has left as a number. It does not know nanoseconds.
+fn int64(number: i64, column: &Type) -> Value {
+    match column.get_basic_info().logical_type_ref() {
         Some(LogicalType::Timestamp(kind)) => match kind.unit {
             TimeUnit::MILLIS => timestamp(number, 1_000),
             TimeUnit::MICROS => timestamp(number, 1),
             TimeUnit::NANOS => timestamp(number.div_euclid(1_000), 1),
         },
-        _ => value(&Field::convert_int64(column, number)),
+        Some(LogicalType::Time(kind)) => {
+            let micros = if kind.unit == TimeUnit::NANOS { number / 1_000 } else { number };
+            Value::Str(Field::TimeMicros(micros).to_string().into())
+        }
+        _ => Value::Int(number),
+    }
+}
+
+fn binary(data: &[u8], column: &Type) -> Value {
+    if column.get_basic_info().logical_type_ref() != Some(&LogicalType::Uuid) || data.len() != 16 {
+        return Value::Bytes(data.into());
+    }
+    let hex = |part: &[u8]| part.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    Value::Str([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&data[part])).join("-").into())
+}
+
+/// Descends through groups with one member, such as the layers of a list, to a leaf or a group with several.
+fn innermost(mut kind: &Type) -> &Type {
+    while let Type::GroupType { fields, .. } = kind
+        && let [only] = &fields[..]
+    {
+        kind = only;
+    }
+    kind
+}
+
+/// Returns the type of the member `index` of a struct or map entry that has `count` members.
+fn member(kind: &Type, index: usize, count: usize) -> &Type {
+    match innermost(kind) {
+        Type::GroupType { fields, .. } if count > 1 => fields.get(index).map_or(kind, |field| field),
+        _ => kind,
     }
 }
 
@@ -106,23 +140,19 @@ fn bytes(column: &ColumnDescPtr, array: ByteArray) -> Result<Value> {
         ConvertedType::UTF8 | ConvertedType::ENUM | ConvertedType::JSON => {
             str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::new(text)))
         }
-        _ if column.logical_type_ref() == Some(&LogicalType::Uuid) && data.len() == 16 => {
-            let hex = |part: &[u8]| part.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-            Value::Str([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex(&data[part])).join("-").into())
-        }
-        _ => value(&Field::convert_byte_array(column, array)?),
+        _ => value(&Field::convert_byte_array(column, array)?, column.self_type()),
     })
 }
 
 /// Converts a value of the library. Numbers that fit neither an int nor a float become text, so that no digit is lost.
-fn value(field: &Field) -> Value {
+fn value(field: &Field, kind: &Type) -> Value {
     match field {
         Field::Null => Value::Null,
         Field::Bool(truth) => Value::Bool(*truth),
         Field::Byte(number) => Value::Int((*number).into()),
         Field::Short(number) => Value::Int((*number).into()),
         Field::Int(number) => Value::Int((*number).into()),
-        Field::Long(number) => Value::Int(*number),
+        Field::Long(number) => int64(*number, innermost(kind)),
         Field::UByte(number) => Value::Int((*number).into()),
         Field::UShort(number) => Value::Int((*number).into()),
         Field::UInt(number) => Value::Int((*number).into()),
@@ -132,18 +162,26 @@ fn value(field: &Field) -> Value {
         Field::Float16(number) => Value::Float(number.to_f64()),
         Field::Float(number) => Value::Float((*number).into()),
         Field::Double(number) => Value::Float(*number),
-        Field::Decimal(number) => Value::Str(decimal(number).unwrap_or_else(|| field.to_string()).into()),
+        Field::Decimal(number) => {
+            Value::Str(decimal(number).unwrap_or_else(|| field.to_string().trim_end_matches('.').to_owned()).into())
+        }
         Field::Str(text) => Value::Str(text.into()),
-        Field::Bytes(array) => Value::Bytes(array.data().into()),
+        Field::Bytes(array) => binary(array.data(), innermost(kind)),
         Field::Date(days) => timestamp((*days).into(), MICROS_PER_DAY),
         Field::TimestampMillis(millis) => timestamp(*millis, 1_000),
         Field::TimestampMicros(micros) => timestamp(*micros, 1),
         Field::TimeMillis(_) | Field::TimeMicros(_) => Value::Str(field.to_string().into()),
-        Field::Group(row) => Value::Map(Arc::new(row.get_column_iter().map(|it| (it.0.into(), value(it.1))).collect())),
-        Field::ListInternal(list) => Value::List(list.elements().iter().map(value).collect()),
+        Field::Group(row) => {
+            let members = row.get_column_iter().enumerate();
+            let members = members.map(|(index, it)| (it.0.into(), value(it.1, member(kind, index, row.len()))));
+            Value::Map(Arc::new(members.collect()))
+        }
+        Field::ListInternal(list) => Value::List(list.elements().iter().map(|it| value(it, kind)).collect()),
         Field::MapInternal(map) => {
             let key = |key: &Field| if let Field::Str(text) = key { Str::new(text) } else { key.to_string().into() };
-            Value::Map(Arc::new(map.entries().iter().map(|entry| (key(&entry.0), value(&entry.1))).collect()))
+            Value::Map(Arc::new(
+                map.entries().iter().map(|entry| (key(&entry.0), value(&entry.1, member(kind, 1, 2)))).collect(),
+            ))
         }
     }
 }

@@ -42,6 +42,13 @@ fn the_source_reads_duckdbs_types_and_compressions() {
         ("key", &format!("uuid '{uuid}'"), "text", json!(uuid)),
         ("document", "'{\"a\":1}'::json", "json", json!({ "a": 1 })),
         ("nested", "{a: [1, NULL], m: map {'k': 'v'}}", "json", json!({ "a": [1, null], "m": { "k": "v" } })),
+        ("clock", "time_ns '01:02:03.000004005'", "text", json!("01:02:03.000004")),
+        (
+            "inside",
+            &format!("[{{k: uuid '{uuid}', n: 1::bigint, t: map {{'a': [timestamp_ns '2026-01-31 12:00:00']}}}}]"),
+            "json",
+            json!([{ "k": uuid, "n": 1, "t": { "a": ["2026-01-31T12:00:00Z"] } }]),
+        ),
         ("absent", "NULL::int", "int", Value::Null),
     ];
     let mut job = reading(columns.iter().map(|it| (it.0, it.2)).collect());
@@ -84,6 +91,32 @@ fn a_killed_source_resumes_inside_a_file_exactly_once() {
     job.run().unwrap();
     assert_eq!(ids(&job.rows()), Vec::from_iter(0..20_000));
     assert!(job.metric("source.records") < Some(20_000));
+}
+
+#[test]
+fn a_partly_read_file_may_not_disappear_before_a_restore() {
+    let mut job = reading(json!({ "id": "int" }));
+    duckdb(&job.path(""), "COPY (SELECT range AS id FROM range(4000)) TO 'a.parquet'");
+    job.interrupt();
+    duckdb(&job.path(""), "COPY (SELECT -1 AS id) TO 'a.parquet'");
+    let error = job.run().unwrap_err();
+    assert!(error.contains("a.parquet was deleted or replaced") && error.contains("on_loss"), "{error}");
+
+    job.spec.source["on_loss"] = "skip".into();
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows()).last(), Some(&-1));
+}
+
+#[test]
+fn a_row_group_with_a_damaged_row_count_is_refused() {
+    let mut job = reading(json!({ "id": "int" }));
+    duckdb(&job.path(""), "COPY (SELECT range AS id FROM range(61)) TO 'a.parquet'");
+    let mut bytes = std::fs::read(job.path("a.parquet")).unwrap();
+    // Thrift writes the next 64-bit field as 0x16 and its doubled value. The row group's count is the last such field.
+    let count = bytes.windows(2).rposition(|pair| pair == [0x16, 2 * 61]).unwrap();
+    bytes[count + 1] = 2 * 60;
+    std::fs::write(job.path("a.parquet"), bytes).unwrap();
+    assert!(job.run().unwrap_err().contains("has 61 rows, but its row groups have 60"));
 }
 
 #[test]
