@@ -76,9 +76,17 @@ impl Bench {
     /// # Errors
     /// CPU time can't be read.
     pub async fn measure(&self, seconds: f64) -> Result<Window, Error> {
-        tokio::time::sleep(WARM_UP).await;
+        self.measure_after(WARM_UP, Duration::from_secs_f64(seconds)).await
+    }
+
+    /// Waits for `pause`, then measures for `length`.
+    ///
+    /// # Errors
+    /// Fails if the CPU time cannot be read.
+    pub async fn measure_after(&self, pause: Duration, length: Duration) -> Result<Window, Error> {
+        tokio::time::sleep(pause).await;
         let (before, cpu_s, began) = (self.slot.metrics(), cpu_seconds()?, Instant::now());
-        tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+        tokio::time::sleep(length).await;
         let (after, cpu_s, seconds) = (self.slot.metrics(), cpu_seconds()? - cpu_s, began.elapsed().as_secs_f64());
         Ok(Window { before, after, seconds, cpu_s })
     }

@@ -225,30 +225,49 @@ pub fn run_one_spout(seconds: f64) -> Result<Figures, Error> {
     Ok(compared(run(Delivery::AtMostOnce)?, run(Delivery::AtLeastOnce)?))
 }
 
-/// Compares word count with a tap on `split` at the highest rate against the same run without. The two alternate, so
-/// that drift affects both. With `open` unset, the tap is closed again before each measurement.
+/// Compares word count with a tap on `split` at the highest rate against the same run without. With `open` unset, the
+/// tap is closed again before each measurement.
+///
+/// A shared machine's speed varies by more than a tap costs. The run therefore measures many pairs of short windows, in
+/// alternating order, and scales the median rate without a tap by the median ratio within a pair.
 ///
 /// # Errors
 /// Fails if the counts differ from the words sent.
 pub fn run_tap(open: bool, seconds: f64) -> Result<Figures, Error> {
-    const ROUNDS: u32 = 4;
+    const WINDOW: Duration = Duration::from_millis(50);
     block_on(async {
         let tally = Tally::default();
         let topology = topology(five_sentences(), PARALLELISM, Delivery::AtLeastOnce, true, &tally);
         let bench = Bench::start(topology, tally).await?;
         let request = TapRequest { component: "split".to_owned(), rate: MAX_TAP_RATE, ..TapRequest::default() };
-        let (share, mut tapped, mut untapped) = (seconds / f64::from(2 * ROUNDS), 0.0, 0.0);
-        for _ in 0..ROUNDS {
-            untapped += bench.measure(share).await?.rate("count");
+        // A new tap starts with a second of credit. The pause lets it read that burst before the window starts.
+        let rate = async || bench.measure_after(WINDOW + WINDOW / 5, WINDOW).await.map(|it| it.rate("count"));
+        let tapped_rate = async || {
             let tap = squall_runtime::live::tap(&bench.monitor(), &request).expect("the topology has this stream");
             let reader = Some(tap).filter(|_| open).map(|tap| tap.for_each(|_| async {}));
-            tapped += tokio::select! {
-                window = bench.measure(share) => window?.rate("count"),
+            tokio::select! {
+                rate = rate() => rate,
                 Some(()) = OptionFuture::from(reader) => unreachable!("a tap ends only when it is dropped"),
+            }
+        };
+        bench.measure(0.0).await?;
+        let (mut bases, mut ratios) = (Vec::new(), Vec::new());
+        for pair in 0..=(seconds / (2 * WINDOW).as_secs_f64()) as usize {
+            let (base, tapped) = if pair % 2 == 0 {
+                (rate().await?, tapped_rate().await?)
+            } else {
+                let tapped = tapped_rate().await?;
+                (rate().await?, tapped)
             };
+            bases.push(base);
+            ratios.push(tapped / base);
         }
         bench.finish("words").await?;
-        Ok(figures([("mwords_s", tapped / f64::from(ROUNDS)), ("mwords_s_base", untapped / f64::from(ROUNDS))]))
+        let [base, ratio] = [bases, ratios].map(|mut values| {
+            values.sort_by(f64::total_cmp);
+            values[values.len() / 2]
+        });
+        Ok(figures([("mwords_s", base * ratio), ("mwords_s_base", base)]))
     })
 }
 
