@@ -92,9 +92,7 @@ async function rowToScreen(page: Page, cluster: Cluster): Promise<number[]> {
 
 async function useLargeGraph(page: Page, cluster: Cluster): Promise<void> {
   await page.goto(`${cluster.url}/#/topologies/large`);
-  await page.waitForSelector("table");
-  const nodes = await page.locator(".node").count();
-  if (nodes !== COMPONENTS) throw new Error(`the graph has ${nodes} components`);
+  await page.waitForFunction((count) => document.querySelectorAll(".node").length === count, COMPONENTS);
   report("200 components: frame time while panning", await page.evaluate(() => window.probes.pan(".graph", 600)));
   report("200 components: select a component", await page.evaluate(() => window.probes.select(".node", 20)));
 }

@@ -1,4 +1,4 @@
-// Text for numbers, times and tuple values.
+// Text for numbers, times and tuple values. Nothing here uses `Intl`, which takes tens of milliseconds to initialise.
 
 import type { Executor, Json, Slot } from "./api/types";
 
@@ -7,9 +7,15 @@ export const NONE = "–";
 
 type Maybe = number | null | undefined;
 
-const grouped = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
-const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
-const significant = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+const SUFFIXES = ["", "K", "M", "B", "T"];
+
+/** Separates thousands with commas. */
+function grouped(value: number): string {
+  return String(value).replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ","));
+}
+
+const significant = (value: number) => Number(value.toPrecision(3));
+const hundredths = (value: number) => Number(value.toFixed(2));
 
 function known(format: (value: number) => string): (value: Maybe) => string {
   return (value) => (value === null || value === undefined || Number.isNaN(value) ? NONE : format(value));
@@ -23,12 +29,16 @@ function scaled(units: [string, number][]): (value: Maybe) => string {
       if (name && amount < size * 0.9995) break;
       [amount, name] = [amount / size, unit];
     }
-    return `${significant.format(amount)} ${name}`;
+    return `${grouped(significant(amount))} ${name}`;
   });
 }
 
-export const number = known((value) => (Math.abs(value) < 1 ? significant : grouped).format(value));
-export const compact = known((value) => short.format(Math.abs(value) < 10 ? Math.round(value * 100) / 100 : value));
+export const number = known((value) => grouped(Math.abs(value) < 1 ? significant(value) : hundredths(value)));
+export const compact = known((value) => {
+  const rounded = Math.abs(value) < 10 ? hundredths(value) : significant(value);
+  const power = SUFFIXES.findLastIndex((_, index) => index === 0 || Math.abs(rounded) >= 1000 ** index);
+  return `${grouped(significant(rounded / 1000 ** power))}${SUFFIXES[power]}`;
+});
 export const rate = known((value) => `${compact(value)}/s`);
 export const percent = known((share) => `${Math.round(share * 100)}%`);
 export const nanos = scaled([
@@ -52,7 +62,7 @@ export const bytes = scaled([
   ["TiB", 1024],
 ]);
 
-// Times are local. `Intl.DateTimeFormat` would add tens of milliseconds to the first view.
+// Times are local.
 const padded = (parts: number[], separator: string) => parts.map((it) => String(it).padStart(2, "0")).join(separator);
 export const clock = known((ms) => {
   const at = new Date(ms);

@@ -17,7 +17,7 @@ test("killing a worker visibly moves its work", async ({ page, context, cluster 
 
   await page.getByRole("link", { name: "Overview" }).click();
   await expect(figure(page, "Workers alive")).toHaveText("1 of 2");
-  await expect(card(page, "Problems")).toContainText(new RegExp(`${name}.*Fix: `));
+  await expect(card(page, "Problems")).toContainText(new RegExp(`${name}.*Next step: `));
   await expectAccessible(page);
 });
 
@@ -47,4 +47,11 @@ test("a page stays live across a change of leader and a restart of its master", 
   await page.getByRole("link", { name: "Masters" }).click();
   await expect(page.getByRole("row", { name: leader })).toContainText("Unreachable");
   await expect(figure(page, "Leader")).toHaveText(await leaderOf());
+
+  const third = cluster.masters.find(({ name }) => name !== leader && name !== follower.name);
+  await cluster.kill(third?.name ?? "");
+  await page.getByRole("link", { name: "Overview" }).click();
+  await expect(page.getByRole("alert")).toContainText("The masters have no leader");
+  await expect(page.getByRole("row", { name: "shop" })).toContainText("Unknown");
+  await expect(figure(page, "Throughput")).toHaveText("–");
 });

@@ -33,7 +33,7 @@ const MOVE_COLUMNS: Column<Move>[] = [
   { title: "Reason", cell: (move) => move.reason, kind: "text" },
 ];
 
-function PreviewDetails({ preview }: { preview: Preview }) {
+function PreviewDetails({ preview, action }: { preview: Preview; action: Action }) {
   const { summary, effects, concerns, unplaced, moves, command } = preview;
   return (
     <>
@@ -54,6 +54,9 @@ function PreviewDetails({ preview }: { preview: Preview }) {
         <Notice tone="red" title={`${plural(unplaced.length, "executor")} would have no slot`}>
           <Message text={sentence(unplaced[0]?.reason?.cause ?? "")} />
         </Notice>
+      )}
+      {moves.length === 0 && ["rebalance", "drain"].includes(action.action) && (
+        <p class="muted">No executor would move.</p>
       )}
       {moves.length > 0 && (
         <div class="card">
@@ -122,7 +125,7 @@ export function ActionDialog({ proposal, onDone, onClose }: ActionDialogProps) {
         <div class="dialog-body">
           <ActionOptions action={action} nodes={proposal.nodes} onChange={change} />
           {!preview && <Loading label="Preparing a preview" />}
-          {preview?.value && <PreviewDetails preview={preview.value} />}
+          {preview?.value && <PreviewDetails preview={preview.value} action={action} />}
           <FailureNotice failure={failure} />
         </div>
         <footer>

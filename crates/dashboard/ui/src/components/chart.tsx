@@ -1,7 +1,7 @@
 // A line chart, drawn by uPlot. The legend shows the values under the pointer, or else the latest ones.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import uPlot from "uplot";
+import type uPlot from "uplot";
 import { clock, dateTime, number } from "../format";
 import { resolveColor, useTheme } from "../theme";
 import { useWidth } from "./layout";
@@ -31,6 +31,8 @@ interface ChartProps {
   axisFormat?: (value: number) => string;
   /** The top of the vertical axis, if it is fixed. */
   max?: number;
+  /** Fits the vertical axis to the values, instead of including zero. */
+  fitted?: boolean;
   height?: number;
 }
 
@@ -61,12 +63,28 @@ function timeTicks(_: uPlot, ticks: number[], _axis: number, _space: number, ste
   return ticks.map((tick) => format.format(tick));
 }
 
-function optionsOf(props: () => ChartProps, colors: string[], onCursor: (index: number | null) => void): uPlot.Options {
-  const { time, max, format, axisFormat = format } = props();
+/** Loads uPlot on first use, because it initialises `Intl` as it loads, which would delay pages without a chart. */
+function usePlotClass(): typeof uPlot | undefined {
+  const [library, setLibrary] = useState<{ default: typeof uPlot } | null>(null);
+  useLayoutEffect(() => {
+    import("uplot").then(setLibrary);
+  }, []);
+  return library?.default;
+}
+
+function optionsOf(
+  Plot: typeof uPlot,
+  props: () => ChartProps,
+  colors: string[],
+  onCursor: (index: number | null) => void,
+): uPlot.Options {
+  const { time, max, fitted, format, axisFormat = format } = props();
   const font = `11px ${getComputedStyle(document.body).fontFamily}`;
   const axis = { stroke: resolveColor("--muted"), font, ticks: { show: false } };
   const range: uPlot.Range.Function = (_, low, high) => {
-    const [bottom, top] = uPlot.rangeNum(Math.min(low ?? 0, 0), Math.max(high ?? 0, 0), 0.1, true);
+    // The margin keeps the ticks far enough apart to differ in their three significant digits.
+    if (fitted && (low || high)) return Plot.rangeNum(low - Math.abs(low) / 20, high + Math.abs(high) / 20, 0.05, true);
+    const [bottom, top] = Plot.rangeNum(Math.min(low ?? 0, 0), Math.max(high ?? 0, 0), 0.1, true);
     return [low < 0 ? bottom : 0, max ?? (high || low ? top : 1)];
   };
   const otherTicks = (_: uPlot, ticks: number[]) =>
@@ -104,6 +122,7 @@ function optionsOf(props: () => ChartProps, colors: string[], onCursor: (index: 
 export function Chart(props: ChartProps) {
   const { label, x, time, categories, series, format, height = 170 } = props;
   const [ref, width] = useWidth();
+  const Plot = usePlotClass();
   const plot = useRef<uPlot | null>(null);
   const latest = useRef(props);
   latest.current = props;
@@ -113,17 +132,18 @@ export function Chart(props: ChartProps) {
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: uPlot's options are fixed, so these need a new plot
   useLayoutEffect(() => {
-    const options = optionsOf(() => latest.current, colors, setCursor);
-    const created = new uPlot(options, [[], ...colors.map(() => [])], ref.current ?? undefined);
+    if (!Plot) return;
+    const options = optionsOf(Plot, () => latest.current, colors, setCursor);
+    const created = new Plot(options, [[], ...colors.map(() => [])], ref.current ?? undefined);
     plot.current = created;
     return () => created.destroy();
-  }, [colors.join(), time, theme]);
+  }, [Plot, colors.join(), time, theme]);
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: a new plot needs the data too
   useLayoutEffect(() => {
     if (plot.current?.width !== width) plot.current?.setSize({ width, height });
     plot.current?.setData([x, ...series.map((it) => it.values)]);
-  }, [x, series, width, height, theme]);
+  }, [Plot, x, series, width, height, theme]);
 
   const at = cursor === null ? undefined : x[cursor];
   const longSpan = (x.at(-1) ?? 0) - (x[0] ?? 0) >= DAY_MS;

@@ -4,6 +4,9 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Icon, type IconName } from "./icon";
 
+/** The time that the browser gets to finish drawing a frame before more work starts. */
+const DRAW_MS = 50;
+
 type Children = { children?: ComponentChildren };
 
 export function PageHeader(props: { title: string; badges?: ComponentChildren; note?: ComponentChildren } & Children) {
@@ -102,4 +105,14 @@ export function useWidth() {
     return () => observer.disconnect();
   }, []);
   return [ref, width] as const;
+}
+
+/** Returns `false` until the component's first frame is drawn, so that content outside the viewport can wait. */
+export function useDrawn(): boolean {
+  const [drawn, setDrawn] = useState(false);
+  useLayoutEffect(() => {
+    const frame = requestAnimationFrame(() => setTimeout(() => setDrawn(true), DRAW_MS));
+    return () => cancelAnimationFrame(frame);
+  }, []);
+  return drawn;
 }

@@ -34,10 +34,14 @@ export function Notice({ tone, title, code, alert, children }: NoticeProps) {
     <div class={`notice tone-${tone}`} role={alert ? "alert" : undefined}>
       <Icon name={ICONS[tone]} />
       <div>
+        {code && (
+          <code class="code" title={`For details, run: squall explain ${code}`}>
+            {code}
+          </code>
+        )}
         <strong>{title}</strong>
         {children && <p>{children}</p>}
       </div>
-      {code && <code title={`For details, run: squall explain ${code}`}>{code}</code>}
     </div>
   );
 }
@@ -51,10 +55,12 @@ export function FailureNotice({ failure }: { failure: Failure | null | undefined
   );
 }
 
-function ConcernNotice({ concern }: { concern: Concern }) {
+function ConcernNotice({ concern, own }: { concern: Concern; own: boolean }) {
   const link = subjectHref(concern.subject);
   const subject = sentence(concern.subject);
-  const title = (
+  const title = own ? (
+    <Message text={sentence(concern.cause)} />
+  ) : (
     <>
       {link ? <a href={link}>{subject}</a> : subject}
       {subject && ": "}
@@ -65,15 +71,15 @@ function ConcernNotice({ concern }: { concern: Concern }) {
     <Notice tone={concern.health} title={title} code={concern.code}>
       {concern.next_step && (
         <>
-          Fix: <Message text={concern.next_step} />
+          Next step: <Message text={concern.next_step} />
         </>
       )}
     </Notice>
   );
 }
 
-/** Lists problems, worst first. */
-export function Concerns({ concerns }: { concerns: Concern[] }) {
+/** Lists problems, worst first. Those of `subject`, which the page is about, do not repeat its name. */
+export function Concerns({ concerns, subject }: { concerns: Concern[]; subject?: string }) {
   const [all, setAll] = useState(false);
   if (concerns.length === 0) return null;
   const hidden = concerns.length - CONCERNS_SHOWN;
@@ -83,7 +89,7 @@ export function Concerns({ concerns }: { concerns: Concern[] }) {
         .toSorted(worstFirst)
         .slice(0, all ? undefined : CONCERNS_SHOWN)
         .map((concern, index) => (
-          <ConcernNotice key={index} concern={concern} />
+          <ConcernNotice key={index} concern={concern} own={concern.subject === subject} />
         ))}
       {hidden > 0 && (
         <button type="button" class="button" onClick={() => setAll(!all)}>

@@ -4,9 +4,9 @@ import type { RefObject } from "preact";
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { GraphEdge, TopologyDetail } from "../api/types";
 import { IconButton } from "../components/controls";
-import { Card, useWidth } from "../components/layout";
+import { Card, useDrawn, useWidth } from "../components/layout";
 import { topologyHref } from "../router";
-import { edgeKey, type Layout, layOut } from "./layout";
+import { edgeKey, type Layout, layOut, partNear } from "./layout";
 import { EdgeShape, NodeShape } from "./shapes";
 
 /** Narrower containers draw the graph from top to bottom. */
@@ -63,6 +63,16 @@ interface GraphProps {
   edge?: GraphEdge;
 }
 
+/** Returns the selected shape, and the shape that the viewport starts at if none is selected. */
+function targetsOf({ detail, component, edge }: GraphProps, layout: Layout) {
+  const node = (name: string | null | undefined) => layout.nodes.find((it) => it.node.component === name);
+  return {
+    selected:
+      node(component) ?? layout.edges.find((it) => it.edge.from === edge?.from && edgeKey(it.edge) === edgeKey(edge)),
+    start: node(detail.bottleneck) ?? layout.nodes.find((it) => it.node.is_spout),
+  };
+}
+
 function Shapes({ detail, component, edge, layout }: GraphProps & { layout: Layout }) {
   const { name } = detail.summary;
   const components = new Map(detail.metrics?.components.map((it) => [it.component, it]));
@@ -101,14 +111,15 @@ export function TopologyGraph(props: GraphProps) {
   const maxHeight = direction === "vertical" ? MAX_VERTICAL_HEIGHT : MAX_HEIGHT;
   const { zoom, fit, initial, setZoom } = useZoom(viewport, layout, width, maxHeight);
 
+  const drawn = useDrawn();
+  const { selected, start } = layout ? targetsOf(props, layout) : {};
+  const first = drawn ? undefined : (selected ?? start);
+
   const selection = component ?? (edge && edgeKey(edge));
   // biome-ignore lint/correctness/useExhaustiveDependencies: live updates and zooming must not move the viewport
   useLayoutEffect(() => {
     const element = viewport.current;
     if (!element || !layout) return;
-    const node = (name: string | null | undefined) => layout.nodes.find((it) => it.node.component === name);
-    const selected = node(component) ?? layout.edges.find((it) => edgeKey(it.edge) === selection);
-    const start = node(detail.bottleneck) ?? layout.nodes.find((it) => it.node.is_spout);
     const target = selected ?? (element.scrollLeft + element.scrollTop === 0 ? start : undefined);
     if (!target) return;
     const [x, y] = [target.x * zoom - element.scrollLeft, target.y * zoom - element.scrollTop];
@@ -153,7 +164,7 @@ export function TopologyGraph(props: GraphProps) {
             <marker id="arrow" viewBox="0 0 8 8" refX="7.5" refY="4" markerWidth="5" markerHeight="5" orient="auto">
               <path d="M0 0L8 4 0 8z" />
             </marker>
-            <Shapes {...props} layout={layout} />
+            <Shapes {...props} layout={first ? partNear(layout, first, width / zoom, maxHeight / zoom) : layout} />
           </svg>
         )}
       </div>

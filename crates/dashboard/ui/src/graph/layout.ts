@@ -82,7 +82,8 @@ export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
     const size = vertical ? { ...LABEL, height: LABEL.height + room } : { ...LABEL, width: LABEL.width + room };
     graph.setEdge(id(from), id(to), { ...size, labelpos: "c" }, `e${index}`);
   }
-  layout(graph);
+  // Without joins, dagre's initial depth-first order already has no crossings.
+  layout(graph, { disableOptimalOrderHeuristic: new Set(drawn.map((it) => it.to)).size === drawn.length });
 
   const position = (component: string) => centre(graph.node(id(component)));
   return {
@@ -95,4 +96,14 @@ export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
       return { edge, path: curve(points, vertical), ...centre(label) };
     }),
   };
+}
+
+/** Returns the shapes that a viewport of the given size can show while it also shows `point`. */
+export function partNear(whole: Layout, point: Point, width: number, height: number): Layout {
+  const isNear = ({ x, y }: Point) =>
+    Math.abs(x - point.x) < width + NODE.width && Math.abs(y - point.y) < height + NODE.height;
+  const nodes = whole.nodes.filter(isNear);
+  const names = new Set(nodes.map((it) => it.node.component));
+  const edges = whole.edges.filter((it) => isNear(it) || names.has(it.edge.from) || names.has(it.edge.to));
+  return { ...whole, nodes, edges };
 }

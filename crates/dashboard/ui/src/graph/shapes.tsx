@@ -5,7 +5,7 @@ import { Icon } from "../components/icon";
 import { percent, rate } from "../format";
 import { LABEL, type Layout, NODE } from "./layout";
 
-/** A component that is blocked for this share of its time is marked as back-pressured. */
+/** A component or an edge whose senders are blocked for this share of their time is marked as back-pressured. */
 const BLOCKED = 0.1;
 /** A queue that is this full is marked as the cause of back-pressure. */
 const FULL = 0.8;
@@ -78,7 +78,7 @@ export function NodeShape(props: ShapeProps<Layout["nodes"][number], ComponentMe
 export function EdgeShape({ place, metrics, href, selected }: ShapeProps<Layout["edges"][number], EdgeMetrics>) {
   const { from, to, stream, grouping } = place.edge;
   const queue = metrics?.queue;
-  const full = queue && (queue.senders_waiting > 0 || (queue.bound > 0 && queue.rows >= FULL * queue.bound));
+  const full = queue && (queue.senders_waiting >= BLOCKED || (queue.bound > 0 && queue.rows >= FULL * queue.bound));
   const state = full ? "full" : metrics?.rows_per_s ? "flowing" : "idle";
   const details = [rate(metrics?.rows_per_s), `stream ${stream}`, grouping, ...(full ? ["queue full"] : [])];
   return (

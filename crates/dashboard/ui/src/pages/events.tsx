@@ -32,6 +32,7 @@ function columns(now: number): Column<Event>[] {
         </>
       ),
     },
+    { title: "Event", kind: "text", cell: (it) => <Message text={it.text} /> },
     { title: "Kind", cell: (it) => <Badge tone={toneOf(it.kind)}>{it.kind}</Badge> },
     {
       title: "Subject",
@@ -40,7 +41,6 @@ function columns(now: number): Column<Event>[] {
         return link ? <a href={link}>{subject}</a> : subject;
       },
     },
-    { title: "Event", kind: "text", cell: (it) => <Message text={it.text} /> },
     {
       title: "Actor",
       cell: (it) => (

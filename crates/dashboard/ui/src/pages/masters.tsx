@@ -12,9 +12,9 @@ const COLUMNS: Column<Master>[] = [
   { title: "Role", cell: (it) => <StateBadge state={it.role} /> },
   { title: "State", cell: (it) => <StateBadge state={it.alive ? "alive" : "unreachable"} /> },
   { title: "Address", cell: (it) => it.address },
-  numberColumn("Applied index", (it) => it.applied),
-  numberColumn("Lag", (it) => it.lag, number, "Log entries behind the leader"),
-  numberColumn("Missing packages", (it) => it.missing_blobs),
+  numberColumn("Applied index", (it) => (it.alive ? it.applied : null)),
+  numberColumn("Lag", (it) => (it.alive ? it.lag : null), number, "Log entries behind the leader"),
+  numberColumn("Missing packages", (it) => (it.alive ? it.missing_blobs : null)),
   numberColumn("Feature level", (it) => it.feature_level),
 ];
 

@@ -8,7 +8,7 @@ import { Concerns, Notice, worstFirst } from "../components/notice";
 import { Sparkline } from "../components/sparkline";
 import { Ago, HealthBadge, StateBadge } from "../components/status";
 import { type Column, numberColumn, Table } from "../components/table";
-import { nanos, plural, rate } from "../format";
+import { NONE, nanos, plural, rate } from "../format";
 import { topologyHref } from "../router";
 
 function columns(now: number): Column<TopologyOverview>[] {
@@ -66,6 +66,8 @@ export function Overview({ cluster }: { cluster: Cluster }) {
   const { status, topologies } = cluster;
   const total = topologies.reduce((sum, it) => sum + (it.emitted_per_s ?? 0), 0);
   const slots = cluster.workers.reduce((sum, it) => sum + (it.state === "alive" ? it.slots - it.slots_used : 0), 0);
+  // Only a leader receives heartbeats and metrics.
+  const known = !status.stale;
   const outOf = (part: number, whole: number) => ({ value: `${part} of ${whole}`, bad: part < whole });
   return (
     <>
@@ -75,18 +77,18 @@ export function Overview({ cluster }: { cluster: Cluster }) {
       <dl class="stats">
         <Stat
           label="Throughput"
-          value={rate(total)}
+          value={rate(known ? total : null)}
           note={`from ${plural(topologies.length, "topology", "topologies")}`}
         />
         <Stat
           label="Executors placed"
           {...outOf(status.executors_placed, status.executors)}
-          note={`${plural(status.slots_running, "slot")} running`}
+          note={known ? `${plural(status.slots_running, "slot")} running` : undefined}
         />
         <Stat
           label="Workers alive"
-          {...outOf(status.workers_alive, status.workers)}
-          note={plural(slots, "free slot")}
+          {...(known ? outOf(status.workers_alive, status.workers) : { value: NONE })}
+          note={known ? plural(slots, "free slot") : "Unknown without a leader"}
         />
         <Stat
           label="Masters alive"

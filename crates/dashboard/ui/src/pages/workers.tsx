@@ -80,7 +80,7 @@ export function Workers({ cluster, query }: { cluster: Cluster; query: URLSearch
   const shown = workers.filter(matches);
   return (
     <>
-      <PageHeader title="Workers" note={`${status.workers_alive} of ${status.workers} alive`}>
+      <PageHeader title="Workers" note={!status.stale && `${status.workers_alive} of ${status.workers} alive`}>
         <SearchBox label="Filter workers" value={filter} onChange={(q) => setQuery({ q })} />
       </PageHeader>
       <Concerns concerns={status.concerns.filter((it) => it.subject.startsWith("worker"))} />

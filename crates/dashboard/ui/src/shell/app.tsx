@@ -3,11 +3,8 @@
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { apiUrl, type Result, request, SIGNED_OUT } from "../api/http";
 import type { Session } from "../api/types";
-import { Loading } from "../components/layout";
-import { FailureNotice } from "../components/notice";
 import { SignIn } from "../pages/sign-in";
 import { Dashboard } from "./dashboard";
-import { SessionContext } from "./session";
 
 const RETRY_MS = 2000;
 
@@ -31,17 +28,5 @@ export function App() {
   }, [result]);
 
   if (result === "signed-out") return <SignIn onSignedIn={(value) => setResult({ value })} />;
-  if (!result?.value) {
-    return (
-      <main class="gate">
-        <h1 class="visually-hidden">Squall</h1>
-        {result ? <FailureNotice failure={result.failure} /> : <Loading />}
-      </main>
-    );
-  }
-  return (
-    <SessionContext.Provider value={result.value}>
-      <Dashboard session={result.value} />
-    </SessionContext.Provider>
-  );
+  return <Dashboard session={result} />;
 }

@@ -3,10 +3,10 @@
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { ActionProvider } from "../actions/provider";
 import { useStream } from "../api/hooks";
-import { apiUrl } from "../api/http";
+import { apiUrl, type Result } from "../api/http";
 import type { Cluster, Failure, Session, TopologyDetail } from "../api/types";
 import { Empty, Loading, PageHeader } from "../components/layout";
-import { Message, Notice } from "../components/notice";
+import { FailureNotice, Message, Notice } from "../components/notice";
 import { clock, sentence } from "../format";
 import { Alerts } from "../pages/alerts";
 import { Events } from "../pages/events";
@@ -15,7 +15,7 @@ import { Overview } from "../pages/overview";
 import { Topology } from "../pages/topology";
 import { Workers } from "../pages/workers";
 import { href, type Route, topologyHref, useRoute } from "../router";
-import { useIsLocal } from "./session";
+import { SessionContext, useIsLocal } from "./session";
 import { Sidebar } from "./sidebar";
 
 interface Live {
@@ -27,6 +27,11 @@ interface Live {
   failure: Failure | null;
 }
 
+/** A master without a leader receives no heartbeats, so it cannot tell whether a topology is healthy. */
+function withKnownHealth<T extends Pick<TopologyDetail, "summary">>(topology: T, stale: boolean): T {
+  return stale ? { ...topology, summary: { ...topology.summary, health: "unknown" } } : topology;
+}
+
 /** Follows the cluster, and the topology `name` for as long as it exists. */
 function useLive(name: string | undefined): Live {
   const [cluster, setCluster] = useState<Cluster | null>(null);
@@ -36,11 +41,11 @@ function useLive(name: string | undefined): Live {
   const missing = name !== undefined && name === absent;
   useStream(apiUrl(["stream"], { topology: missing ? null : name }), {
     cluster: (next) => {
-      setCluster(next);
+      setCluster({ ...next, topologies: next.topologies.map((it) => withKnownHealth(it, next.status.stale)) });
       setFailure(null);
       setAbsent(next.topologies.some((it) => it.summary.name === name) ? undefined : name);
     },
-    topology: setTopology,
+    topology: (next) => setTopology(withKnownHealth(next, next.stale)),
     failure: (next) => (name && !missing && [400, 404].includes(next.status) ? setAbsent(name) : setFailure(next)),
   });
   return { cluster, topology: topology?.summary.name === name ? topology : null, missing, failure };
@@ -105,9 +110,7 @@ function ConnectionNotice({ live: { failure, cluster } }: { live: Live }) {
   );
 }
 
-export function Dashboard({ session }: { session: Session }) {
-  const route = useRoute();
-  const live = useLive(route.path[0] === "topologies" ? route.path[1] : undefined);
+function Frame({ session, route, live }: { session: Session; route: Route; live: Live }) {
   const main = useRef<HTMLElement>(null);
   const page = route.path.slice(0, 2).join("/");
   const shown = useRef(page);
@@ -137,5 +140,24 @@ export function Dashboard({ session }: { session: Session }) {
         </main>
       </div>
     </ActionProvider>
+  );
+}
+
+/** Opens the stream while the session is still loading, which saves the first view a round trip. */
+export function Dashboard({ session }: { session: Result<Session> | null }) {
+  const route = useRoute();
+  const live = useLive(route.path[0] === "topologies" ? route.path[1] : undefined);
+  if (!session?.value) {
+    return (
+      <main class="gate">
+        <h1 class="visually-hidden">Squall</h1>
+        {session ? <FailureNotice failure={session.failure} /> : <Loading />}
+      </main>
+    );
+  }
+  return (
+    <SessionContext.Provider value={session.value}>
+      <Frame session={session.value} route={route} live={live} />
+    </SessionContext.Provider>
   );
 }

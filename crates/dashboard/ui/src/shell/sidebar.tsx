@@ -1,6 +1,6 @@
 // Navigation, the connection state and the user's settings.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { apiUrl, request, SIGNED_OUT } from "../api/http";
 import type { Cluster, Failure, Session, TopologyDetail } from "../api/types";
 import { Dialog, IconButton } from "../components/controls";
@@ -53,7 +53,7 @@ function destinations({ session, cluster, topology }: SidebarProps): Destination
 
 function Search(props: SidebarProps) {
   const [open, setOpen] = useState(false);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
       event.preventDefault();

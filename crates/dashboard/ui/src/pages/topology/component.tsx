@@ -20,7 +20,7 @@ export function latencyOf(metrics: ComponentMetrics): Percentiles {
 }
 
 export function watermarkText({ watermark, idle }: ComponentMetrics): string {
-  if (watermark === null) return idle ? "Idle" : NONE;
+  if (watermark === null) return NONE;
   if (watermark === "end") return "End of input";
   const at = new Date(watermark);
   const today = at.toDateString() === new Date().toDateString();
@@ -78,8 +78,14 @@ function Measurements({ metrics }: { metrics: ComponentMetrics }) {
           </Notice>
         </div>
       )}
-      <Facts facts={[...factsOf(metrics), ...own.map(([name, value]): Fact => [name, number(value)])]} />
+      <Facts facts={factsOf(metrics)} />
       <Table label="Latency" columns={LATENCY_COLUMNS} rows={latencies} />
+      {own.length > 0 && (
+        <>
+          <h3 class="facts-title">Counters and gauges</h3>
+          <Facts facts={own.map(([name, value]): Fact => [name, number(value)])} />
+        </>
+      )}
     </>
   );
 }

@@ -109,7 +109,7 @@ export function Topology(props: TopologyProps) {
           </a>
         ))}
       </nav>
-      <Concerns concerns={detail.concerns} />
+      <Concerns concerns={detail.concerns} subject={`topology ${name}`} />
       <Progress detail={detail} />
       {tabs.find((it) => it.path === tab)?.content ?? <Empty icon="search" title="There is no page at this address" />}
     </>

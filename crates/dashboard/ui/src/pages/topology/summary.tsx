@@ -1,7 +1,7 @@
 // The Graph tab: totals, the live graph, the selected component or edge, and all components.
 
 import type { Checkpoints, ComponentMetrics, TopologyDetail } from "../../api/types";
-import { Card, Empty, Facts, Stat } from "../../components/layout";
+import { Card, Empty, Facts, Stat, useDrawn } from "../../components/layout";
 import { Badge, Meter } from "../../components/status";
 import { type Column, numberColumn, Table } from "../../components/table";
 import { bytes, compact, millis, nanos, number, percent, plural, rate } from "../../format";
@@ -11,6 +11,9 @@ import { markOf, throughput } from "../../graph/shapes";
 import { topologyHref } from "../../router";
 import { ComponentPanel, latencyOf, watermarkText } from "./component";
 import { Tap } from "./tap";
+
+/** The number of components that the table has in its first frame. */
+const FIRST_ROWS = 10;
 
 /** Folds the values that are known, or returns null if there are none. */
 function fold(values: (number | null)[], combine: (a: number, b: number) => number): number | null {
@@ -59,15 +62,16 @@ function Totals({ detail }: { detail: TopologyDetail }) {
 
 function CheckpointsCard({ checkpoints }: { checkpoints: Checkpoints }) {
   const { late_task } = checkpoints;
+  const latest = checkpoints.number > 0 ? checkpoints : undefined;
   return (
     <Card title="Checkpoints" note={late_task && <Badge tone="amber">Waiting for {late_task}</Badge>}>
       <Facts
         facts={[
-          ["Latest", checkpoints.number > 0 ? `#${checkpoints.number}` : "None yet"],
-          ["Age", millis(checkpoints.age_ms)],
-          ["Size", bytes(checkpoints.bytes)],
-          ["Duration", millis(checkpoints.duration_ms)],
-          ["Pause", millis(checkpoints.pause_ms)],
+          ["Latest", latest ? `#${latest.number}` : "None yet"],
+          ["Age", millis(latest?.age_ms)],
+          ["Size", bytes(latest?.bytes)],
+          ["Duration", millis(latest?.duration_ms)],
+          ["Pause", millis(latest?.pause_ms)],
           ["Generation", number(checkpoints.generation)],
           ["Rollbacks", number(checkpoints.rollbacks)],
         ]}
@@ -111,6 +115,7 @@ function columns({ summary, bottleneck }: TopologyDetail): Column<ComponentMetri
 
 export function Summary({ detail, query }: { detail: TopologyDetail; query: URLSearchParams }) {
   const { nodes, edges } = detail.graph;
+  const drawn = useDrawn();
   const node = nodes.find((it) => it.component === query.get("component"));
   const edge = edges.find((it) => (["from", "stream", "to"] as const).every((key) => it[key] === query.get(key)));
   return (
@@ -125,7 +130,7 @@ export function Summary({ detail, query }: { detail: TopologyDetail; query: URLS
           <Table
             label="Components"
             columns={columns(detail)}
-            rows={detail.metrics.components}
+            rows={drawn ? detail.metrics.components : detail.metrics.components.slice(0, FIRST_ROWS)}
             rowKey={(it) => it.component}
           />
         ) : (

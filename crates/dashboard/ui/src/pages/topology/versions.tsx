@@ -8,7 +8,7 @@ import { Card, Loading } from "../../components/layout";
 import { FailureNotice } from "../../components/notice";
 import { Badge } from "../../components/status";
 import { type Column, Table } from "../../components/table";
-import { dateTime } from "../../format";
+import { dateTime, NONE } from "../../format";
 
 const POLL_MS = 2000;
 const DIGEST_LENGTH = 12;
@@ -33,7 +33,7 @@ export function Versions({ detail }: { detail: TopologyDetail }) {
       ),
     },
     { title: "Submitted", cell: (it) => dateTime(Date.parse(it.submitted_at)) },
-    { title: "By", cell: (it) => it.submitted_by },
+    { title: "By", cell: (it) => it.submitted_by || NONE },
     { title: "Package", cell: (it) => <code title={it.package}>{it.package.slice(0, DIGEST_LENGTH)}</code> },
     {
       title: "Action",

@@ -46,7 +46,7 @@ function LineView({ spec, update }: ViewProps) {
   const axisFormat = (value: number) => (Math.abs(value) < 1000 ? number : compact)(value);
   return (
     <>
-      <Chart label={spec.title} {...lines} format={number} axisFormat={axisFormat} height={250} />
+      <Chart label={spec.title} {...lines} format={number} axisFormat={axisFormat} height={250} fitted />
       {hidden > 0 && (
         <footer class="muted small">
           Showing the {lines.series.length} most recent of {lines.series.length + hidden} lines
