@@ -159,6 +159,7 @@ impl Cluster {
         let log = self.log(master);
         let mut command = self.command(master);
         self.running[master] = Some(Daemon::start(&mut command, &log).expect("the program starts"));
+        self.network.runs(master, self.pid(master), None);
     }
 
     /// Starts a master and waits until it listens.
@@ -342,7 +343,7 @@ impl Cluster {
         let pid = self.pid(master);
         let port = || async { sockets::listening(pid).first().copied().ok_or("it doesn't listen") };
         let port = until("a master that listens", SOON, port).await;
-        self.network.runs(master, pid, SocketAddr::from(([127, 0, 0, 1], port)));
+        self.network.runs(master, pid, Some(SocketAddr::from(([127, 0, 0, 1], port))));
     }
 }
 

@@ -1,7 +1,7 @@
-//! The network between masters, which a test can break: a proxy in front of each master, and masters are told the proxies' addresses.
+//! Injects network faults between masters, through a proxy in front of each.
 //!
-//! Who connects is found out from the kernel's tables, so a line can be broken between two masters and stay whole for others and for
-//! clients.
+//! A proxy identifies the calling process from the kernel's socket tables, so a test can cut the link between two masters
+//! and leave all other connections intact.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::sockets;
+use crate::sockets::{self, Ports};
 
 /// How the line from one master to another is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,14 +41,15 @@ pub enum Line {
 struct Rules {
     /// By caller and called. What isn't here is open.
     lines: BTreeMap<(usize, usize), Line>,
-    /// Where each master listens while it runs.
+    /// The masters that are running.
     masters: BTreeMap<usize, Running>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Running {
     pid: u32,
-    address: SocketAddr,
+    /// `None` until the master listens.
+    address: Option<SocketAddr>,
 }
 
 impl Rules {
@@ -127,8 +128,10 @@ impl Network {
         self.addresses[master]
     }
 
-    /// A master runs, as this process, and listens there.
-    pub fn runs(&self, master: usize, pid: u32, address: SocketAddr) {
+    /// Records a master's process, and its address once it listens.
+    ///
+    /// Call it as soon as the process starts. Connections of an unknown process count as a client's, and are never cut.
+    pub fn runs(&self, master: usize, pid: u32, address: Option<SocketAddr>) {
         self.rules.send_modify(|rules| {
             rules.masters.insert(master, Running { pid, address });
         });
@@ -169,7 +172,8 @@ async fn accept(listener: TcpListener, to: usize, rules: watch::Receiver<Rules>,
         while connections.try_join_next().is_some() {}
         let (rules, callers) = (rules.clone(), callers.clone());
         connections.spawn(async move {
-            let from = callers.who(peer).await;
+            let Ok(proxy) = stream.local_addr() else { return };
+            let from = callers.who(Ports { local: peer.port(), remote: proxy.port() }).await;
             serve(stream, Way { from, to }, rules).await;
         });
     }
@@ -177,11 +181,11 @@ async fn accept(listener: TcpListener, to: usize, rules: watch::Receiver<Rules>,
 
 /// Finds out who connects. The kernel's tables are long, so they are read once for all that wait, and never twice at the same time.
 #[derive(Clone, Debug)]
-struct Callers(mpsc::UnboundedSender<(SocketAddr, oneshot::Sender<Option<usize>>)>);
+struct Callers(mpsc::UnboundedSender<(Ports, oneshot::Sender<Option<usize>>)>);
 
 impl Callers {
     fn of(rules: watch::Receiver<Rules>) -> Self {
-        let (asked, mut waiting) = mpsc::unbounded_channel::<(SocketAddr, oneshot::Sender<Option<usize>>)>();
+        let (asked, mut waiting) = mpsc::unbounded_channel::<(Ports, oneshot::Sender<Option<usize>>)>();
         // Ends with the last proxy.
         tokio::spawn(async move {
             let mut batch = Vec::new();
@@ -190,7 +194,7 @@ impl Callers {
                 let pids: Vec<_> = masters.values().map(|it| it.pid).collect();
                 let Ok(owners) = tokio::task::spawn_blocking(move || sockets::owners(&pids)).await else { return };
                 for (peer, answer) in batch.drain(..) {
-                    let owner = owners.get(&peer.port());
+                    let owner = owners.get(&peer);
                     let master = owner.and_then(|pid| masters.iter().find(|(_, it)| it.pid == *pid));
                     // Whose connection has ended meanwhile doesn't matter.
                     let _ = answer.send(master.map(|(master, _)| *master));
@@ -201,7 +205,7 @@ impl Callers {
     }
 
     /// The master that connects from there; none, if it is a client.
-    async fn who(&self, peer: SocketAddr) -> Option<usize> {
+    async fn who(&self, peer: Ports) -> Option<usize> {
         let (answer, answered) = oneshot::channel();
         self.0.send((peer, answer)).ok()?;
         answered.await.ok()?
@@ -232,7 +236,7 @@ async fn reach(way: Way, rules: &mut watch::Receiver<Rules>) -> Option<TcpStream
         if seen.line(way) == Line::Refused {
             return None;
         }
-        seen.masters.get(&way.to)?.address
+        seen.masters.get(&way.to)?.address?
     };
     TcpStream::connect(address).await.ok()
 }
@@ -320,8 +324,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let network = Network::new(2).await.unwrap();
         let own = std::process::id();
-        network.runs(0, own, "127.0.0.1:1".parse().unwrap());
-        network.runs(1, 0, listener.local_addr().unwrap());
+        network.runs(0, own, None);
+        network.runs(1, 0, listener.local_addr().ok());
         let (caller, accepted) = tokio::join!(TcpStream::connect(network.address(1)), listener.accept());
         Pair { network, caller: caller.unwrap(), called: accepted.unwrap().0, listener }
     }

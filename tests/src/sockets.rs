@@ -1,4 +1,4 @@
-//! Whose socket is it: what the kernel's tables say of processes and their TCP connections.
+//! Finds the processes that own TCP sockets, from the kernel's tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,23 +7,32 @@ use std::path::Path;
 /// The state of a socket that listens, as `/proc/net/tcp` writes it.
 const LISTENING: &str = "0A";
 
+/// The ports of a socket. Connections to different servers can have the same local port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ports {
+    /// The port of the socket itself.
+    pub local: u16,
+    /// The port of its peer, or 0 if it listens.
+    pub remote: u16,
+}
+
 /// The ports on which a process listens.
 pub fn listening(pid: u32) -> Vec<u16> {
     let own = inodes(pid);
     let sockets = table().into_iter().filter(|it| it.state == LISTENING && own.contains(&it.inode));
-    sockets.map(|it| it.port).collect()
+    sockets.map(|it| it.ports.local).collect()
 }
 
-/// Which of these processes holds the connected socket at each local port.
-pub fn owners(among: &[u32]) -> BTreeMap<u16, u32> {
+/// Returns the connected sockets of these processes, each with its process.
+pub fn owners(among: &[u32]) -> BTreeMap<Ports, u32> {
     let inodes: BTreeMap<_, _> =
         among.iter().flat_map(|pid| inodes(*pid).into_iter().map(|inode| (inode, *pid))).collect();
     let connected = table().into_iter().filter(|it| it.state != LISTENING);
-    connected.filter_map(|it| Some((it.port, *inodes.get(&it.inode)?))).collect()
+    connected.filter_map(|it| Some((it.ports, *inodes.get(&it.inode)?))).collect()
 }
 
 struct Socket {
-    port: u16,
+    ports: Ports,
     state: String,
     inode: u64,
 }
@@ -37,8 +46,9 @@ fn table() -> Vec<Socket> {
 /// A line as `0: 0100007F:1CE8 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 30123 1 …`.
 fn socket(line: &str) -> Option<Socket> {
     let fields: Vec<_> = line.split_whitespace().collect();
-    let port = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
-    Some(Socket { port, state: (*fields.get(3)?).to_owned(), inode: fields.get(9)?.parse().ok()? })
+    let port = |index: usize| u16::from_str_radix(fields.get(index)?.rsplit(':').next()?, 16).ok();
+    let ports = Ports { local: port(1)?, remote: port(2)? };
+    Some(Socket { ports, state: (*fields.get(3)?).to_owned(), inode: fields.get(9)?.parse().ok()? })
 }
 
 fn inodes(pid: u32) -> BTreeSet<u64> {
@@ -65,7 +75,9 @@ mod tests {
         let stream = TcpStream::connect(address).unwrap();
         let (_accepted, peer) = listener.accept().unwrap();
         assert_eq!(peer, stream.local_addr().unwrap());
-        assert_eq!(owners(&[1, own]).get(&peer.port()), Some(&own));
+        let ports = Ports { local: peer.port(), remote: address.port() };
+        assert_eq!(owners(&[1, own]).get(&ports), Some(&own));
+        assert_eq!(owners(&[own]).get(&Ports { remote: 1, ..ports }), None);
         assert_eq!(owners(&[]), BTreeMap::new());
     }
 }
