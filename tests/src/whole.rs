@@ -1,22 +1,26 @@
-//! A whole cluster, masters and workers, as `squall up` runs it in processes.
+//! Controls and queries a cluster of master and worker processes.
 
+mod certs;
 mod on_hosts;
+mod processes;
+mod start;
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::Pid;
 pub use rustix::process::Signal;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{binary, until};
 
+pub use certs::Certs;
 use on_hosts::Hosted;
+use processes::ends;
+pub use processes::{Started, kill, signal};
 
 /// How long anything may take that a cluster does by itself.
 pub const SOON: Duration = Duration::from_secs(60);
@@ -66,127 +70,6 @@ pub struct Whole {
 }
 
 impl Whole {
-    /// So many masters and workers that hear each other.
-    ///
-    /// # Panics
-    /// If they don't come up.
-    pub fn start(masters: usize, workers: usize) -> Self {
-        Self::start_with(&binary::squall(), masters, workers)
-    }
-
-    /// Starts the daemons from `binary`. Restarts and commands use the binary under test.
-    pub fn start_with(binary: &Path, masters: usize, workers: usize) -> Self {
-        let dir = tempfile::tempdir().expect("there is room for a folder");
-        let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
-        let mut command = cleared(Command::new(binary));
-        command.args(["-o", "json", "up", "--masters", &masters.to_string(), "--workers", &workers.to_string()]);
-        // Many clusters are started at once.
-        command.args(["--listen", "127.0.0.1:0"]);
-        command.arg("--data-dir").arg(dir.path().join("data")).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
-        let mut up = command.spawn().expect("squall can be started");
-        let said = said(&mut up, dir.path());
-        let members = said["processes"].as_array().expect("it lists its processes").iter().map(member).collect();
-        Self { up: vec![up], dir, members, shown: Vec::new(), on: None }
-    }
-
-    /// The same over TLS, with certificates that `squall certs` makes.
-    ///
-    /// # Panics
-    /// If they don't come up.
-    pub fn secured(masters: usize, workers: usize) -> Self {
-        let dir = tempfile::tempdir().expect("there is room for a folder");
-        let certs = Certs::init(&dir.path().join("certs"));
-        let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
-        let names = |role: &'static str, count| (1..=count).map(move |it| (role, format!("{role}-{it}")));
-        let addresses: Vec<_> = (0..masters).map(|_| free()).collect();
-        let list = addresses.join(",");
-        let (mut started, mut addresses) = (Vec::new(), addresses.into_iter());
-        for (role, name) in names("master", masters).chain(names("worker", workers)) {
-            certs.issue(role, &name, &["--host", "127.0.0.1"]);
-            let listen = addresses.next().unwrap_or_else(|| "127.0.0.1:0".to_owned());
-            let mut command = daemon(dir.path(), role, &name, &listen, &list);
-            let log = log.try_clone().expect("a file can be shared");
-            started.push(command.args(certs.flags("--tls-", &name)).stderr(log).spawn().expect("it starts"));
-        }
-        let members = started.iter_mut().map(|it| member(&said(it, dir.path()))).collect();
-        certs.issue("user", "ann", &["--role", "admin"]);
-        Self { up: started, dir, members, shown: certs.flags("--", "ann"), on: None }
-    }
-
-    /// A master and a worker in one process, over TLS.
-    ///
-    /// # Panics
-    /// If they don't come up.
-    pub fn secured_in_one() -> Self {
-        let dir = tempfile::tempdir().expect("there is room for a folder");
-        let certs = Certs::init(&dir.path().join("certs"));
-        let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
-        certs.issue("master", "one", &["--host", "127.0.0.1", "--host", "localhost"]);
-        certs.issue("user", "ann", &["--role", "admin"]);
-        let mut command = squall();
-        command.args(["-o", "json", "up", "--http-listen", "", "--advertise"]);
-        let address = free().replace("127.0.0.1", "localhost");
-        command.args([&address, "--listen", &address.replace("localhost", "127.0.0.1")]);
-        command.args(certs.flags("--tls-", "one")).arg("--data-dir").arg(dir.path().join("data"));
-        let mut up = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn().expect("it starts");
-        let said = said(&mut up, dir.path());
-        let members = said["processes"].as_array().expect("it lists its processes").iter().map(member).collect();
-        Self { up: vec![up], dir, members, shown: certs.flags("--", "ann"), on: None }
-    }
-
-    /// A master that asks for tokens in plain text, and a worker that has one.
-    ///
-    /// # Panics
-    /// If they don't come up.
-    pub fn guarded() -> Self {
-        let dir = tempfile::tempdir().expect("there is room for a folder");
-        let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
-        let address = free();
-        let mut master = daemon(dir.path(), "master", "master-1", &address, &address);
-        master.args(["--tokens-required", "true"]).stderr(log.try_clone().expect("a file can be shared"));
-        let mut started = vec![master.spawn().expect("it starts")];
-        let mut members = vec![member(&said(&mut started[0], dir.path()))];
-        let mut bootstrap = squall();
-        bootstrap.args(["tokens", "bootstrap", "ann", "--data-dir"]).arg(dir.path().join("master-1"));
-        let made = bootstrap.output().expect("squall can be run");
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let secret = String::from_utf8_lossy(&made.stdout).trim().to_owned();
-        let file = dir.path().join("token");
-        std::fs::write(&file, &secret).expect("the folder can be written");
-        let mut worker = daemon(dir.path(), "worker", "worker-1", "127.0.0.1:0", &address);
-        worker.arg("--token-file").arg(file).stderr(log);
-        started.push(worker.spawn().expect("it starts"));
-        members.push(member(&said(&mut started[1], dir.path())));
-        Self { up: started, dir, members, shown: vec!["--token".to_owned(), secret], on: None }
-    }
-
-    /// A master, and a worker that is started with these arguments more and may write no file longer than so many KiB.
-    ///
-    /// # Panics
-    /// If they don't come up.
-    pub fn with_worker(more: &[&str], longest_kib: Option<u32>) -> Self {
-        let dir = tempfile::tempdir().expect("there is room for a folder");
-        let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
-        let address = free();
-        let mut master = daemon(dir.path(), "master", "master-1", &address, &address);
-        let mut started =
-            vec![master.stderr(log.try_clone().expect("a file can be shared")).spawn().expect("it starts")];
-        let plain = daemon(dir.path(), "worker", "worker-1", "127.0.0.1:0", &address);
-        let mut worker = match longest_kib {
-            None => plain,
-            Some(kib) => {
-                // POSIX counts in blocks of 512 bytes; a limit that is met is an error, and no signal.
-                let mut shell = Command::new("sh");
-                shell.args(["-c", &format!("trap '' XFSZ; ulimit -f {}; exec \"$0\" \"$@\"", kib * 2)]);
-                shell.arg(plain.get_program()).args(plain.get_args()).stdin(Stdio::null()).stdout(Stdio::piped());
-                shell
-            }
-        };
-        started.push(worker.args(more).stderr(log).spawn().expect("it starts"));
-        let members = started.iter_mut().map(|it| member(&said(it, dir.path()))).collect();
-        Self { up: started, dir, members, shown: Vec::new(), on: None }
-    }
-
     /// The certificates of a cluster over TLS.
     pub fn certs(&self) -> Certs {
         Certs(self.dir.path().join("certs"))
@@ -432,72 +315,6 @@ fn holders(worker: &Member) -> impl Iterator<Item = i32> + use<> {
     holders.filter_map(|pid| pid.trim().parse().ok())
 }
 
-/// Waits until a process that was killed has ended.
-fn ends(pid: i32) {
-    let pid = Pid::from_raw(pid).expect("pids aren't 0");
-    // Nobody has this number any more: it has ended.
-    let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) else { return };
-    let limit = Timespec::try_from(SOON).expect("it is short");
-    let ended = poll(&mut [PollFd::new(&process, PollFlags::IN)], Some(&limit)).expect("it can be waited for");
-    assert_eq!(ended, 1, "process {pid:?} was killed, and runs on");
-}
-
-/// Processes that a test has started beside the cluster's. They are killed once this is dropped.
-#[derive(Debug)]
-pub struct Started(Vec<Child>);
-
-impl Started {
-    /// Whether all have ended by themselves, and well.
-    pub fn have_succeeded(&mut self) -> bool {
-        self.0.iter_mut().all(|child| matches!(child.try_wait(), Ok(Some(status)) if status.success()))
-    }
-}
-
-impl Drop for Started {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
-/// A cluster's authority, and what it has signed.
-#[derive(Clone, Debug)]
-pub struct Certs(PathBuf);
-
-impl Certs {
-    fn init(folder: &Path) -> Self {
-        let made = squall().args(["certs", "init", "--dir"]).arg(folder).output().expect("squall can be run");
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        Self(folder.to_owned())
-    }
-
-    /// Has a certificate made.
-    ///
-    /// # Panics
-    /// If there is none.
-    pub fn issue(&self, kind: &str, name: &str, more: &[&str]) {
-        let made = squall()
-            .args(["certs", "issue", kind, "--name", name])
-            .args(more)
-            .arg("--dir")
-            .arg(&self.0)
-            .output()
-            .expect("squall can be run");
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    }
-
-    /// What a command is told of a certificate.
-    pub fn flags(&self, prefix: &str, name: &str) -> Vec<String> {
-        let file = |of: &str| self.0.join(of).display().to_string();
-        [("cert", file(&format!("{name}.crt"))), ("key", file(&format!("{name}.key"))), ("ca", file("ca.crt"))]
-            .into_iter()
-            .flat_map(|(flag, file)| [format!("{prefix}{flag}"), file])
-            .collect()
-    }
-}
-
 /// The program, and nothing of what this process was told.
 fn squall() -> Command {
     cleared(Command::new(binary::squall()))
@@ -508,59 +325,6 @@ fn cleared(mut command: Command) -> Command {
         command.env_remove(variable);
     }
     command
-}
-
-/// A daemon that says on a pipe once it is up.
-fn daemon(dir: &Path, role: &str, name: &str, listen: &str, masters: &str) -> Command {
-    let mut command = squall();
-    command.args(["-o", "json", role, "--name", name, "--listen", listen, "--masters", masters]);
-    command.args(["--http-listen", "127.0.0.1:0"]);
-    command.arg("--data-dir").arg(dir.join(name)).stdin(Stdio::null()).stdout(Stdio::piped());
-    command
-}
-
-/// Returns a free address. It is left in `TIME_WAIT`, so the kernel does not give it to a concurrent test.
-fn free() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a port");
-    let address = listener.local_addr().expect("it is bound");
-    let _client = std::net::TcpStream::connect(address).expect("the listener is open");
-    drop(listener.accept());
-    address.to_string()
-}
-
-/// What a process says once it is up.
-fn said(process: &mut Child, dir: &Path) -> Value {
-    let stdout = process.stdout.take().expect("it is piped");
-    let mut line = String::new();
-    BufReader::new(stdout).read_line(&mut line).expect("a pipe can be read");
-    serde_json::from_str(&line).unwrap_or_else(|_| panic!("it isn't up: {}", shown(dir)))
-}
-
-/// Kills a process with its group. One that is gone needs no killing.
-pub fn kill(pid: i32) {
-    if let Some(pid) = Pid::from_raw(pid) {
-        let _ = rustix::process::kill_process_group(pid, Signal::KILL);
-        let _ = rustix::process::kill_process(pid, Signal::KILL);
-    }
-}
-
-/// Signals a process. One that is gone hears nothing.
-pub fn signal(pid: i32, signal: Signal) {
-    if let Some(pid) = Pid::from_raw(pid) {
-        let _ = rustix::process::kill_process(pid, signal);
-    }
-}
-
-fn member(said: &Value) -> Member {
-    let text = |key: &str| said[key].as_str().unwrap_or_default().to_owned();
-    Member {
-        role: text("role"),
-        name: text("name"),
-        pid: pid(&said["pid"]),
-        address: text("grpc"),
-        http: text("http"),
-        data_dir: text("data_dir").into(),
-    }
 }
 
 fn slot(said: &Value) -> SlotProcess {

@@ -8,7 +8,8 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{Member, SlotProcess, Whole, binary, cleared, kill, member, said};
+use super::start::{member, ready_line};
+use super::{Member, SlotProcess, Whole, binary, cleared, kill};
 use crate::hosts::{Hosts, address};
 
 /// Hosts, and the daemons that run on them.
@@ -113,7 +114,7 @@ impl Whole {
             on.start(name, dir.path(), Stdio::piped());
         }
         let entered = on.daemons.values_mut().filter_map(|it| it.entered.as_mut());
-        let members: Vec<Member> = entered.map(|it| member(&said(it, dir.path()))).collect();
+        let members: Vec<Member> = entered.map(|it| member(&ready_line(it, dir.path()))).collect();
         Self { up: Vec::new(), dir, members, shown: Vec::new(), on: Some(on) }
     }
 
