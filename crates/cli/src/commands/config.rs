@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
-use squall_daemon::config::{Configured, Effective, Layers, Shown, load, sample};
+use squall_daemon::config::{Configured, Effective, Shown, load, sample};
 use squall_master::config::MasterConfig;
 use squall_worker::config::WorkerConfig;
 
-use super::daemon::{Certified, DaemonArgs, NodeConfig, data_dir, layers, node_config, read};
+use super::daemon::{Certified, DaemonArgs, NodeConfig, data_dir, file_layers, layers, node_config, read};
 use crate::client::Output;
 use crate::error::CliError;
 use crate::output::{Table, View, show};
@@ -135,7 +135,7 @@ fn warn<C: Certified>(config: &C) {
 }
 
 fn check<C: Certified>(file: &Path, output: Output) -> Result<(), CliError> {
-    let layers = Layers { file: Some((file.to_owned(), read(file)?)), ..Layers::default() };
+    let layers = file_layers(file.to_owned(), read(file)?);
     let effective: Effective<C> = load(&layers, data_dir(C::ROLE))?;
     warn(&effective.config);
     show(&Valid(file.to_owned()), output)

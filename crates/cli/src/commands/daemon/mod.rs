@@ -16,6 +16,6 @@ mod worker;
 pub use args::DaemonArgs;
 pub use master::master;
 pub use node::{NodeArgs, NodeConfig, node, node_config};
-pub use setup::{Certified, data_dir, layers, load, read};
+pub use setup::{Certified, data_dir, file_layers, layers, load, read};
 pub use up::{UpArgs, up};
 pub use worker::worker;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use squall_daemon::config::{self, Configured, Effective, Layers};
+use squall_daemon::config::{self, Configured, Effective};
 use squall_daemon::http::Readiness;
 use squall_master::Env;
 use squall_master::config::MasterConfig;
@@ -62,7 +62,7 @@ fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective
         // Where it is no TOML its reader says so.
         Err(_) => (path.to_owned(), text.to_owned()),
     };
-    let layers = Layers { file: Some((name, own)), ..Layers::default() };
+    let layers = super::setup::file_layers(name, own);
     Ok(config::load(&layers, super::setup::data_dir(C::ROLE))?)
 }
 

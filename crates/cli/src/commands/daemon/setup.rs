@@ -35,6 +35,12 @@ pub fn layers<C: Configured>(args: &DaemonArgs<C>) -> Result<Layers, CliError> {
     Ok(Layers { file, environment: std::env::vars().collect(), flags: args.flags.clone() })
 }
 
+/// Returns the layers of a file alone. Of the environment they have only `HOME`, which expands `~`.
+pub fn file_layers(path: PathBuf, text: String) -> Layers {
+    let home = std::env::var("HOME").map(|home| ("HOME".to_owned(), home));
+    Layers { file: Some((path, text)), environment: home.into_iter().collect(), flags: Vec::new() }
+}
+
 /// Loads a daemon's configuration and prints its warnings.
 pub fn load<C: Configured>(args: &DaemonArgs<C>) -> Result<C, CliError> {
     let config = config::load::<C>(&layers(args)?, data_dir(C::ROLE))?.config;

@@ -17,7 +17,7 @@ impl Transcript {
     pub fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
-        write("good.toml", "[log]\nformat = \"json\"\n");
+        write("good.toml", "data_dir = \"~/squall\"\n[log]\nformat = \"json\"\n");
         write("bad.toml", "lisen = \"127.0.0.1:1\"\n\n[log]\nformat = \"xml\"\n");
         write("words.json", crate::commands::answers::DESCRIPTION);
         write("package", "some bytes");
