@@ -1,7 +1,7 @@
 //! A topology whose health follows the text in the file that the setting `mood` names.
 //!
-//! Only the first spout task sends watermarks; the second goes idle once the file exists. The bolt rejects every row, and
-//! reports the moods `problem` and `fatal`.
+//! Only the first spout task sends watermarks; the second goes idle once the file exists. The bolt rejects every row
+//! until then, and afterwards reports the moods `problem` and `fatal`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -60,9 +60,9 @@ impl Bolt for Store {
         match &*std::fs::read_to_string(mood).unwrap_or_default() {
             "problem" => health.problem("connection refused"),
             "fatal" => health.fatal("wrong password"),
-            _ => health.clear(),
+            "fine" => health.clear(),
+            _ => out.reject("not today"),
         }
-        out.reject("not today");
         Ok(())
     }
 }

@@ -7,8 +7,8 @@ use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
 
 use crate::health::components::printable;
-use crate::health::progress::{ack_deadline, blocked, last_error};
-use crate::soft_state::{ComponentProgress, Outcomes, VersionProgress, View};
+use crate::health::progress::{ack_deadline, after_colon, blocked};
+use crate::soft_state::{ComponentProgress, Outcomes, Trend, VersionProgress, View};
 
 /// The topology setting that turns the comparison off when it is `false`.
 const SETTING: &str = "squall.rollback_on_failures";
@@ -32,6 +32,11 @@ pub(crate) enum Verdict {
     Worse(String),
 }
 
+/// Selects the outcomes of a component that are compared.
+type Measure = fn(&ComponentProgress) -> Trend;
+const TUPLES: Measure = |it| it.tuples;
+const RECORDS: Measure = |it| it.records;
+
 /// Judges the current version of a topology whose previous version is on standby.
 pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Verdict {
     let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait && !it.keeps().is_zero());
@@ -49,7 +54,8 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
         return Verdict::Unknown;
     };
     // In an outage that both versions suffer, the new one acks nothing either.
-    let was_failing = before.components.iter().any(|(name, it)| it.is_spout && baseline(before, name) >= 1.0 - MARGIN);
+    let was_failing =
+        before.components.iter().any(|(name, it)| it.is_spout && baseline(before, name, TUPLES) >= 1.0 - MARGIN);
     if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !was_failing)) {
         return Verdict::Worse(reason);
     }
@@ -78,16 +84,19 @@ pub(crate) fn extension(new: &Deployed) -> Duration {
 }
 
 /// Returns a component's failure rate in the old version. A new component is held to the old version's worst.
-fn baseline(before: &VersionProgress, name: &str) -> f64 {
-    let rate = |it: &ComponentProgress| it.recent.failure_rate().max(it.latest.failure_rate());
+fn baseline(before: &VersionProgress, name: &str, measure: Measure) -> f64 {
+    let rate = |it: &ComponentProgress| measure(it).recent.failure_rate().max(measure(it).latest.failure_rate());
     before.components.get(name).map_or_else(|| before.components.values().map(rate).fold(0.0, f64::max), rate)
 }
 
 /// Returns `true` if a component has had input but no success, although it had some in the old version.
 fn awaits_success(new: &Deployed, before: &VersionProgress, after: &VersionProgress) -> bool {
     after.components.iter().any(|(name, it)| {
-        let has_input = it.recent.failed > 0 || it.pending > 0 && ack_deadline(new).is_some();
-        has_input && it.recent.finished == it.recent.failed && baseline(before, name) < 1.0 - MARGIN
+        let has_no_success = |measure: Measure, has_pending: bool| {
+            let Outcomes { finished, failed } = measure(it).recent;
+            (failed > 0 || has_pending) && finished == failed && baseline(before, name, measure) < 1.0 - MARGIN
+        };
+        has_no_success(TUPLES, it.pending > 0 && ack_deadline(new).is_some()) || has_no_success(RECORDS, false)
     })
 }
 
@@ -97,20 +106,27 @@ fn worse(before: &VersionProgress, after: &VersionProgress) -> Option<String> {
     if let Some((name, cause)) = fatal.filter(|_| before.components.values().all(|it| it.fatal.is_none())) {
         return Some(format!("component {} failed: {}", printable(name), printable(cause)));
     }
-    let is_worse = |(name, it): &(&String, &ComponentProgress)| {
-        // Failures can arrive long before acks, for example with a sink that batches, so pending roots count too.
-        let (baseline, total) = (baseline(before, name), it.recent.finished.saturating_add(it.pending) as f64);
-        // Twice the square root is at least four standard deviations, so chance alone does not roll a version back.
-        let allowed = (MARGIN * total).max(2.0 * total.sqrt()).max(MIN_FAILURES);
-        it.recent.failed as f64 - baseline * total >= allowed && it.latest.failure_rate() >= baseline + MARGIN
+    let describe = |measure: Measure, name: &str, it: &ComponentProgress, outcome: &str, cause: &str| {
+        let (Outcomes { finished, failed }, percent) = (measure(it).recent, baseline(before, name, measure) * 100.0);
+        format!("{failed} of {finished} {outcome} in {}, up from {percent:.0}%{}", printable(name), after_colon(cause))
     };
-    let (name, it) = after.components.iter().filter(is_worse).min_by_key(|(_, it)| it.is_spout)?;
-    let (Outcomes { finished, failed }, percent) = (it.recent, baseline(before, name) * 100.0);
-    Some(format!(
-        "{failed} of {finished} tuples failed in {}, up from {percent:.0}%{}",
-        printable(name),
-        last_error(it)
-    ))
+    // Failures can arrive long before acks, for example with a sink that batches, so pending roots count too.
+    let failing =
+        after.components.iter().filter(|(name, it)| exceeds(it.tuples, it.pending, baseline(before, name, TUPLES)));
+    if let Some((name, it)) = failing.min_by_key(|(_, it)| it.is_spout) {
+        return Some(describe(TUPLES, name, it, "tuples failed", &it.last_error));
+    }
+    let (name, it) =
+        after.components.iter().find(|(name, it)| exceeds(it.records, 0, baseline(before, name, RECORDS)))?;
+    Some(describe(RECORDS, name, it, "records were rejected", &it.last_rejection))
+}
+
+/// Returns `true` if the failure rate is clearly above `baseline`, even if all pending tuples succeed.
+fn exceeds(trend: Trend, pending: u64, baseline: f64) -> bool {
+    let total = trend.recent.finished.saturating_add(pending) as f64;
+    // Twice the square root is at least four standard deviations, so chance alone does not roll a version back.
+    let allowed = (MARGIN * total).max(2.0 * total.sqrt()).max(MIN_FAILURES);
+    trend.recent.failed as f64 - baseline * total >= allowed && trend.latest.failure_rate() >= baseline + MARGIN
 }
 
 #[cfg(test)]
@@ -120,10 +136,8 @@ mod tests {
     use super::*;
     use crate::testing::{History, slot, topology, worker};
 
-    type Seconds = Vec<(u64, u64, u64)>;
-
     /// Judges a version that has run for as many seconds as it has samples.
-    fn verdict(old: &Seconds, new: &Seconds) -> Verdict {
+    fn verdict<T>(old: &[T], new: &[T], replay: fn(&SlotId, &[T]) -> VersionProgress) -> Verdict {
         let (mut history, name, mut view) = (History::new(1), topology("words"), View::default());
         history.registers("w", 1, "w:7500");
         history.submits("words", None);
@@ -139,8 +153,8 @@ mod tests {
         let state = if old.is_empty() { v1::SlotState::Waiting } else { v1::SlotState::Running }.into();
         let standby = v1::SlotReport { number: 0, topology_version: 1, state, ..report.clone() };
         view.reported.take(&worker("w"), &[standby, report]);
-        view.progress.insert(("words".to_owned(), 1), VersionProgress::replay(&slot("w", 0), old));
-        view.progress.insert(("words".to_owned(), 2), VersionProgress::replay(&slot("w", 1), new));
+        view.progress.insert(("words".to_owned(), 1), replay(&slot("w", 0), old));
+        view.progress.insert(("words".to_owned(), 2), replay(&slot("w", 1), new));
         judge(&history.state, &view, &name, history.now.plus(Duration::from_secs(new.len() as u64)))
     }
 
@@ -170,7 +184,20 @@ mod tests {
                 worse("spout words has 5 pending tuples, and none has been acked for 30 s"),
             ),
         ] {
-            assert_eq!(verdict(old, &new), expected, "{case}");
+            assert_eq!(verdict(old, &new, VersionProgress::replay), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_version_is_worse_if_it_rejects_clearly_more_records() {
+        let reason = "900 of 900 records were rejected in words, up from 2%: division by zero";
+        for (case, old, new, expected) in [
+            ("all are rejected", [(98, 2); 9], vec![(0, 100); 9], Verdict::Worse(reason.to_owned())),
+            ("the input is as messy", [(70, 30); 9], vec![(68, 32); 9], Verdict::Passed),
+            ("the input is all bad", [(0, 100); 9], vec![(0, 100); 9], Verdict::Passed),
+            ("its only records were rejected", [(100, 0); 9], vec![(0, 1); 3], Verdict::Unproven),
+        ] {
+            assert_eq!(verdict(&old, &new, VersionProgress::replay_records), expected, "{case}");
         }
     }
 }

@@ -12,12 +12,14 @@ use squall_types::topology::Delivery;
 
 use super::components::printable;
 use crate::health_issues::{amber, failing_tuples, red};
-use crate::soft_state::{ComponentProgress, VersionProgress, View};
+use crate::soft_state::{ComponentProgress, Outcomes, VersionProgress, View};
 
 /// A component is failing once it has had failures and no success for this long.
 const FAILING: Duration = Duration::from_secs(3);
 /// A failing component with no new or pending tuples for this long is idle.
 const IDLE: Duration = Duration::from_secs(10);
+/// The fewest records that a component must have rejected, with none accepted, before it is reported.
+const MIN_REJECTED: u64 = 10;
 /// The lower bound on the time that roots may stay pending, for topologies with a very short message timeout.
 const MIN_PENDING: Duration = Duration::from_secs(5);
 /// The time that a worker may take to apply a desired state.
@@ -34,7 +36,10 @@ pub(crate) fn tuples(state: &State, view: &View, only: Option<&TopologyName>) ->
                 let next_step = format!("squall top {name} shows where tuples stop; squall logs {name} shows errors");
                 Some(red(format!("topology {name}"), codes::NO_PROGRESS, cause, next_step))
             }
-            None => failing_tuples(name, *view.roots.get(name.as_str())?),
+            None => {
+                let failing = view.roots.get(name.as_str()).and_then(|roots| failing_tuples(name, *roots));
+                failing.or_else(|| rejecting(name, progress?))
+            }
         }
     };
     topologies.filter_map(issue).collect()
@@ -45,20 +50,32 @@ fn failing(progress: &VersionProgress) -> Option<String> {
     let is_failing = |it: &ComponentProgress| {
         let has_input = it.pending > 0 || it.since_failure.is_some_and(|since| since < IDLE);
         // While most roots are pending, they may still be acked in one batch.
-        let most_have_failed = it.recent.failed >= it.pending;
+        let most_have_failed = it.tuples.recent.failed >= it.pending;
         it.failing_for >= FAILING && it.since_success >= FAILING && has_input && most_have_failed
     };
     let (name, it) = progress.components.iter().filter(|(_, it)| is_failing(it)).min_by_key(|(_, it)| it.is_spout)?;
     let (name, seconds) = (printable(name), it.failing_for.as_secs());
     Some(match it.is_spout {
         true => format!("every tuple of spout {name} has failed or timed out for {seconds} s"),
-        false => format!("bolt {name} has failed every tuple for {seconds} s{}", last_error(it)),
+        false => format!("bolt {name} has failed every tuple for {seconds} s{}", after_colon(&it.last_error)),
     })
 }
 
-/// Formats a component's last error as the end of a sentence.
-pub(crate) fn last_error(component: &ComponentProgress) -> String {
-    if component.last_error.is_empty() { String::new() } else { format!(": {}", printable(&component.last_error)) }
+/// Reports a component that rejects all its input. Its tuples succeed, but it produces no results.
+fn rejecting(topology: &TopologyName, progress: &VersionProgress) -> Option<v1::Concern> {
+    let (name, it) = progress.components.iter().find(|(_, it)| {
+        let Outcomes { finished, failed } = it.records.recent;
+        failed >= MIN_REJECTED && failed == finished && it.since_rejection.is_some_and(|since| since < IDLE)
+    })?;
+    let (name, count) = (printable(name), it.records.recent.failed);
+    let cause = format!("{name} has rejected all of its last {count} records{}", after_colon(&it.last_rejection));
+    let next_step = format!("squall tap {topology} {name} --stream rejected shows the records and the reasons");
+    Some(amber(format!("topology {topology}"), codes::TUPLES_FAIL, cause, next_step))
+}
+
+/// Formats a component's message as the end of a sentence.
+pub(crate) fn after_colon(message: &str) -> String {
+    if message.is_empty() { String::new() } else { format!(": {}", printable(message)) }
 }
 
 /// Returns the time for which a version's roots may be pending without an ack, or `None` if it does not ack roots.
@@ -156,6 +173,25 @@ mod tests {
             let issues = tuples(&history.state, &View { progress, ..View::default() }, None);
             let issues: Vec<_> = issues.iter().map(|it| (it.health(), it.cause.as_str())).collect();
             assert_eq!(issues, Vec::from_iter(cause.map(|cause| (v1::Health::Red, cause))), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_component_that_rejects_all_its_input_is_amber() {
+        let history = running();
+        let cause = |count| Some(format!("words has rejected all of its last {count} records: division by zero"));
+        for (case, seconds, cause) in [
+            ("all", vec![(0, 5); 2], cause(10)),
+            ("all, after a good start", [vec![(5, 0); 9], vec![(0, 5); 30]].concat(), cause(150)),
+            ("most", vec![(1, 99); 9], None),
+            ("a few", vec![(0, 1); 9], None),
+            ("all, then idle", [vec![(0, 9); 9], vec![(0, 0); 10]].concat(), None),
+            ("recovered", [vec![(0, 9); 9], vec![(1, 0)]].concat(), None),
+        ] {
+            let progress = [(("words".to_owned(), 1), VersionProgress::replay_records(&slot("w", 0), &seconds))].into();
+            let issues = tuples(&history.state, &View { progress, ..View::default() }, None);
+            let issues: Vec<_> = issues.into_iter().map(|it| (it.health(), it.cause)).collect();
+            assert_eq!(issues, Vec::from_iter(cause.map(|cause| (v1::Health::Amber, cause))), "{case}");
         }
     }
 

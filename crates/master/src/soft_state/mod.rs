@@ -8,6 +8,6 @@ mod view;
 
 pub(crate) use applied::{Applied, AppliedRevisions};
 pub(crate) use flows::{Flows, Mark, Roots};
-pub(crate) use progress::{ComponentProgress, Outcomes, SlotHistory, VersionProgress};
+pub(crate) use progress::{ComponentProgress, Outcomes, SlotHistory, Trend, VersionProgress};
 pub(crate) use reported::SlotReports;
 pub(crate) use view::{CheckpointReport, ComponentReport, SlotMetrics, View, WorkerView, is_gone};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use squall_proto::live::REJECTION_METRIC;
 use squall_proto::v1;
 use squall_types::cluster::SlotId;
 use tokio::time::Instant;
@@ -24,6 +25,12 @@ impl Outcomes {
         Self { finished: if stats.is_spout { stats.acked.saturating_add(failed) } else { stats.executed }, failed }
     }
 
+    /// Reads the cumulative counts of input records, with the rejected ones as failures.
+    fn of_records(stats: &v1::ComponentStats) -> Self {
+        let count = |name| stats.counters.get(name).copied().unwrap_or_default();
+        Self { finished: if stats.is_spout { count("records") } else { stats.executed }, failed: count("rejected") }
+    }
+
     fn since(self, earlier: Self) -> Self {
         let failed = self.failed.saturating_sub(earlier.failed);
         // A bolt can fail a tuple that it received in an earlier sample.
@@ -43,14 +50,58 @@ impl Outcomes {
     }
 }
 
+/// Outcomes over a long and a short period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Trend {
+    /// The outcomes of the last 30 seconds that had any.
+    pub recent: Outcomes,
+    /// The outcomes of the last second that had any.
+    pub latest: Outcomes,
+}
+
+impl Trend {
+    const fn plus(self, other: Self) -> Self {
+        Self { recent: self.recent.plus(other.recent), latest: self.latest.plus(other.latest) }
+    }
+}
+
+/// Turns cumulative counts into a [`Trend`].
+#[derive(Debug, Default)]
+struct Samples {
+    total: Outcomes,
+    recent: VecDeque<Outcomes>,
+}
+
+impl Samples {
+    /// Adds the cumulative counts of a sample, and returns their increase.
+    fn add(&mut self, total: Outcomes) -> Outcomes {
+        let new = total.since(std::mem::replace(&mut self.total, total));
+        if new.finished > 0 {
+            if self.recent.len() == RECENT_SAMPLES {
+                self.recent.pop_front();
+            }
+            self.recent.push_back(new);
+        }
+        new
+    }
+
+    fn trend(&self) -> Trend {
+        let recent = self.recent.iter().copied().fold(Outcomes::default(), Outcomes::plus);
+        Trend { recent, latest: self.recent.back().copied().unwrap_or_default() }
+    }
+}
+
 /// A component's progress over all slots of one topology version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ComponentProgress {
     pub is_spout: bool,
-    /// The outcomes of the last 30 seconds in which tuples finished.
-    pub recent: Outcomes,
-    /// The outcomes of the last second in which tuples finished.
-    pub latest: Outcomes,
+    pub tuples: Trend,
+    /// Input records, with the rejected ones as failures. A rejected record's tuple succeeds.
+    pub records: Trend,
+    /// The time since the last rejected record.
+    pub since_rejection: Option<Duration>,
+    /// The reason for the last rejected record.
+    pub last_rejection: String,
     /// The time since the last success, or since the first sample.
     pub since_success: Duration,
     /// The time from the first to the last failure since the last success.
@@ -69,7 +120,11 @@ pub(crate) struct ComponentProgress {
 
 impl ComponentProgress {
     fn merge(&mut self, other: Self) {
-        (self.recent, self.latest) = (self.recent.plus(other.recent), self.latest.plus(other.latest));
+        (self.tuples, self.records) = (self.tuples.plus(other.tuples), self.records.plus(other.records));
+        self.since_rejection = self.since_rejection.into_iter().chain(other.since_rejection).min();
+        if self.last_rejection.is_empty() {
+            self.last_rejection = other.last_rejection;
+        }
         self.since_success = self.since_success.min(other.since_success);
         self.failing_for = self.failing_for.max(other.failing_for);
         self.since_failure = self.since_failure.into_iter().chain(other.since_failure).min();
@@ -92,8 +147,9 @@ pub(crate) struct VersionProgress {
 
 #[derive(Debug)]
 struct ComponentHistory {
-    total: Outcomes,
-    recent: VecDeque<Outcomes>,
+    tuples: Samples,
+    records: Samples,
+    rejected_at: Option<Instant>,
     succeeded_at: Instant,
     /// The first and last failure since `succeeded_at`.
     failing: Option<(Instant, Instant)>,
@@ -102,19 +158,15 @@ struct ComponentHistory {
 
 impl ComponentHistory {
     fn new(now: Instant) -> Self {
-        let (total, recent) = Default::default();
-        Self { total, recent, succeeded_at: now, failing: None, pending_since: None }
+        let (tuples, records) = Default::default();
+        Self { tuples, records, rejected_at: None, succeeded_at: now, failing: None, pending_since: None }
     }
 
     fn add(&mut self, now: Instant, stats: &v1::ComponentStats) {
-        let total = Outcomes::of(stats);
-        let new = total.since(std::mem::replace(&mut self.total, total));
-        if new.finished > 0 {
-            if self.recent.len() == RECENT_SAMPLES {
-                self.recent.pop_front();
-            }
-            self.recent.push_back(new);
+        if self.records.add(Outcomes::of_records(stats)).failed > 0 {
+            self.rejected_at = Some(now);
         }
+        let new = self.tuples.add(Outcomes::of(stats));
         if new.finished > new.failed {
             (self.succeeded_at, self.failing, self.pending_since) = (now, None, None);
         } else if new.failed > 0 {
@@ -126,14 +178,16 @@ impl ComponentHistory {
     fn progress(&self, now: Instant, stats: &v1::ComponentStats) -> ComponentProgress {
         ComponentProgress {
             is_spout: stats.is_spout,
-            recent: self.recent.iter().copied().fold(Outcomes::default(), Outcomes::plus),
-            latest: self.recent.back().copied().unwrap_or_default(),
+            tuples: self.tuples.trend(),
+            records: self.records.trend(),
+            since_rejection: self.rejected_at.map(|at| now.duration_since(at)),
+            last_rejection: stats.texts.get(REJECTION_METRIC).cloned().unwrap_or_default(),
             since_success: now.duration_since(self.succeeded_at),
             failing_for: self.failing.map_or(Duration::ZERO, |(first, last)| last.duration_since(first)),
             since_failure: self.failing.map(|(_, last)| now.duration_since(last)),
             pending: if stats.is_spout { stats.pending } else { 0 },
             pending_for: self.pending_since.map_or(Duration::ZERO, |since| now.duration_since(since)),
-            last_error: if self.total.failed > 0 { stats.last_error.clone() } else { String::new() },
+            last_error: if self.tuples.total.failed > 0 { stats.last_error.clone() } else { String::new() },
             fatal: stats.problem.as_ref().filter(|it| it.fatal).map(|it| it.cause.clone()),
         }
     }
@@ -181,13 +235,28 @@ impl VersionProgress {
     /// Replays one slot's samples of the spout `words`, a second apart. Each gives the acked and failed roots of that
     /// second, and the pending roots at its end.
     pub(crate) fn replay(slot: &SlotId, seconds: &[(u64, u64, u64)]) -> Self {
+        Self::replay_with(slot, seconds, |spout, &(acked, failed, pending)| {
+            (spout.acked, spout.failed, spout.pending) = (spout.acked + acked, spout.failed + failed, pending);
+        })
+    }
+
+    /// Like [`replay`](Self::replay), but each sample gives the accepted and rejected records of that second.
+    pub(crate) fn replay_records(slot: &SlotId, seconds: &[(u64, u64)]) -> Self {
+        Self::replay_with(slot, seconds, |spout, &(accepted, rejected)| {
+            spout.acked += accepted + rejected;
+            spout.counters.insert("records".to_owned(), spout.acked);
+            *spout.counters.entry("rejected".to_owned()).or_default() += rejected;
+            spout.texts.insert(REJECTION_METRIC.to_owned(), "division by zero".to_owned());
+        })
+    }
+
+    fn replay_with<T>(slot: &SlotId, seconds: &[T], update: impl Fn(&mut v1::ComponentStats, &T)) -> Self {
         let (mut history, mut now, mut progress) = (SlotHistory::default(), Instant::now(), Self::default());
         let spout =
             v1::ComponentStats { component: "words".to_owned(), is_spout: true, tasks: 1, ..Default::default() };
         let mut stats = v1::SlotStats { components: vec![spout], ..Default::default() };
-        for (acked, failed, pending) in seconds {
-            let spout = &mut stats.components[0];
-            (spout.acked, spout.failed, spout.pending) = (spout.acked + acked, spout.failed + failed, *pending);
+        for second in seconds {
+            update(&mut stats.components[0], second);
             now += Duration::from_secs(1);
             history.add(now, &stats);
         }
