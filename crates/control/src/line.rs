@@ -35,10 +35,11 @@ impl Line {
         }
     }
 
-    /// As much of the text as a line holds, without control characters: for what is only told to people.
+    /// Shortens a message to fit. Line breaks and tabs become spaces, and other control characters are dropped.
     pub fn lossy(text: &str) -> Self {
         let mut kept = String::new();
-        for character in text.chars().filter(|character| !character.is_control()) {
+        let spaced = text.chars().map(|character| if matches!(character, '\n' | '\t') { ' ' } else { character });
+        for character in spaced.filter(|character| !character.is_control()) {
             if kept.len() + character.len_utf8() > LONGEST_LINE {
                 break;
             }
@@ -98,6 +99,11 @@ mod tests {
             assert_eq!(Line::new(&text), Err(InvalidLine { bytes: text.len() }));
             assert!(postcard::from_bytes::<Line>(&postcard::to_stdvec(&text).unwrap()).is_err());
         }
+    }
+
+    #[test]
+    fn line_breaks_become_spaces() {
+        assert_eq!(Line::lossy("one\r\ntwo\u{1b}").as_str(), "one two");
     }
 
     proptest! {

@@ -72,8 +72,7 @@ impl NodeError {
     pub fn next_step(&self) -> String {
         match self {
             Self::Listen { .. } => {
-                "stop the process that uses the address, because other masters know this one only by it; a master \
-                 that has no cluster yet can change `listen` instead"
+                "stop the process that uses the address, or change `listen` and the `masters` lists that name it"
                     .to_owned()
             }
             Self::Log(reason) => reason.next_step(),
