@@ -153,10 +153,17 @@ impl History {
 
     /// Begins to upgrade a topology to its own content, in these slots, or goes on with that.
     pub(crate) fn upgrades(&mut self, name: &str, slots: &[SlotId]) {
+        self.upgrades_with(name, slots, |_| {});
+    }
+
+    /// Like [`upgrades`](Self::upgrades), to an edited description.
+    pub(crate) fn upgrades_with(&mut self, name: &str, slots: &[SlotId], edit: impl FnOnce(&mut serde_json::Value)) {
         let deployed = self.state.topology(&topology(name)).unwrap();
+        let mut description = serde_json::from_str(&deployed.current().description).unwrap();
+        edit(&mut description);
         let submit = Submit {
             name: topology(name),
-            description: deployed.current().description.clone(),
+            description: description.to_string().into(),
             package: deployed.current().package,
             config: BTreeMap::new(),
             options: Options::default(),

@@ -123,3 +123,44 @@ fn hand_back(
     apply(&mut after.clone(), 2, Command::Upgrade(Box::new(upgrade.clone())))?;
     Ok(HandBack { finish, after, upgrade, warnings })
 }
+
+#[cfg(test)]
+mod tests {
+    use squall_control::Advance;
+
+    use super::*;
+    use crate::testing::{History, slot, topology, worker};
+
+    /// Returns the warning of a rollback from a version that writes a newer state version than its predecessor reads.
+    fn warning(failures: u32) -> String {
+        let (mut history, name, mut view) = (History::new(1), topology("words"), View::default());
+        history.registers("w", 1, "w:7500");
+        history.submits_keeping("words", None, &["counts"]);
+        history.assigns("words", &[slot("w", 0)]);
+        history.upgrades_with("words", &[slot("w", 1)], |description| {
+            description["components"][1]["state"] = serde_json::json!({ "version": 1, "reads_from": 0 });
+        });
+        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+            history.steps("words", step);
+        }
+        let parent = history.state.topology(&name).unwrap().parent();
+        history.done(Command::Advance { name: name.clone(), parent, to: Advance::Finish });
+        let (topology, state) = ("words".to_owned(), v1::SlotState::Running.into());
+        let report = v1::SlotReport { number: 1, topology, topology_version: 2, state, failures, ..Default::default() };
+        view.reported.take(&worker("w"), &[report]);
+        view.tickets.insert(worker("w"), String::new());
+        match undo(&history.state, &view, &name, &v1::RollbackRequest::default(), history.now) {
+            Undo::Resume(warning) => warning.unwrap(),
+            Undo::HandBack(_) => panic!("the state is handed back"),
+        }
+    }
+
+    #[test]
+    fn a_rollback_that_cannot_hand_state_back_gives_the_reason() {
+        for (failures, reason) in [(0, "they cannot be transferred: "), (1, "the process in slot w/1 has failed")] {
+            let warning = warning(failures);
+            assert!(warning.contains(&format!("are discarded, because {reason}")), "{warning}");
+        }
+        assert!(warning(0).contains("\"count\""), "{}", warning(0));
+    }
+}
