@@ -156,18 +156,16 @@ pub fn add_operator(
     let Some(state_version) = operator.state_version else {
         let is_chained = can_chain_to(builder, &inputs, parallelism);
         let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
-        inputs.iter().fold(bolt, |bolt, (from, stream)| {
-            let stream = (from.as_str(), stream.as_str());
-            if is_chained { bolt.local_or_shuffle(stream) } else { bolt.custom(stream, Pinned::default) }
-        });
+        subscribe_in_order(bolt, &inputs, is_chained);
         return Ok(Added::new(vec![id.to_owned()]));
     };
     let mut key: Vec<_> = operator.key.iter().map(|column| operator.input[*column].as_str()).collect();
     let mut components = Vec::new();
     if key.is_empty() {
         let (name, fields, on_error) = (format!("{id}.key"), operator.input.clone(), settings.on_error);
+        let is_chained = can_chain_to(builder, &inputs, 1);
         let bolt = builder.bolt(&name, move || ConstantKey { fields: fields.clone(), on_error });
-        inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.custom((from.as_str(), stream.as_str()), Pinned::default));
+        subscribe_in_order(bolt, &inputs, is_chained);
         (inputs, key) = (vec![(name.clone(), "default".to_owned())], vec![CONSTANT_KEY]);
         components.push(name);
     }
@@ -176,6 +174,14 @@ pub fn add_operator(
     inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.fields((from.as_str(), stream.as_str()), &key));
     components.push(id.to_owned());
     Ok(Added::new(components))
+}
+
+/// Subscribes a bolt without state to its inputs, keeping the order of each sender's rows.
+fn subscribe_in_order(bolt: BoltDeclarer<'_>, inputs: &[(String, String)], is_chained: bool) {
+    inputs.iter().fold(bolt, |bolt, (from, stream)| {
+        let stream = (from.as_str(), stream.as_str());
+        if is_chained { bolt.local_or_shuffle(stream) } else { bolt.custom(stream, Pinned::default) }
+    });
 }
 
 /// Appends a constant field, because keyed state needs a field to group by.
