@@ -98,8 +98,8 @@ fn column(lines: &str, name: &str) -> Vec<i64> {
     lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?[name].as_i64()).collect()
 }
 
-#[test]
-fn the_tutorial_works_as_written() {
+#[tokio::test]
+async fn the_tutorial_works_as_written() {
     let page = std::fs::read_to_string(repository("docs/pipelines.md")).unwrap();
     let blocks: Vec<_> = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect();
     let [orders, file, outline, results, test, ..] = blocks[..] else { panic!("the tutorial has too few blocks") };
@@ -119,6 +119,15 @@ fn the_tutorial_works_as_written() {
         diff.contains("total = 5.0 }\n    + { shop = \"north\"") && diff.ends_with("0 passed, 1 failed\n"),
         "{diff}"
     );
+
+    let cluster = Whole::start_with(Path::new(SQUALL), 1, 1);
+    let run = |line: &str| folder.run(&format!("--connect {} --timeout 120s {line}", cluster.members()[0].address), 0);
+    run("submit sales.toml --wait");
+    let look = async || {
+        let logs = run("logs sales").0;
+        if results.lines().all(|row| logs.contains(row)) { Ok(()) } else { Err(logs) }
+    };
+    until("the results are in the logs", Duration::from_secs(120), look).await;
 }
 
 #[test]
@@ -145,6 +154,16 @@ fn backtest_prints_the_episodes_of_recorded_data() {
     let lines: Vec<_> = stdout.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     assert!(lines[1].ends_with(" 1m overheat machine=kiln condition kiln is at 103.0 °C"), "{stdout}");
     assert_eq!(lines[2..], ["", "RULE EPISODES STILL FIRING TOTAL DURATION", "overheat 1 0 1m"]);
+}
+
+#[test]
+fn backtest_warns_of_a_field_that_the_history_lacks() {
+    let example = std::fs::read_to_string(repository("examples/temperature.toml")).unwrap();
+    let history = "machine,tmp,at\nkiln,101,2026-01-31 08:00:00\n";
+    let folder = Folder::with(&[("t.toml", &example), ("history.csv", history)]);
+    let (stdout, stderr) = folder.run("backtest t.toml --input readings=history.csv", 0);
+    assert!(stdout.starts_with("no episodes"), "{stdout}");
+    assert!(stderr.contains("no record so far has the field `temp`"), "{stderr}");
 }
 
 #[test]

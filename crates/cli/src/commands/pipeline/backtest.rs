@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use squall::{Options, Runner};
 use squall_pipeline::{Episode, RuleTotals};
 
+use super::progress::Progress;
 use super::summary::Summary;
 use super::{FileArgs, load, pair};
 use crate::client::Output;
@@ -77,9 +78,13 @@ pub fn backtest(args: &BacktestArgs, output: Output) -> Result<ExitCode, CliErro
     let options = Options { stuck_after: Duration::from_secs(10), ..Options::default() };
     let (topology, backtest) = pipeline.backtest(&inputs, u32::try_from(options.cores).unwrap_or(1))?;
     let program = topology.build().map_err(PipelineError::Topology)?;
-    let outcome = Runner::new(program).options(options).run().map_err(PipelineError::Run)?;
     let mut outline = pipeline.outline();
     outline.components.retain(|it| it.role != squall_pipeline::Role::Sink);
+    // Shows the sources' warnings, such as one about a field that the history lacks.
+    let progress = Progress::start(&outline, output);
+    let outcome = Runner::new(program).options(options).run();
+    progress.finish();
+    let outcome = outcome.map_err(PipelineError::Run)?;
     let summary = Summary::new(&outline, &outcome, false);
     write_stderr(&if output == Output::Json { format!("{}\n", summary.json()) } else { summary.text(false) });
     if !outcome.is_success() {
