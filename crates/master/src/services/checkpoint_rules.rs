@@ -12,7 +12,7 @@ use super::upgrade::UpgradeOptions;
 use crate::fault::{Answer, Fault};
 
 /// An update would not find the topology's checkpoints.
-const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
+pub(super) const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
 
 /// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.
 pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: UpgradeOptions) -> Answer<()> {
@@ -41,7 +41,11 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: Upgrad
 
 /// Returns `true` if a new version restores the current version's checkpoints.
 pub(crate) fn continues(state: &State, name: &TopologyName, to: &Target) -> bool {
-    let Some(old) = state.topology(name).filter(|old| old.has_checkpoints()) else { return false };
+    state.topology(name).is_some_and(|old| old.has_checkpoints() && has_checkpoints(old, to))
+}
+
+/// Returns `true` if the version that replaces `old` takes checkpoints.
+pub(super) fn has_checkpoints(old: &Deployed, to: &Target) -> bool {
     let description = match to {
         Target::Submitted(submit) => Some(&submit.description),
         Target::Earlier(version) => old.earlier_version(*version).ok().map(|version| &version.description),

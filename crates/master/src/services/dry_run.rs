@@ -10,7 +10,7 @@ use squall_types::codes;
 
 use super::rollback::{self, Undo};
 use super::upgrade::{self, Placed, UpgradeOptions};
-use super::{checkpoint_rules, costs, read, rebalance, state_moves};
+use super::{checkpoint_rules, costs, enabling, read, rebalance, state_moves};
 use crate::convert;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
@@ -46,6 +46,12 @@ fn planned(
     let (mut in_place, mut costs) = (Vec::new(), Vec::new());
     let version = version_of(state, &what)?;
     version.iter().try_for_each(|it| checkpoint_rules::admit(state, &it.name, &it.to, it.how))?;
+    if let Some(it) = version.as_ref().filter(|it| it.how.update)
+        && let Some(old) = enabling::predecessor(state, &it.name, &it.to)
+    {
+        // Only a refusal matters here, because the plan lists lost state itself.
+        enabling::plan(state, &view.reported, old, false)?;
+    }
     let command = match version {
         Some(it) if upgrade::is_beside(state, &it.name, it.has_program, it.how) => {
             return upgraded(state, view, &it.how.to(it.name, it.to), at);

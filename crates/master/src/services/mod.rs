@@ -5,6 +5,7 @@ mod chunks;
 pub(crate) mod cluster;
 mod costs;
 mod dry_run;
+mod enabling;
 pub(crate) mod link;
 pub(crate) mod live;
 mod logs;

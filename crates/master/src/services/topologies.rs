@@ -9,6 +9,7 @@ use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis}
 use squall_types::codes;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
 use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, state_moves, upgrade};
 use crate::convert;
@@ -53,14 +54,65 @@ impl TopologiesService {
         Ok(Response::new(show(&state, topology)))
     }
 
-    /// Submits a topology, as a version beside the one that runs where there is one, or in its place.
-    async fn submit_as(&self, meta: ProposalMeta, submit: Submit, how: upgrade::UpgradeOptions) -> Answer<Outcome> {
-        self.admit(&meta, &submit.name, &Target::Submitted(submit.clone()), how)?;
-        if upgrade::is_beside(&self.0.read(), &submit.name, submit.package.is_some(), how) {
-            upgrade::begin(&self.0, meta, how.to(submit.name.clone(), Target::Submitted(submit))).await
-        } else {
-            self.0.decide(meta, Command::Submit(Box::new(submit))).await
+    /// Submits a topology or a new version of it. Returns the outcome, and warnings about lost state.
+    async fn submit_as(
+        &self,
+        meta: ProposalMeta,
+        submit: Submit,
+        how: upgrade::UpgradeOptions,
+    ) -> Answer<(Outcome, Vec<String>)> {
+        let (name, has_package) = (submit.name.clone(), submit.package.is_some());
+        let to = Target::Submitted(submit);
+        self.admit(&meta, &name, &to, how)?;
+        let is_beside = upgrade::is_beside(&self.0.read(), &name, has_package, how);
+        self.deploy(meta, &name, to, how, is_beside).await
+    }
+
+    /// Starts a version alongside the current one or in its place. Returns the outcome, and warnings about lost state.
+    async fn deploy(
+        &self,
+        meta: ProposalMeta,
+        name: &TopologyName,
+        to: Target,
+        how: upgrade::UpgradeOptions,
+        is_beside: bool,
+    ) -> Answer<(Outcome, Vec<String>)> {
+        let Enabling { mark, losses, warnings } =
+            if how.update { self.enabling(&meta, name, &to, is_beside).await? } else { Enabling::default() };
+        if let Some(mark) = mark {
+            self.0.decide(self.0.own(), mark).await?;
         }
+        let outcome = match to {
+            to if is_beside => upgrade::begin(&self.0, meta, how.to(name.clone(), to)).await?,
+            Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
+            Target::Submitted(submit) => self.0.decide(meta, Command::Submit(Box::new(submit))).await?,
+        };
+        for loss in losses {
+            // The version is deployed, so the call must succeed. Its warnings report the loss too.
+            if let Err(fault) = self.0.decide(self.0.own(), loss).await {
+                tracing::warn!(code = %fault.code(), "cannot record a loss of state: {}", fault.failure().cause);
+            }
+        }
+        Ok((outcome, warnings))
+    }
+
+    /// Plans the extra work of an update that turns checkpoints on, unless the request has already been answered.
+    async fn enabling(
+        &self,
+        meta: &ProposalMeta,
+        name: &TopologyName,
+        to: &Target,
+        is_beside: bool,
+    ) -> Answer<Enabling> {
+        if enabling::predecessor(&self.0.read(), name, to).is_none() {
+            return Ok(Enabling::default());
+        }
+        let view = self.0.leading()?.view().await?;
+        let now = self.0.cluster_time();
+        let state = self.0.read();
+        let is_repeated = matches!(state.answered(meta.request, now), Ok(Some(_)));
+        let old = enabling::predecessor(&state, name, to).filter(|_| !is_repeated);
+        old.map_or_else(|| Ok(Enabling::default()), |old| enabling::plan(&state, &view.reported, old, is_beside))
     }
 
     /// Applies the rules for checkpoints to a new version, unless the request has already been answered.
@@ -189,8 +241,8 @@ impl Topologies for TopologiesService {
             packages::put_unless_there(&self.0, by, id, size, &mut parts).await?;
         }
         let name = submit.name.clone();
-        let outcome = self.submit_as(meta, submit, how).await?;
-        Ok(self.submitted(&outcome, &name, warnings).await)
+        let (outcome, lost) = self.submit_as(meta, submit, how).await?;
+        Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
     }
 
     async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
@@ -268,7 +320,7 @@ impl Topologies for TopologiesService {
         let name = rebalance.name.clone();
         let grown = rebalance::grown(&self.0.read(), &rebalance)?;
         let outcome = match grown {
-            Some(submit) => self.submit_as(meta, submit, how).await?,
+            Some(submit) => self.submit_as(meta, submit, how).await?.0,
             None => self.0.decide(meta, Command::Rebalance(rebalance)).await?,
         };
         Ok(Response::new(v1::RebalanceResponse {
@@ -315,12 +367,8 @@ impl Topologies for TopologiesService {
             let beside = upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how);
             (beside, rollback::target(&state, &name, to, request.reset_parallelism)?)
         };
-        let outcome = match target {
-            target if beside => upgrade::begin(&self.0, meta, how.to(name.clone(), target)).await?,
-            Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
-            Target::Submitted(submit) => self.0.decide(meta, Command::Submit(Box::new(submit))).await?,
-        };
-        Ok(self.submitted(&outcome, &name, warnings).await)
+        let (outcome, lost) = self.deploy(meta, &name, target, how, beside).await?;
+        Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
     }
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<logs::Lines>, Status> {

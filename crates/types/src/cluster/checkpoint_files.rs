@@ -2,6 +2,10 @@
 
 /// The cell that lists a topology's checkpoints.
 pub const HEAD_KEY: &str = "checkpoints/head";
+/// The cell that records where a topology's checkpoints are. It exists once a version has tried to use them.
+pub const LOCATION_KEY: &str = "checkpoints/location";
+/// The cell with the oldest topology version whose checkpoints may be restored, in decimal. Only the masters write it.
+pub const FIRST_VERSION_KEY: &str = "checkpoints/first-version";
 /// The prefix of the empty files that keep a checkpoint from being deleted.
 pub const HOLD_PREFIX: &str = "hold-";
 /// The attachment in which `squall submit --from` ships a savepoint.

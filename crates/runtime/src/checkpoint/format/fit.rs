@@ -97,8 +97,8 @@ impl Manifest {
             return Ok(());
         };
         let message = format!(
-            "sink {:?} was removed or renamed, but may not have committed its output of checkpoint {}; keep the sink \
-             until the topology has stopped without a failure",
+            "sink {:?} was removed or renamed, but may not have committed its output of checkpoint {}; run a version \
+             with this sink until it has committed, and then remove it",
             task.component, self.id.number
         );
         Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))

@@ -75,8 +75,10 @@ impl Storage {
     /// # Errors
     /// Fails if the store fails, or the latest checkpoint is damaged or does not fit `topology`.
     pub async fn latest(&self, topology: &Checked) -> Result<Option<Manifest>, StoreError> {
+        let first_version = self.read_first_version().await?;
         loop {
-            let Some((_, Head { latest: Some(latest), at_rest, .. })) = Head::read(&**self.store()).await? else {
+            let head = Head::read(&**self.store()).await?.filter(|(_, head)| !open::is_outdated(head, first_version));
+            let Some((_, Head { latest: Some(latest), at_rest, .. })) = head else {
                 return Ok(None);
             };
             match Manifest::read(self.store().clone(), &latest).await {
@@ -99,7 +101,7 @@ impl Storage {
     }
 
     async fn claim_lineage(&self, topology: &Checked, token: u128, new: Option<Lineage>) -> Result<Claim, ClaimError> {
-        let store = self.store().clone();
+        let (store, mut is_first_attempt) = (self.store().clone(), true);
         loop {
             let (version, head) = self.open(topology).await?;
             if head.token > token {
@@ -111,24 +113,30 @@ impl Storage {
                 None => head,
             };
             let head = Head { generation, token, ..head };
+            // The claim would fence an old version that is still committing the output of a removed sink, so check
+            // first. Later attempts skip this, or a running coordinator could win the swap every time.
+            let mut preview = None;
+            if let Some(latest) = head.latest.as_ref().filter(|_| is_first_attempt && !head.at_rest) {
+                // A read that fails is repeated after the swap.
+                preview = Manifest::read(store.clone(), latest).await.ok();
+                preview.iter().try_for_each(|manifest| manifest.check_staged(topology))?;
+            }
+            is_first_attempt = false;
             let Swap::Stored(version) = store.swap(HEAD_KEY, Some(version), head.encode()?).await? else { continue };
             let mut restored = None;
             if let Some(latest) = &head.latest {
-                let manifest = Manifest::read(store.clone(), latest).await?;
+                let manifest = match preview {
+                    Some(manifest) => manifest,
+                    None => Manifest::read(store.clone(), latest).await?,
+                };
+                if !head.at_rest {
+                    manifest.check_staged(topology)?;
+                }
                 for component in manifest.check(topology)? {
                     tracing::warn!(component, "dropping the saved state of a component that no longer exists");
                 }
                 for component in manifest.added(topology) {
                     tracing::warn!(component, "the checkpoint lacks this component, so it starts with empty state");
-                }
-                if !head.at_rest
-                    && let Err(error) = manifest.check_staged(topology)
-                {
-                    // Version 0 is a local run. On a cluster, a refusal would leave a rollback with nothing running.
-                    if manifest.topology_version == 0 {
-                        return Err(error.into());
-                    }
-                    tracing::error!(%error, "dropping the staged output of a sink that no longer exists");
                 }
                 restored = Some(manifest);
             }

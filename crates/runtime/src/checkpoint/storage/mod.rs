@@ -2,8 +2,8 @@
 //!
 //! Every operation is idempotent and cancel safe, so callers retry errors that are not permanent.
 //!
-//! Invariant: a topology starts with empty state only if it has never committed a checkpoint. A store that is damaged,
-//! has been emptied or belongs to another topology is an error.
+//! Invariant: a topology starts with empty state only if it has committed no checkpoint since checkpoints were turned
+//! on. A store that is damaged, has been emptied or belongs to another topology is an error.
 
 mod claim;
 mod hold;

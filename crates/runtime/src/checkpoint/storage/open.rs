@@ -1,9 +1,10 @@
-//! Finds or creates a topology's head, checks that it belongs to the topology, and imports a savepoint.
+//! Finds or creates a topology's head, checks that it belongs to the topology, discards outdated checkpoints and
+//! imports a savepoint.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::cluster::checkpoint_files::{FIRST_VERSION_KEY, HEAD_KEY, LOCATION_KEY};
 use squall_types::codes;
 use squall_types::topology::Checked;
 
@@ -12,7 +13,6 @@ use super::claim::check_size;
 use crate::checkpoint::format::{CheckpointId, Head, Lineage, SavepointReader, damaged};
 use crate::store::{StoreError, Swap};
 
-const LOCATION_KEY: &str = "checkpoints/location";
 const MAX_FORMER_OWNERS: usize = 16;
 
 /// Records where a topology's checkpoints are. It is kept in the topology's own store.
@@ -31,6 +31,7 @@ impl Storage {
     ///
     /// Each round makes one change and reads again, so a concurrent or interrupted call is harmless.
     pub(super) async fn open(&self, topology: &Checked) -> Result<(u64, Head), StoreError> {
+        let first_version = self.read_first_version().await?;
         loop {
             let Some((location_version, location)) = self.read_location().await? else {
                 let owner = format!("{:016x}", random()?);
@@ -50,8 +51,15 @@ impl Storage {
                 self.create_head(owner).await?;
                 continue;
             };
-            let changed = match self.take_over(&head, owner)? {
-                None => self.import(&head, topology).await?,
+            // The versions of another topology cannot be compared with the first version.
+            let may_take_over = first_version.is_none() || location.started;
+            let changed = match self.take_over(&head, owner, may_take_over)? {
+                None if is_outdated(&head, first_version) => {
+                    self.discard(version, head).await?;
+                    continue;
+                }
+                // After a version without checkpoints, the savepoint is outdated too.
+                None if first_version.is_none() => self.import(&head, topology).await?,
                 changed => changed,
             };
             if let Some(changed) = changed {
@@ -67,6 +75,23 @@ impl Storage {
                 self.write_location(Some(location_version), &started).await?;
             }
         }
+    }
+
+    /// Returns the oldest topology version whose checkpoints may be restored, if the masters have set one.
+    pub(super) async fn read_first_version(&self) -> Result<Option<u64>, StoreError> {
+        let Some(cell) = self.home.get(FIRST_VERSION_KEY).await? else { return Ok(None) };
+        serde_json::from_slice(&cell.value).map_err(|_| damaged(format_args!("{FIRST_VERSION_KEY} is damaged")))
+    }
+
+    /// Replaces a head with that of a new lineage, and deletes its files. Does nothing if the head has changed.
+    async fn discard(&self, version: u64, head: Head) -> Result<(), StoreError> {
+        let Head { lineage: outdated, generation, token, owner, former_owners, .. } = head;
+        let empty = Head { generation, token, former_owners, ..Head::new(Lineage::new(random()?), owner) };
+        if let Swap::Stored(_) = self.store().swap(HEAD_KEY, Some(version), empty.encode()?).await? {
+            tracing::info!("discarding outdated checkpoints, because a version without checkpoints has run since");
+            self.delete_lineages(|lineage| lineage == outdated).await?;
+        }
+        Ok(())
     }
 
     async fn create_head(&self, owner: &str) -> Result<(), StoreError> {
@@ -90,12 +115,12 @@ impl Storage {
     }
 
     /// Returns the head with this topology as its owner, or `None` if it is the owner already.
-    fn take_over(&self, head: &Head, owner: &str) -> Result<Option<Head>, StoreError> {
+    fn take_over(&self, head: &Head, owner: &str, is_allowed: bool) -> Result<Option<Head>, StoreError> {
         let Some(external) = self.setup.external.as_ref().filter(|_| head.owner != owner) else { return Ok(None) };
         if head.former_owners.iter().any(|former| former == owner) {
             return Err(mismatch(format!("another topology has taken over the checkpoints in {}", external.url)));
         }
-        if !external.take_over || self.setup.savepoint.is_some() {
+        if !is_allowed || !external.take_over || self.setup.savepoint.is_some() {
             return Err(mismatch(format!("{} holds the checkpoints of another topology", external.url)));
         }
         let former_owners = [&head.owner].into_iter().chain(&head.former_owners).take(MAX_FORMER_OWNERS);
@@ -152,6 +177,13 @@ impl Storage {
     fn describe(&self) -> String {
         describe(self.url().as_deref())
     }
+}
+
+/// Returns `true` if the head's state dates from before `first_version`.
+pub(super) fn is_outdated(head: &Head, first_version: Option<u64>) -> bool {
+    // A savepoint counts as version 0, even if its import did not finish.
+    let version = head.latest.as_ref().map(|latest| latest.topology_version).or(head.origin.map(|_| 0));
+    version.zip(first_version).is_some_and(|(version, first)| version < first)
 }
 
 fn describe(url: Option<&str>) -> String {

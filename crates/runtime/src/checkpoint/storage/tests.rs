@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use squall_types::cluster::checkpoint_files::FIRST_VERSION_KEY;
 use squall_types::{Code, codes};
 
 use super::*;
@@ -260,13 +261,45 @@ async fn status_warns_before_a_checkpoint_is_refused_for_its_size() {
 #[tokio::test]
 async fn a_sink_can_be_removed_only_after_it_has_committed_its_output() {
     let (storage, renamed) = (Storage::new(memory()), topology(2, |bolt| bolt.id = "renamed".into()));
-    commit(&storage, &mut claim(&storage, 0).await.unwrap(), 0).await.unwrap();
-    assert_eq!(storage.latest(&renamed).await.unwrap_err().code(), codes::CHECKPOINT_INCOMPATIBLE);
-    assert!(matches!(storage.claim(&renamed, 0).await, Err(ClaimError::Store(_))));
+    let mut old = claim(&storage, 0).await.unwrap();
+    // Version 0 is a local run.
+    for version in [0, 1] {
+        commit(&storage, &mut old, version).await.unwrap();
+        assert_eq!(storage.latest(&renamed).await.unwrap_err().code(), codes::CHECKPOINT_INCOMPATIBLE);
+        assert!(matches!(storage.claim(&renamed, 0).await, Err(ClaimError::Store(_))));
+    }
 
-    claim(&storage, 0).await.unwrap().set_at_rest(true).await.unwrap();
+    old.set_at_rest(true).await.expect("a refused claim does not fence the old version");
     assert!(storage.latest(&renamed).await.unwrap().is_some());
     assert!(storage.claim(&renamed, 0).await.is_ok());
+}
+
+#[tokio::test]
+async fn checkpoints_from_before_the_first_version_are_never_restored() {
+    let folder = tempfile::tempdir().unwrap();
+    let home = memory();
+    let storage = Storage::new(home.clone()).with_setup(savepoint_setup(&folder).await);
+    let mut old = claim(&storage, 0).await.unwrap();
+    commit(&storage, &mut old, 2).await.unwrap();
+    home.swap(FIRST_VERSION_KEY, None, "3".into()).await.unwrap();
+    assert_eq!(storage.latest(&topology(2, |_| {})).await.unwrap(), None);
+
+    let mut new = claim(&storage, 0).await.unwrap();
+    assert!(new.restored().is_none() && new.lineage() != old.lineage());
+    assert_eq!(stored(&storage).await, []);
+    assert!(matches!(old.set_at_rest(true).await, Err(ClaimError::Superseded)));
+    commit(&storage, &mut new, 3).await.unwrap();
+    assert_eq!(claim(&storage, 0).await.unwrap().restored().unwrap().topology_version, 3);
+}
+
+#[tokio::test]
+async fn the_checkpoints_of_another_topology_are_not_discarded_as_outdated() {
+    let (bucket, home) = (memory(), memory());
+    let owner = external(memory(), &bucket, "s3://b/a", false);
+    commit(&owner, &mut claim(&owner, 0).await.unwrap(), 1).await.unwrap();
+    home.swap(FIRST_VERSION_KEY, None, "3".into()).await.unwrap();
+    assert_eq!(refusal(&external(home, &bucket, "s3://b/a", true)).await.0, codes::CHECKPOINT_STORE_MISMATCH);
+    assert_eq!(stored(&owner).await, [(1, 1)]);
 }
 
 #[tokio::test]
