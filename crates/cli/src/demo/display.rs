@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use squall::{Outcome, Progress};
+use squall::{Cause, Outcome, Progress};
 use squall_demo::{Metrics, Results, Trend};
 
 use crate::output::{Grouped, Micros};
@@ -83,8 +83,8 @@ impl<W: Write> Display<W> {
         self.out.flush()
     }
 
-    /// Says how it ended: what went wrong, the last window, the whole input, and last the books.
-    pub fn end(&mut self, outcome: &Outcome) -> io::Result<()> {
+    /// Prints any problems, the last window, the totals and the delivery statistics.
+    pub fn end(&mut self, outcome: &Outcome, has_checkpoints: bool) -> io::Result<()> {
         let found = Results::of(&outcome.last);
         self.erase()?;
         self.tell(&found.notes);
@@ -94,7 +94,7 @@ impl<W: Write> Display<W> {
         for line in summary(&found, &metrics, columns) {
             writeln!(self.out, "{line}")?;
         }
-        writeln!(self.out, "{outcome}")?;
+        writeln!(self.out, "{}", delivery(outcome, has_checkpoints))?;
         self.out.flush()
     }
 
@@ -214,6 +214,18 @@ fn counts(metrics: &Metrics) -> String {
     text
 }
 
+/// Returns the last line. With checkpoints, the `lost` counter holds posts that were rolled back, and are read again.
+fn delivery(outcome: &Outcome, has_checkpoints: bool) -> String {
+    if !has_checkpoints || outcome.books.lost == 0 {
+        return outcome.to_string();
+    }
+    let mut outcome = outcome.clone();
+    let rolled_back = Grouped(std::mem::take(&mut outcome.books.lost));
+    // A run that was stopped may not have reached them again.
+    let replayed = if outcome.cause == Cause::Finished { " and replayed" } else { "" };
+    format!("{outcome} ({rolled_back} rolled back{replayed})")
+}
+
 /// The end, but for the books.
 fn summary(found: &Results, metrics: &Metrics, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
@@ -263,7 +275,7 @@ fn columns_of(letter: char) -> usize {
 #[cfg(test)]
 mod tests {
     use squall::metrics::{ComponentSnapshot, Snapshot, UserSnapshot};
-    use squall::{Cause, Delivery, DeliveryStats, Timestamp};
+    use squall::{Delivery, DeliveryStats, Timestamp};
 
     use super::*;
 
@@ -373,11 +385,24 @@ mod tests {
             drained_in: Duration::ZERO,
             delivery: Delivery::AtLeastOnce,
         };
-        display.end(&outcome).unwrap();
+        display.end(&outcome, false).unwrap();
         let last = screen(&display);
         assert_eq!(last[0], "the title");
         assert!(!last.contains(&"draining".to_owned()), "{last:?}");
         assert!(last[last.len() - 2].starts_with("drained in 0.0 s: 0 emitted"), "{last:?}");
+    }
+
+    #[test]
+    fn posts_that_were_rolled_back_are_not_reported_as_lost() {
+        let line = |cause, has_checkpoints| {
+            let (books, last) = (DeliveryStats { lost: 875, ..DeliveryStats::default() }, Snapshot::default());
+            let (ran_for, drained_in) = (Duration::ZERO, Duration::ZERO);
+            let outcome = Outcome { books, last, cause, ran_for, drained_in, delivery: Delivery::AtLeastOnce };
+            delivery(&outcome, has_checkpoints)
+        };
+        assert!(line(Cause::Finished, true).ends_with(" 0 lost, 0 left (875 rolled back and replayed)"));
+        assert!(line(Cause::Stopped, true).ends_with(" 0 lost, 0 left (875 rolled back)"));
+        assert!(line(Cause::Finished, false).ends_with(" 875 lost, 0 left"));
     }
 
     #[test]

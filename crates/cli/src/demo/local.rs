@@ -38,7 +38,7 @@ pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
         runner = runner.run_for(time + GRACE);
     }
     let outcome = runner.run()?;
-    match shown.and_then(|()| display.end(&outcome)) {
+    match shown.and_then(|()| display.end(&outcome, args.has_checkpoints())) {
         // Who read the output has seen enough.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         shown => shown.map_err(DemoError::Output)?,

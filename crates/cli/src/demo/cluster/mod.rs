@@ -104,7 +104,7 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
     };
     let killed = kill(&mut session).await;
     let (outcome, fatal) = watched?;
-    match shown.and_then(|()| display.end(&outcome)) {
+    match shown.and_then(|()| display.end(&outcome, args.has_checkpoints())) {
         // Who read the output has seen enough.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         shown => shown.map_err(DemoError::Output)?,

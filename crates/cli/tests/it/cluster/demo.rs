@@ -59,6 +59,7 @@ fn the_demos_books_and_its_time_go_on_when_its_process_is_killed() {
     let code = demo.wait().unwrap().code();
     assert!(killed.is_some_and(|before| acked > before), "it went on: {last}");
     assert!(overall && last.starts_with("ended after "), "the new process knew its time: {last}");
+    assert!(last.contains(" 0 lost, 0 left"), "rolled-back posts are not lost: {last}");
     assert_eq!(code, Some(0), "{last}");
 }
 
