@@ -63,8 +63,8 @@ impl TopologyBuilder {
     /// [transactional](Sink::is_transactional) sinks write each result exactly once. The [`delivery`](Self::delivery)
     /// setting has no effect.
     ///
-    /// A panic, an error or a failed tuple rolls the whole topology back to the last checkpoint. Bolts are created
-    /// anew, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
+    /// A panic, an error or a failed tuple rolls the whole topology back to the last checkpoint. Bolts are
+    /// recreated, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
     pub fn checkpoints(&mut self, checkpoints: Checkpoints) -> &mut Self {
         self.topology.checkpoints = Some(checkpoints);
         self
