@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::{ByteArray, DataType, Decimal};
+use parquet::data_type::{ByteArray, DataType, Decimal, Int96};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::reader::RowGroupReader;
 use parquet::record::Field;
@@ -39,40 +39,57 @@ pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
     }
 }
 
+/// Chooses the conversion once for the column. The common types bypass the library's much slower [`Field`].
 fn flat(reader: ColumnReader, column: ColumnDescPtr) -> Values {
+    use ConvertedType::{ENUM, INT_64, JSON, NONE, TIMESTAMP_MICROS, TIMESTAMP_MILLIS, UTF8};
+    let (converted, is_plain) = (column.converted_type(), column.logical_type_ref().is_none());
     match reader {
-        ColumnReader::BoolColumnReader(reader) => read(reader, column, |_, truth| Ok(Value::Bool(truth))),
+        ColumnReader::BoolColumnReader(reader) => read(reader, each(Value::Bool)),
         ColumnReader::Int32ColumnReader(reader) => {
-            read(reader, column, |column, number| Ok(value(&Field::convert_int32(column, number), column.self_type())))
+            read(reader, each(move |number| value(&Field::convert_int32(&column, number), column.self_type())))
         }
-        ColumnReader::Int64ColumnReader(reader) => {
-            read(reader, column, |column, number| Ok(value(&Field::convert_int64(column, number), column.self_type())))
+        ColumnReader::Int64ColumnReader(reader) => match converted {
+            INT_64 => read(reader, each(Value::Int)),
+            NONE if is_plain => read(reader, each(Value::Int)),
+            TIMESTAMP_MILLIS => read(reader, each(|millis| timestamp(millis, 1_000))),
+            TIMESTAMP_MICROS => read(reader, each(|micros| timestamp(micros, 1))),
+            _ => read(reader, each(move |number| value(&Field::convert_int64(&column, number), column.self_type()))),
+        },
+        ColumnReader::Int96ColumnReader(reader) => read(reader, each(|time: Int96| timestamp(time.to_micros(), 1))),
+        ColumnReader::FloatColumnReader(reader) => read(reader, each(|number: f32| Value::Float(number.into()))),
+        ColumnReader::DoubleColumnReader(reader) => read(reader, each(Value::Float)),
+        ColumnReader::ByteArrayColumnReader(reader) if matches!(converted, UTF8 | ENUM | JSON) => {
+            read(reader, |arrays| Ok(arrays.iter().map(|array| text(array.data())).collect()))
         }
-        ColumnReader::Int96ColumnReader(reader) => read(reader, column, |_, time| Ok(timestamp(time.to_micros(), 1))),
-        ColumnReader::FloatColumnReader(reader) => read(reader, column, |_, number| Ok(Value::Float(number.into()))),
-        ColumnReader::DoubleColumnReader(reader) => read(reader, column, |_, number| Ok(Value::Float(number))),
-        ColumnReader::ByteArrayColumnReader(reader) => read(reader, column, bytes),
+        ColumnReader::ByteArrayColumnReader(reader) => {
+            read(reader, move |arrays| arrays.into_iter().map(|array| bytes(&column, array)).collect())
+        }
         ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-            read(reader, column, |column, array| bytes(column, array.into()))
+            read(reader, move |arrays| arrays.into_iter().map(|array| bytes(&column, array.into())).collect())
         }
     }
 }
 
+fn each<T>(convert: impl Fn(T) -> Value) -> impl Fn(Vec<T>) -> Result<Vec<Value>> {
+    move |present| Ok(present.into_iter().map(&convert).collect())
+}
+
+/// `convert` gets the values of a batch that are not null.
 fn read<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
-    column: ColumnDescPtr,
-    convert: impl Fn(&ColumnDescPtr, T::T) -> Result<Value> + 'static,
+    convert: impl Fn(Vec<T::T>) -> Result<Vec<Value>> + 'static,
 ) -> Values {
     Box::new(move |count| {
         let (mut levels, mut present) = (Vec::new(), Vec::new());
         let (rows, ..) = reader.read_records(count, Some(&mut levels), None, &mut present)?;
-        let (mut values, mut present) = (Vec::with_capacity(rows), present.into_iter());
-        for row in 0..rows {
-            // A required column has no levels.
-            let next = if levels.get(row) == Some(&0) { None } else { present.next() };
-            values.push(next.map_or(Ok(Value::Null), |next| convert(&column, next))?);
+        let present = convert(present)?;
+        if present.len() == rows {
+            return Ok(present);
         }
-        Ok(values)
+        let mut present = present.into_iter();
+        // A required column has no levels.
+        let next = |row| if levels.get(row) == Some(&0) { None } else { present.next() };
+        Ok((0..rows).map(next).map(Option::unwrap_or_default).collect())
     })
 }
 
@@ -133,15 +150,13 @@ fn member(kind: &Type, index: usize, count: usize) -> &Type {
     }
 }
 
+/// Invalid text stays as bytes, so that only its row is rejected.
+fn text(data: &[u8]) -> Value {
+    str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::new(text)))
+}
+
 fn bytes(column: &ColumnDescPtr, array: ByteArray) -> Result<Value> {
-    let data = array.data();
-    Ok(match column.converted_type() {
-        // Invalid text stays as bytes, so that only its row is rejected.
-        ConvertedType::UTF8 | ConvertedType::ENUM | ConvertedType::JSON => {
-            str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::new(text)))
-        }
-        _ => value(&Field::convert_byte_array(column, array)?, column.self_type()),
-    })
+    Ok(value(&Field::convert_byte_array(column, array)?, column.self_type()))
 }
 
 /// Converts a value of the library. Numbers that fit neither an int nor a float become text, so that no digit is lost.

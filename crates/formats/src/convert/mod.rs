@@ -82,7 +82,7 @@ impl Converter {
         self.other_text(text)
     }
 
-    /// Writes a number in its most common form to `value`. Returns `false` if the cell needs [`text`](Self::text).
+    /// Writes a number in its most common form to `value`. Returns `false` for any other cell or JSON value.
     #[inline]
     pub fn common_cell(&self, cell: &str, value: &mut Value) -> bool {
         let written = match self.data_type {

@@ -279,17 +279,21 @@ impl Decoder {
             let mut ranges = plan.slots[field].iter().map(|&slot| &slots[slot]);
             ranges.find(|range| range.start < range.end && text.as_bytes()[range.start] != b'n')
         };
-        let convert = |field: usize, converter: &Converter| match find(field).and_then(|range| text.get(range.clone()))
-        {
-            Some(json) => converter.json(json, !is_simple),
-            None => Ok(Value::Null),
+        let convert = |field: usize, converter: &Converter, value: &mut Value| -> Decoded {
+            match find(field).and_then(|range| text.get(range.clone())) {
+                Some(json) if converter.common_cell(json, value) => {}
+                Some(json) => *value = converter.json(json, !is_simple)?,
+                None => *value = Value::Null,
+            }
+            Ok(())
         };
         for &field in &plan.skipped_text {
             if find(field).is_some_and(|range| matches!(text.as_bytes()[range.start], b'{' | b'[')) {
-                convert(field, &plan.converters[field]).map_err(|reason| field_error(plan, field, &reason))?;
+                let checked = convert(field, &plan.converters[field], &mut Value::Null);
+                checked.map_err(|reason| field_error(plan, field, &reason))?;
             }
         }
-        emit(plan, &mut self.row, out, convert)
+        emit_in_place(plan, &mut self.row, out, convert)
     }
 
     fn csv(&mut self, text: &str, file_header: Option<&Header>, out: &mut impl Output) -> Decoded {

@@ -3,7 +3,7 @@
 use squall::{DataType, Value};
 
 use super::csv::Header;
-use super::{Decoder, KEPT_PREFIX, Output, Pushdown, emit};
+use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit_in_place};
 use crate::convert::Converter;
 use crate::{DecodeOptions, Format, FormatError, options, write_json};
 
@@ -56,7 +56,7 @@ impl Decoder {
                 crate::Size(plan.max_record_size as u64)
             ))
         } else {
-            emit(plan, &mut self.row, out, |field, converter| convert(value(field), converter))
+            emit_in_place(plan, &mut self.row, out, |field, converter, slot| write(value(field), converter, slot))
         };
         if let Err(reason) = result {
             let fields = plan.names.iter().enumerate().map(|(field, name)| (name.into(), value(field).clone()));
@@ -66,6 +66,18 @@ impl Decoder {
             out.rejected(&record, position(), reason);
         }
     }
+}
+
+/// Like [`convert`], but writes a number or a time of the field's type straight into `slot`.
+#[inline]
+fn write(value: &Value, converter: &Converter, slot: &mut Value) -> Decoded {
+    match (value, converter.data_type) {
+        (Value::Int(number), DataType::Int) => *slot = Value::Int(*number),
+        (Value::Float(number), DataType::Float) => *slot = Value::Float(*number),
+        (Value::Timestamp(time), DataType::Timestamp) => *slot = Value::Timestamp(*time),
+        _ => *slot = convert(value, converter)?,
+    }
+    Ok(())
 }
 
 /// Keeps a value that has the field's type, and converts any other as if it had been read from CSV or JSON.
