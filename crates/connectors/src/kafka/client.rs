@@ -162,8 +162,16 @@ impl ClientOptions {
         settings: &[(&str, &str)],
         link: Link,
     ) -> Result<T, Fault> {
+        // This turns off OpenSSL's cleanup at exit, which would crash a thread of librdkafka that is still connecting.
+        openssl_sys::init();
         let client = self.config(settings).and_then(|config| config.create_with_context(link).map_err(describe));
         client.map_err(|cause| Fault::setup(format!("cannot create a Kafka client for {}: {cause}", self.brokers)))
+    }
+
+    /// Returns `true` if the properties tell a producer not to wait for the brokers' answers.
+    pub(super) fn disables_acks(&self) -> bool {
+        let values = ["acks", "request.required.acks"].into_iter().filter_map(|name| self.properties.get(name));
+        values.map(Property::resolve).any(|value| value.as_deref() == Ok("0"))
     }
 
     fn config(&self, settings: &[(&str, &str)]) -> Result<ClientConfig, String> {

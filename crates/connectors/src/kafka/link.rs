@@ -6,13 +6,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rdkafka::ClientContext;
 use rdkafka::client::Client;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::ProducerContext;
+use rdkafka::{ClientContext, Message};
 use tokio::sync::Notify;
 
 use crate::outage::{Fault, SLOW};
@@ -37,6 +37,8 @@ struct Deliveries {
     /// Reports may arrive before their messages are counted, so this can be negative.
     outstanding: isize,
     failed: Vec<(usize, RDKafkaErrorCode)>,
+    /// Whether the producer asks for no acknowledgements, so that no report has an offset.
+    without_acks: bool,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -54,6 +56,11 @@ impl Link {
             deliveries: Mutex::default(),
             all_delivered: Notify::new(),
         }))
+    }
+
+    /// Sets whether the producer runs with `acks = 0`.
+    pub(super) fn set_without_acks(&self, without_acks: bool) {
+        lock(&self.0.deliveries).without_acks = without_acks;
     }
 
     /// Records a successful request.
@@ -140,9 +147,16 @@ impl ProducerContext for Link {
 
     fn delivery(&self, report: &DeliveryResult<'_>, number: usize) {
         let mut deliveries = lock(&self.0.deliveries);
-        if let Err((error, _)) = report {
-            deliveries.failed.push((number, error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown)));
-        }
+        let failure = match report {
+            // librdkafka reports a failed batch as delivered, without offsets, once a later one succeeds. That is wrong
+            // for a producer's first batches in a partition, where a broker accepts any sequence number.
+            Ok(message) if message.offset() < 0 && !deliveries.without_acks => {
+                Some(RDKafkaErrorCode::OutOfOrderSequenceNumber)
+            }
+            Ok(_) => None,
+            Err((error, _)) => Some(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown)),
+        };
+        deliveries.failed.extend(failure.map(|code| (number, code)));
         deliveries.outstanding -= 1;
         if deliveries.outstanding == 0 {
             self.0.all_delivered.notify_one();

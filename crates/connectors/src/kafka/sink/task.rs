@@ -43,6 +43,7 @@ pub(super) fn create_producer(
     };
     let settings = [SETTINGS, &[("compression.codec", codec), setting]].concat();
     let link = Link::new(&options.client.brokers, drop);
+    link.set_without_acks(options.client.disables_acks());
     let producer: ThreadedProducer<Link> = options.client.create(&settings, link.clone())?;
     link.count_partitions(producer.client(), &options.client.topic).map(|_| producer)
 }

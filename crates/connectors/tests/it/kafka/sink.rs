@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rdkafka::mocking::MockCluster;
+use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use serde_json::json;
 use squall_test_servers::Kafka;
 
 use super::{connector, consume};
-use crate::job::{Job, id_lines, json_lines};
+use crate::job::{Job, id_lines, ids, json_lines, with};
 
 pub fn writes_keys_headers_timestamps_and_tombstones(kafka: &Kafka) {
     kafka.create_topic("written", 2);
@@ -95,4 +97,24 @@ pub fn retries_neither_repeat_nor_reorder(kafka: &Kafka) {
     kafka.resume();
     job.wait_until("all acks", |job| job.metric("acked") == Some(1_000));
     assert_eq!(consume(kafka, "retried", "%s\n"), id_lines(0..1_000));
+}
+
+/// A real broker does this only if it becomes the leader between two requests, so this test uses librdkafka's mock.
+#[test]
+fn a_refused_first_batch_is_sent_again_although_the_second_is_accepted() {
+    let cluster = MockCluster::new(1).unwrap();
+    cluster.create_topic("gap", 1, 1).unwrap();
+    // The delay keeps several requests in flight.
+    cluster.broker_round_trip_time(1, std::time::Duration::from_millis(20)).unwrap();
+    cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION]);
+    let topic = json!({ "type": "kafka", "brokers": cluster.bootstrap_servers(), "topic": "gap" });
+    let sink = with(topic.clone(), json!({ "properties": { "batch.num.messages": 10 } }));
+    let mut writer = Job::writing(json!({ "id": "int" }), sink);
+    writer.feed(&id_lines(0..30));
+    writer.run().unwrap();
+
+    let mut reader = Job::reading(with(topic, json!({ "fields": { "id": "int" }, "bounded": true })));
+    reader.run().unwrap();
+    let found = ids(&reader.rows());
+    assert!(found.ends_with(&Vec::from_iter(0..30)), "{found:?}\n{}", writer.log());
 }
