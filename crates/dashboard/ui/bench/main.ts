@@ -61,12 +61,12 @@ async function withPage<T>(browser: Browser, cluster: Cluster, measure: (page: P
 }
 
 /** Returns the times from the start of a navigation to the first frame that contains `selector`. */
-async function firstView(browser: Browser, cluster: Cluster, route: string, selector: string): Promise<number[]> {
+async function firstView(browser: Browser, cluster: Cluster, path: string, selector: string): Promise<number[]> {
   const load = async (page: Page) => {
     await page.addInitScript((selector) => window.probes.watchFor(selector), selector);
-    // Lets the new tab's process start, as it has by the time a user enters a URL.
-    await setTimeout(300);
-    await page.goto(`${cluster.url}/#${route}`, { waitUntil: "commit" });
+    // A new window keeps Chromium busy for about a second. It is idle by the time a user enters a URL.
+    await setTimeout(1500);
+    await page.goto(cluster.url + path, { waitUntil: "commit" });
     return page.evaluate(() => window.probes.found);
   };
   const times = [];
@@ -104,10 +104,14 @@ try {
   writeFileSync(join(cluster.folder, "rows.jsonl"), "");
   await cluster.submit(FEED);
   report("row to screen", await withPage(browser, cluster, (page) => rowToScreen(page, cluster)));
+  report("first view: an icon (the browser alone)", await firstView(browser, cluster, "/icon.svg", "path"));
   report("first view: overview", await firstView(browser, cluster, "/", "tbody tr"));
-  report("first view: a view with its rows", await firstView(browser, cluster, "/topologies/feed/views", "td .value"));
+  report(
+    "first view: a view with its rows",
+    await firstView(browser, cluster, "/#/topologies/feed/views", "td .value"),
+  );
   await cluster.submit(largeTopology());
-  report("200 components: first view", await firstView(browser, cluster, "/topologies/large", ".node"));
+  report("200 components: first view", await firstView(browser, cluster, "/#/topologies/large", ".node"));
   await withPage(browser, cluster, (page) => useLargeGraph(page, cluster));
 } finally {
   await browser.close();
