@@ -3,6 +3,8 @@
 //! tract finds each leaf's weights by stepping over those of all earlier leaves, so its time per row grows with the
 //! square of the number of trees. It also mistakes a `BRANCH_GTE` node for a leaf.
 
+use std::hint::select_unpredictable;
+
 use tract_onnx::tract_core::internal::{
     EvalContext, EvalOp, Op, StaticName, TValue, TVec, Tensor, TractError, TractResult, TypedFact, TypedModel, TypedOp,
     tvec,
@@ -33,18 +35,31 @@ pub(super) fn replace(model: &mut TypedModel) {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Trees(TreeEnsembleClassifier);
 
-/// Returns the leaf for a row, or `None` if the tree has a cycle or an index that is out of range.
-fn find_leaf<'a>(nodes: &'a [Node], root: u32, row: &[f32]) -> Option<&'a Node> {
-    let mut node = nodes.get(root as usize)?;
+/// Moves each row's position in `positions` down to a leaf. Returns `None` if the tree has a cycle or an index that is
+/// out of range.
+///
+/// The outcome of a comparison is unpredictable. Moving all rows one level at a time, without branching on it, lets the
+/// CPU overlap their steps.
+fn descend(nodes: &[Node], values: &[f32], width: usize, positions: &mut [u32]) -> Option<()> {
     for _ in 0..nodes.len() {
-        let [feature, if_true, if_false, threshold, flags] = *node;
-        if flags as u8 == 0 {
-            return Some(node);
+        let mut has_moved = false;
+        for (position, row) in positions.iter_mut().zip(values.chunks_exact(width)) {
+            let [feature, if_true, if_false, threshold, flags] = *nodes.get(*position as usize)?;
+            if flags as u8 == 0 {
+                continue;
+            }
+            let (value, threshold) = (*row.get(feature as usize)?, f32::from_bits(threshold));
+            let holds = match flags as u8 {
+                _ if value.is_nan() => flags & NAN_IS_TRUE != 0,
+                // scikit-learn exports only this comparison.
+                code if code == Cmp::LessEqual as u8 => value <= threshold,
+                code => COMPARISONS.into_iter().find(|it| *it as u8 == code)?.compare(value, threshold),
+            };
+            (*position, has_moved) = (select_unpredictable(holds, if_true, if_false), true);
         }
-        let comparison = COMPARISONS.into_iter().find(|it| *it as u8 == flags as u8)?;
-        let (value, threshold) = (*row.get(feature as usize)?, f32::from_bits(threshold));
-        let holds = if value.is_nan() { flags & NAN_IS_TRUE != 0 } else { comparison.compare(value, threshold) };
-        node = nodes.get(if holds { if_true } else { if_false } as usize)?;
+        if !has_moved {
+            return Some(());
+        }
     }
     None
 }
@@ -61,11 +76,13 @@ impl EvalOp for Trees {
         let input = inputs.first().ok_or_else(damaged)?.cast_to::<f32>()?;
         let (&[rows, width @ (1..)], 1..) = (input.shape(), classes) else { return Err(damaged()) };
         let values = input.try_as_plain_ram()?.as_slice::<f32>()?;
-        let mut scores = vec![0.0_f32; rows * classes];
+        let (mut scores, mut leaves) = (vec![0.0_f32; rows * classes], vec![0; rows]);
         // Taking one tree at a time keeps its nodes in the cache.
         for root in roots {
-            for (row, scores) in values.chunks_exact(width).zip(scores.chunks_exact_mut(classes)) {
-                let [start, end, ..] = *find_leaf(nodes, *root, row).ok_or_else(damaged)?;
+            leaves.fill(*root);
+            descend(nodes, values, width, &mut leaves).ok_or_else(damaged)?;
+            for (leaf, scores) in leaves.iter().zip(scores.chunks_exact_mut(classes)) {
+                let [start, end, ..] = nodes[*leaf as usize];
                 for [class, weight] in weights.get(start as usize..end as usize).ok_or_else(damaged)? {
                     *scores.get_mut(*class as usize).ok_or_else(damaged)? += f32::from_bits(*weight);
                 }
@@ -100,7 +117,10 @@ mod tests {
         let tree = |feature, if_true| {
             [[feature, if_true, 2, 1.0_f32.to_bits(), Cmp::GreaterEqual as u32], [7, 8, 0, 0, 0], [8, 9, 0, 0, 0]]
         };
-        let start = |nodes: [Node; 3], value: f32| find_leaf(&nodes, 0, &[value]).map(|leaf| leaf[0]);
+        let start = |nodes: [Node; 3], value: f32| {
+            let mut leaves = [0];
+            descend(&nodes, &[value], 1, &mut leaves).map(|()| nodes[leaves[0] as usize][0])
+        };
         assert_eq!([1.0, 0.5, f32::NAN].map(|value| start(tree(0, 1), value)), [Some(7), Some(8), Some(8)]);
         assert_eq!([tree(0, 0), tree(0, 3), tree(1, 1)].map(|nodes| start(nodes, 1.0)), [None; 3]);
     }
