@@ -104,11 +104,11 @@ pub fn retries_neither_repeat_nor_reorder(kafka: &Kafka) {
 fn a_refused_first_batch_is_sent_again_although_the_second_is_accepted() {
     let cluster = MockCluster::new(1).unwrap();
     cluster.create_topic("gap", 1, 1).unwrap();
-    // The delay keeps several requests in flight.
-    cluster.broker_round_trip_time(1, std::time::Duration::from_millis(20)).unwrap();
+    // The delay and the small batches keep several requests in flight.
+    cluster.broker_round_trip_time(1, std::time::Duration::from_millis(100)).unwrap();
     cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION]);
     let topic = json!({ "type": "kafka", "brokers": cluster.bootstrap_servers(), "topic": "gap" });
-    let sink = with(topic.clone(), json!({ "properties": { "batch.num.messages": 10 } }));
+    let sink = with(topic.clone(), json!({ "properties": { "batch.num.messages": 3 } }));
     let mut writer = Job::writing(json!({ "id": "int" }), sink);
     writer.feed(&id_lines(0..30));
     writer.run().unwrap();
