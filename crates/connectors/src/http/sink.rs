@@ -219,7 +219,9 @@ impl Sink for HttpSink {
     type Staged = ();
 
     fn batching(&self) -> Batching {
-        Batching::new(self.plan.batch_size.max(64), MAX_BODY, Duration::from_millis(100))
+        // With a request per row, small commits cost little. They keep acks and checkpoints close to a slow endpoint.
+        let max_rows = if self.plan.batch_size == 1 { 4 } else { self.plan.batch_size.max(64) };
+        Batching::new(max_rows, MAX_BODY, Duration::from_millis(100))
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {

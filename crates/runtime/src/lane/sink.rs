@@ -18,7 +18,7 @@ use crate::control::{Control, Phase};
 use crate::output::target::FlushPolicy;
 use crate::output::{AckBatch, NO_HEAD, Origin};
 use crate::sink::{Batching, Chunk, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, Writer};
-use crate::source::nanos;
+use crate::source::{BacklogMeter, Shared, nanos};
 use crate::store::Store;
 
 /// The lane takes rows until it holds one full batch of the sink and this many bytes more.
@@ -38,6 +38,8 @@ pub struct SinkParts {
     pub schemas: Vec<Arc<Schema>>,
     /// The spout tasks whose rows can wait behind this sink.
     pub spouts: Vec<TaskId>,
+    /// Under checkpoints, the sources whose rows can wait behind this sink.
+    pub(crate) sources: Vec<Arc<Shared>>,
     pub store: Arc<dyn Store>,
     pub timeout_ns: u64,
     pub simulated: bool,
@@ -85,6 +87,8 @@ pub struct SinkHead {
     pub(super) parts: SinkParts,
     pub(super) tasks: Vec<SinkTask>,
     held_bytes: usize,
+    /// Set if barriers wait for the commits of this sink.
+    meter: Option<BacklogMeter>,
     /// The time of the next check for slow commits, while rows are held.
     check_ns: Option<u64>,
     /// The final watermark, which must follow the last rejected row.
@@ -104,6 +108,7 @@ impl SinkHead {
             parts,
             tasks: Vec::new(),
             held_bytes: 0,
+            meter: None,
             check_ns: None,
             final_mark: None,
             transactional: false,
@@ -120,9 +125,17 @@ impl SinkHead {
         (self.parts.timeout_ns / 8).clamp(1_000_000, 1_000_000_000)
     }
 
+    /// Makes the sources upstream follow the rate of this lane.
+    fn throttle_sources(&mut self, now_ns: u64) {
+        let batch_rows = self.tasks.iter().map(|task| task.limits.max_rows).fold(0, usize::saturating_add);
+        let meter = self.meter.insert(BacklogMeter::new(self.input.inbox.clone(), batch_rows, now_ns));
+        self.parts.sources.iter().for_each(|source| source.backlogs().push(meter.backlog.clone()));
+    }
+
     /// Moves the rows of a batch to the writers.
     fn distribute(&mut self, batch: &mut Batch, chain: &Chain) {
         let (width, now_ns) = (usize::from(batch.width), chain.now_ns());
+        self.meter.iter().for_each(|meter| meter.taken(batch.rows as usize));
         let mut rows_of = vec![Vec::new(); self.tasks.len()];
         (0..batch.rows as usize).for_each(|row| rows_of[usize::from(batch.route(row).task)].push(row));
         for (index, (task, rows)) in self.tasks.iter_mut().zip(&rows_of).enumerate() {
@@ -195,6 +208,9 @@ impl Head for SinkHead {
                 lane.head.transactional = true;
             }
             lane.head.tasks.push(task);
+        }
+        if lane.checkpoints.is_some() && !lane.head.transactional {
+            lane.head.throttle_sources(lane.chain.now_ns());
         }
         Ok(())
     }
@@ -342,6 +358,7 @@ impl Lane<SinkHead> {
             metrics.execute.record(busy_ns / rows.max(1), rows);
             metrics.emitted += rejected.len() as u64;
         }
+        self.head.meter.iter_mut().for_each(|meter| meter.committed(rows as usize, now_ns));
         self.emit_rejected(index as u16, rejected, &mut anchors).await;
         self.chain.acks.ack_all(&anchors);
         self.chain.acks.touch(now_ns);
@@ -391,6 +408,7 @@ impl Lane<SinkHead> {
             (rows, tracked) = (rows + held.rows as u64, tracked + held.tracked_rows);
             held.anchors.iter().for_each(|anchor| self.chain.acks.fail(anchor.root, None));
         }
+        self.head.meter.iter().for_each(|meter| meter.released(rows as usize));
         self.chain.acks.touch(self.chain.now_ns());
         self.chain.nodes[0].metrics.tasks()[index].failed += rows;
         // Under checkpoints, the next generation writes these rows.

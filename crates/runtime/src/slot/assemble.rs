@@ -194,12 +194,14 @@ impl Assembler {
             let senders = inputs.map(|input| topology.source(component, input).component);
             unvisited.extend(senders.filter(|sender| upstream.insert(*sender)));
         }
-        let spouts = upstream.into_iter().filter(|component| topology.component(*component).kind == Kind::Spout);
+        let spouts = upstream.iter().copied().filter(|component| topology.component(*component).kind == Kind::Spout);
+        let sources = spouts.clone().filter(|_| topology.topology().checkpoints.is_some());
         SinkParts {
             factory: factory.clone(),
             infos: head.tasks.iter().map(|task| self.info(lane, head.component, *task)).collect(),
             schemas: (0..lane.senders.len()).map(|input| self.intake(lane, input).schema).collect(),
             spouts: spouts.filter(|_| self.tracked()).flat_map(|spout| topology.tasks_of(spout).iter()).collect(),
+            sources: sources.map(|source| self.sources.get(&topology.component(source).id)).collect(),
             store: self.sources.store(),
             timeout_ns: nanos(topology.topology().message_timeout),
             simulated: self.options.one_thread,

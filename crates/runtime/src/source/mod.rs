@@ -16,13 +16,15 @@ mod settings;
 mod shared;
 mod splits;
 mod spout;
+mod throttle;
 mod window;
 
 pub use api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
 pub use batch::{RecordBatch, RejectedRecord};
 pub use settings::{EventTime, Rewind, SourceSettings};
-pub(crate) use shared::SourceRegistry;
+pub(crate) use shared::{Shared, SourceRegistry};
 pub(crate) use spout::SourceSpout;
+pub(crate) use throttle::BacklogMeter;
 
 use crate::api::{Declarer, OnError};
 

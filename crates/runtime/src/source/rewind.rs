@@ -53,7 +53,7 @@ impl<S: Source> Rewindable for Task<S> {
             let Saved { position, event_time } = &self.splits.progress[split];
             let mut saved =
                 SplitEntry { position: position.to_string(), event_time: *event_time, skip: self.splits.skips[split] };
-            // A rate limit can spread a batch over many checkpoints, so the barrier does not wait for its end.
+            // A rate limit or a slow sink can spread a batch over many checkpoints, so the barrier does not wait.
             if let Some((cursor, end)) = self.current.as_ref().filter(|(_, end)| end.split.0 == split)
                 && self.settings.rewind == Rewind::Replayable
             {

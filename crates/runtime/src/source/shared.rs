@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::event_time::Alignment;
 use super::positions::Positions;
 use super::rate::RateLimiter;
+use super::throttle::Backlog;
 use crate::store::{MemoryStore, Store};
 
 /// The shared state of one source.
@@ -25,9 +26,15 @@ pub(crate) struct Shared {
     pub(super) restarted_with_unacked_rows: AtomicBool,
     limiter: Mutex<RateLimiter>,
     alignment: Mutex<Alignment>,
+    backlogs: Mutex<Vec<Arc<Backlog>>>,
 }
 
 impl Shared {
+    /// Returns the backlogs of the sink lanes that limit the source's rate.
+    pub(crate) fn backlogs(&self) -> MutexGuard<'_, Vec<Arc<Backlog>>> {
+        self.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn alignment(&self) -> MutexGuard<'_, Alignment> {
         self.alignment.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -68,6 +75,7 @@ impl SourceRegistry {
             restarted_with_unacked_rows: AtomicBool::new(false),
             limiter: Mutex::default(),
             alignment: Mutex::default(),
+            backlogs: Mutex::default(),
         };
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
         sources.entry(component.clone()).or_insert_with(|| Arc::new(create())).clone()

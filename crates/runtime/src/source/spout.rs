@@ -17,6 +17,7 @@ use super::rate::Permit;
 use super::rewind::Barrier;
 use super::shared::Shared;
 use super::splits::{Splits, Stop, encode};
+use super::throttle::{Pressure, Throttle};
 use super::window::{Root, Window};
 use super::{Source, SourceCollector, SourceSettings, SplitHandle, nanos};
 use crate::api::{Boxed, Declarer, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
@@ -155,6 +156,7 @@ pub(super) struct Task<S: Source> {
     pub window: Window<BatchEnd<S::Position>>,
     unacked_bytes: usize,
     permit: Permit,
+    throttle: Throttle,
     /// Whether the source has answered a poll since the last update.
     polled: bool,
     /// The end of the backoff after an error from the source.
@@ -212,6 +214,7 @@ impl<S: Source> Task<S> {
             window: Window::new(settings.replay_in_order),
             unacked_bytes: 0,
             permit: Permit::default(),
+            throttle: Throttle::default(),
             polled: false,
             retry_ns: None,
             retries: RestartPolicy::default(),
@@ -364,7 +367,7 @@ impl<S: Source> Task<S> {
     }
 
     /// Processes the next report, and returns `true` if it had records. The error is the time until which the rate
-    /// limit holds them back.
+    /// limit or a slow sink holds them back.
     fn read(&mut self, now_ns: u64) -> Result<bool, u64> {
         if self.current.is_none() {
             self.take_report();
@@ -372,6 +375,9 @@ impl<S: Source> Task<S> {
         let Some((cursor, end)) = &mut self.current else { return Ok(false) };
         let (remaining, split) = (cursor.remaining(), end.split.0);
         let mut max_records = remaining;
+        if self.barrier.is_some() && remaining > 0 {
+            max_records = remaining.min(self.throttle.admit(Pressure::of(&self.shared.backlogs()), now_ns)?);
+        }
         if let Some(rate) = self.settings.rate.filter(|_| remaining > 0 && !self.draining) {
             if self.permit.records == 0 {
                 self.permit = self.shared.limiter().reserve(rate, now_ns);
@@ -379,9 +385,10 @@ impl<S: Source> Task<S> {
             if now_ns < self.permit.from_ns {
                 return Err(self.permit.from_ns);
             }
-            max_records = remaining.min(self.permit.records);
+            max_records = max_records.min(self.permit.records);
             self.permit.records -= max_records;
         }
+        self.throttle.read = self.throttle.read.saturating_add(max_records);
         let watermark = self.tracker.watermark;
         let mut times = Times { high: self.tracker.high(split), watermark, now: self.clock.timestamp(now_ns) };
         let mut sorted = self.intake.sort(&self.splits.ids[split], cursor, max_records, &mut times);

@@ -4,3 +4,4 @@ mod crashes;
 mod kit;
 mod parts;
 mod runs;
+mod slow_sinks;
