@@ -92,6 +92,10 @@ pub(crate) fn ack_deadline(version: &Deployed) -> Option<Duration> {
 /// Describes a spout that has had pending roots and no ack for the message timeout.
 pub(crate) fn blocked(version: &Deployed, progress: &VersionProgress) -> Option<String> {
     let deadline = ack_deadline(version)?;
+    // The acks are only waiting for a slow sink, which is still working through its queue.
+    if progress.components.values().any(|it| it.since_slow_write.is_some_and(|since| since < deadline)) {
+        return None;
+    }
     let (name, it) = progress.components.iter().find(|(_, it)| it.pending_for.min(it.since_success) >= deadline)?;
     let (name, seconds) = (printable(name), it.pending_for.as_secs());
     Some(format!("spout {name} has {} pending tuples, and none has been acked for {seconds} s", it.pending))
@@ -192,6 +196,21 @@ mod tests {
             let issues = tuples(&history.state, &View { progress, ..View::default() }, None);
             let issues: Vec<_> = issues.into_iter().map(|it| (it.health(), it.cause)).collect();
             assert_eq!(issues, Vec::from_iter(cause.map(|cause| (v1::Health::Amber, cause))), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_topology_that_waits_for_a_slow_sink_is_not_red() {
+        let history = running();
+        for (case, sink, issues) in [
+            ("slow", [vec![(900, 0)], vec![(0, 7); 59]].concat(), 0),
+            ("stuck", [vec![(900, 7)], vec![(0, 0); 59]].concat(), 1),
+            ("keeping up, so not the cause", vec![(7, 7); 60], 1),
+        ] {
+            let mut progress = VersionProgress::replay(&slot("w", 0), &[(0, 0, 900); 60]);
+            progress.components.extend(VersionProgress::replay_sink(&slot("w", 0), &sink).components);
+            let view = View { progress: [(("words".to_owned(), 1), progress)].into(), ..View::default() };
+            assert_eq!(tuples(&history.state, &view, None).len(), issues, "{case}");
         }
     }
 

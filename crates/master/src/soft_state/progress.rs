@@ -112,6 +112,8 @@ pub(crate) struct ComponentProgress {
     pub pending: u64,
     /// The time for which roots have been pending without an ack.
     pub pending_for: Duration,
+    /// The time since a sink last wrote rows while it had more than a second of work queued.
+    pub since_slow_write: Option<Duration>,
     /// The last error of a failing component.
     pub last_error: String,
     /// The fatal error that the component reports.
@@ -130,6 +132,7 @@ impl ComponentProgress {
         self.since_failure = self.since_failure.into_iter().chain(other.since_failure).min();
         self.pending = self.pending.saturating_add(other.pending);
         self.pending_for = self.pending_for.max(other.pending_for);
+        self.since_slow_write = self.since_slow_write.into_iter().chain(other.since_slow_write).min();
         if self.last_error.is_empty() {
             self.last_error = other.last_error;
         }
@@ -154,12 +157,24 @@ struct ComponentHistory {
     /// The first and last failure since `succeeded_at`.
     failing: Option<(Instant, Instant)>,
     pending_since: Option<Instant>,
+    /// The rows that a sink has committed.
+    written: u64,
+    slow_write_at: Option<Instant>,
 }
 
 impl ComponentHistory {
     fn new(now: Instant) -> Self {
-        let (tuples, records) = Default::default();
-        Self { tuples, records, rejected_at: None, succeeded_at: now, failing: None, pending_since: None }
+        let (tuples, records, written, slow_write_at) = Default::default();
+        Self {
+            tuples,
+            records,
+            rejected_at: None,
+            succeeded_at: now,
+            failing: None,
+            pending_since: None,
+            written,
+            slow_write_at,
+        }
     }
 
     fn add(&mut self, now: Instant, stats: &v1::ComponentStats) {
@@ -173,6 +188,13 @@ impl ComponentHistory {
             self.failing = Some((self.failing.map_or(now, |(first, _)| first), now));
         }
         self.pending_since = (stats.is_spout && stats.pending > 0).then(|| self.pending_since.unwrap_or(now));
+        let count = |name| stats.counters.get(name).copied().unwrap_or_default();
+        let written = count("written").saturating_sub(std::mem::replace(&mut self.written, count("written")));
+        let queued =
+            ["written", "rejected", "skipped"].map(count).into_iter().fold(stats.executed, u64::saturating_sub);
+        if written > 0 && queued > written {
+            self.slow_write_at = Some(now);
+        }
     }
 
     fn progress(&self, now: Instant, stats: &v1::ComponentStats) -> ComponentProgress {
@@ -187,6 +209,7 @@ impl ComponentHistory {
             since_failure: self.failing.map(|(_, last)| now.duration_since(last)),
             pending: if stats.is_spout { stats.pending } else { 0 },
             pending_for: self.pending_since.map_or(Duration::ZERO, |since| now.duration_since(since)),
+            since_slow_write: self.slow_write_at.map(|at| now.duration_since(at)),
             last_error: if self.tuples.total.failed > 0 { stats.last_error.clone() } else { String::new() },
             fatal: stats.problem.as_ref().filter(|it| it.fatal).map(|it| it.cause.clone()),
         }
@@ -247,6 +270,14 @@ impl VersionProgress {
             spout.counters.insert("records".to_owned(), spout.acked);
             *spout.counters.entry("rejected".to_owned()).or_default() += rejected;
             spout.texts.insert(REJECTION_METRIC.to_owned(), "division by zero".to_owned());
+        })
+    }
+
+    /// Replays a sink's samples, each with the rows that it received and wrote in that second.
+    pub(crate) fn replay_sink(slot: &SlotId, seconds: &[(u64, u64)]) -> Self {
+        Self::replay_with(slot, seconds, |sink, &(received, written)| {
+            (sink.component, sink.is_spout, sink.executed) = ("out".to_owned(), false, sink.executed + received);
+            *sink.counters.entry("written".to_owned()).or_default() += written;
         })
     }
 
