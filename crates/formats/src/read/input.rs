@@ -81,7 +81,7 @@ impl Input {
             decoder.window_log_max(ZSTD_WINDOW_LOG)?;
             (Box::new(decoder), false)
         } else if self.is_text && starts(PARQUET) {
-            let reason = "this is a Parquet file; read it with a `file` or `s3` source that has `format = \"parquet\"`";
+            let reason = "this is a Parquet file; set `format = \"parquet\"`, which `file` and `s3` sources support";
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         } else if self.is_text && (starts(ZIP) || starts(XZ)) {
             let reason = "zip, Excel and xz files are not supported; extract it, or export it as CSV or JSON";

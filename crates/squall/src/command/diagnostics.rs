@@ -112,6 +112,14 @@ impl RunProblem {
     /// Formats the error with its code and a suggested fix.
     pub fn report(&self) -> String {
         match self {
+            Self::Fatal(cause) if cause.ends_with("rows that it had not written") => {
+                let next = format!(
+                    "if the sink is only slow, increase the drain timeout (default {:?}) with --drain-timeout; otherwise \
+                     fix the problem that it reported",
+                    Runner::DRAIN_TIMEOUT
+                );
+                report(Code::new(2702), self, &next)
+            }
             Self::Fatal(_) => report(Code::new(2702), self, "fix the cause and run the topology again"),
             Self::InFlight { .. } => {
                 let next = format!(

@@ -45,13 +45,7 @@ impl Keys {
 
     /// Converts an error of the client. A service may quote the request, so the secrets are removed.
     pub(super) fn explain(&self, url: &str, error: &object_store::Error) -> StoreError {
-        let mut text = error.to_string();
-        for cause in std::iter::successors(std::error::Error::source(error), |cause| cause.source()) {
-            let cause = cause.to_string();
-            if !text.contains(&cause) {
-                text = format!("{text}: {cause}");
-            }
-        }
+        let mut text = describe(error);
         let is_full = ["QuotaExceeded", "507 Insufficient Storage"].iter().any(|sign| text.contains(sign));
         for secret in self.0[1..].iter().flatten() {
             text = text.replace(secret, "<hidden>");
@@ -69,6 +63,25 @@ impl Keys {
             _ => StoreError::unavailable(format!("cannot use {url}: {text}")),
         }
     }
+}
+
+/// Describes an error in words that stay the same from one attempt to the next, so that an outage is logged once.
+fn describe(error: &object_store::Error) -> String {
+    let mut text = error.to_string();
+    // The description of a failed request has its duration and retries. Only the innermost cause is of use.
+    let is_request = text.contains("Error performing ");
+    for cause in std::iter::successors(std::error::Error::source(error), |cause| cause.source()) {
+        let cause = cause.to_string();
+        if is_request {
+            text = cause;
+        } else if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    // The rest of an error document identifies the request.
+    let end = ["</Code>", "</Message>"].iter().filter_map(|tag| Some(text.find(tag)? + tag.len())).max();
+    text.truncate(end.unwrap_or(text.len()));
+    text
 }
 
 /// A client of a bucket, for the S3 connector.
@@ -156,6 +169,26 @@ mod tests {
         let error = keys.explain("s3://bucket/a", &object_store::Error::Generic { store: "S3", source });
         assert!(error.to_string().ends_with("token:<hidden>  [2J<hidden> QuotaExceeded"), "{error}");
         assert_eq!((error.code(), error.is_permanent()), (codes::CHECKPOINT_STORE_FULL, false));
+    }
+
+    #[tokio::test]
+    async fn a_failed_request_is_described_by_its_cause_alone() {
+        use object_store::ObjectStoreExt as _;
+
+        // The socket reserves a port, and refuses connections because it does not listen.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let settings = settings("hunter2").endpoint(format!("http://{}", socket.local_addr().unwrap()));
+        let client = S3Client::new(&settings, Vec::new()).unwrap();
+        let text = describe(&client.bucket.get(&"a".into()).await.unwrap_err());
+        assert!(text.starts_with("Connection refused"), "{text}");
+    }
+
+    #[test]
+    fn a_message_has_no_request_id() {
+        let source = "<Error><Code>SlowDown</Code><Message>Wait</Message><RequestId>7</RequestId></Error>".into();
+        let text = describe(&object_store::Error::Generic { store: "S3", source });
+        assert!(text.ends_with("<Code>SlowDown</Code><Message>Wait</Message>"), "{text}");
     }
 
     #[test]

@@ -186,6 +186,7 @@ fn unanchored_rows_that_were_never_written_fail_the_run() {
         let runner = runner.drain_timeout(Duration::from_millis(50)).every(Duration::from_millis(5), stop);
         let outcome = runner.run().unwrap();
         assert!(outcome.fatal().unwrap().contains("3 rows that it had not written"), "{}", outcome.report());
+        assert!(outcome.report().contains("--drain-timeout"), "{}", outcome.report());
         assert!(!outcome.is_success() && !table.state().calls.contains(&"close"));
     }
 }
