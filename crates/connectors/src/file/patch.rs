@@ -4,7 +4,7 @@
 //! committed, so writing them again, even from a replaced process, changes nothing. This needs no lock, and a reader
 //! never sees rows that are rolled back.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -61,6 +61,20 @@ impl Patch {
         if file.metadata().map_err(io)?.ino() == self.inode { self.apply(&file, warn) } else { Ok(()) }
     }
 
+    /// Fails if the file that the patch was made for continues after it.
+    pub fn check_end(&self, file: &Metadata) -> Result<(), SinkError> {
+        if !file.is_file() || file.ino() != self.inode || file.len() <= self.end() {
+            return Ok(());
+        }
+        Err(SinkError::fatal(format!(
+            "{} has {} bytes, but the checkpoint ends at byte {}, so rows could be written twice; see \
+             `squall explain {OUTPUT_AHEAD}`",
+            self.path.display(),
+            file.len(),
+            self.end()
+        )))
+    }
+
     /// Writes and syncs the bytes. `file` must not be in append mode.
     pub fn apply(&self, mut file: &File, warn: Warn<'_>) -> Result<(), SinkError> {
         let io = |error| io_error(&self.path, &error);
@@ -71,14 +85,7 @@ impl Patch {
         let (length, size) = (metadata.len(), self.bytes.len() as u64);
         let present = length.saturating_sub(self.offset).min(size) as usize;
         if length >= self.offset && was_begun_at(file, self.offset, &self.bytes[..present]).map_err(io)? {
-            if length > self.end() && metadata.ino() == self.inode {
-                return Err(SinkError::fatal(format!(
-                    "{} has {length} bytes, but the checkpoint ends at byte {}, so rows could be written twice; see \
-                     `squall explain {OUTPUT_AHEAD}`",
-                    self.path.display(),
-                    self.end()
-                )));
-            }
+            self.check_end(&metadata)?;
             // Bytes that are present are written too, because after a failed sync they may only be in the page cache.
             file.write_all_at(&self.bytes, self.offset).map_err(io)?;
         } else if length < size || !has_at(file, length - size, &self.bytes).map_err(io)? {

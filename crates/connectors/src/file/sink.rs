@@ -330,6 +330,15 @@ impl Sink for FileSink {
         Ok(())
     }
 
+    async fn verify(&mut self, patch: &Option<Patch>) -> Result<(), SinkError> {
+        match (&self.target, patch) {
+            (Some(Target::Patched(file)), Some(patch)) if patch.path == self.options.path => {
+                patch.check_end(&file.metadata().map_err(|error| io_error(&patch.path, &error))?)
+            }
+            _ => Ok(()),
+        }
+    }
+
     async fn finish(&mut self) -> Result<(), SinkError> {
         if let Some(Target::Segments(segments)) = &mut self.target {
             segments.close().map_err(|error| io_error(&self.options.path, &error))?;

@@ -64,6 +64,15 @@ pub trait Sink: Send + 'static {
         rejects: &mut Rejects,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
+    /// Checks the target against the last output that a transactional sink committed before a clean stop.
+    ///
+    /// The runtime calls it after `open`, where it would repeat the commit after a failure. Return a fatal error if
+    /// the target has later output, because the topology would write those rows again.
+    fn verify(&mut self, committed: &Self::Staged) -> impl Future<Output = Result<(), SinkError>> + Send {
+        let _ = committed;
+        ready(Ok(()))
+    }
+
     /// Called before `close` if all input has ended and all rows are committed. It is not called if the run is stopped
     /// or a source fails first, so it can tell an empty result from a missing one.
     fn finish(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send {

@@ -40,6 +40,8 @@ impl SinkCheckpoints {
 
 impl Driver {
     /// Repeats the commits of the restored checkpoint. A task also takes over those of tasks that no longer exist.
+    ///
+    /// After a clean stop, the output is committed, and the sink only verifies it.
     pub(super) async fn repeat_commits<S: Sink>(
         &mut self,
         sink: &mut S,
@@ -47,13 +49,22 @@ impl Driver {
     ) -> Result<(), Stopped> {
         let SinkCheckpoints { participant, info, .. } = checkpoints;
         let generation = participant.generation();
-        let Some(manifest) = generation.manifest.as_ref().filter(|_| generation.repeats_commits) else { return Ok(()) };
+        // A savepoint's output belongs to another topology.
+        let own = generation.manifest.as_ref().filter(|manifest| manifest.id.lineage == generation.lineage);
+        let Some(manifest) = own else { return Ok(()) };
         let entries = manifest.tasks_of(info.component.as_str()).iter();
         for entry in entries.filter(|entry| usize::from(entry.index) % info.tasks == info.index) {
             let unreadable = |cause: String| Stopped::new(format!("cannot restore the staged output: {cause}"));
             let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
             let record = retry!(reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
             let Some((_, bytes)) = record else { continue };
+            if !generation.repeats_commits {
+                // After a clean stop, an update may have given the name to another type of sink.
+                if let Ok(committed) = decode_value::<S::Staged>(&bytes) {
+                    retry_call!(self, sink.verify(&committed));
+                }
+                continue;
+            }
             let staged = decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
             let id = checkpoints.commit_id(entry.index.into(), manifest.id.number);
             self.commit(sink, checkpoints, id, &staged, Open::default()).await?;
