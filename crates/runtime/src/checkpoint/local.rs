@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use squall_types::{ComponentId, TaskId};
+use squall_types::ComponentId;
 use tokio::sync::mpsc;
 
 use super::{CheckpointError, Coordinator, CoordinatorHandle, Ended, Generation, Participant, Report, claim};
@@ -32,12 +32,9 @@ impl LocalRun {
         program.check_checkpoints()?;
         let (storage, topology) = (program.checkpoint_storage(), program.topology());
         // A state directory is locked, so all local runs can use the same token.
-        let claim = claim(&storage, topology, 0).await.map_err(|error| StartError::Prepare {
-            component: topology.component(0).id.clone(),
-            task: TaskId::new(1),
-            what: format!("{error}; {}", error.next_step()),
-            code: Some(error.code()),
-        })?;
+        let claim = claim(&storage, topology, 0)
+            .await
+            .map_err(|error| StartError::of_topology(format!("{error}; {}", error.next_step()), Some(error.code())))?;
         let participant = Participant::new(storage.store().clone(), Generation::of(&claim));
         let slot = Slot::start(&program.clone().with_participant(participant.clone()), options).await?;
         let (commands, received) = mpsc::channel(1);

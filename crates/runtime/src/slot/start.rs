@@ -12,10 +12,10 @@ pub type Prepared = mpsc::Sender<Result<(), StartError>>;
 /// An error that prevents a topology from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A component's `prepare` or `open` failed.
-    #[error("{component} (task {task}) can't be prepared: {what}")]
+    /// A component's `prepare` or `open` failed, or the topology's saved state cannot be used.
+    #[error("{}{what}", blame(component, *task))]
     Prepare {
-        /// The component.
+        /// The component. It is empty if the error concerns the whole topology.
         component: ComponentId,
         /// The task.
         task: TaskId,
@@ -43,7 +43,18 @@ pub enum StartError {
     LaneEnded,
 }
 
+/// Returns the start of a message about a task, or nothing if there is no component.
+fn blame(component: &ComponentId, task: TaskId) -> String {
+    if component.as_str().is_empty() { String::new() } else { format!("{component} (task {task}) can't be prepared: ") }
+}
+
 impl StartError {
+    /// Creates an error that concerns the whole topology, such as a checkpoint that cannot be restored.
+    #[doc(hidden)]
+    pub fn of_topology(what: String, code: Option<Code>) -> Self {
+        Self::Prepare { component: "".into(), task: TaskId::new(1), what, code }
+    }
+
     /// The error's stable code.
     pub fn code(&self) -> Code {
         match self {

@@ -26,6 +26,8 @@ const PREFIX: &[u8] = b"SQCL\x01\x00";
 const MAX_NAME: usize = 160;
 /// The folder of checkpoint files. It is created by the first write.
 const FILES: &str = "checkpoints";
+/// The cell with the name of the topology that uses the directory.
+const NAME_KEY: &str = "topology/name";
 
 /// A [`Store`] in a local directory. It locks the directory until it is dropped.
 #[derive(Clone, Debug)]
@@ -124,6 +126,26 @@ impl DirectoryStore {
                 path.display()
             ))),
         }
+    }
+
+    /// Records that the directory belongs to the topology with this name, if it has no such record yet.
+    ///
+    /// # Errors
+    /// Fails if the directory belongs to a topology with another name, or the record cannot be read or written.
+    pub async fn bind(&self, topology: &str) -> Result<(), StoreError> {
+        let Some(owner) = self.get(NAME_KEY).await? else {
+            // The directory is locked, so no other run can write the cell first.
+            return self.swap(NAME_KEY, None, Bytes::copy_from_slice(topology.as_bytes())).await.map(drop);
+        };
+        if owner.value == topology.as_bytes() {
+            return Ok(());
+        }
+        let (path, owner) = (self.0.path.display(), String::from_utf8_lossy(&owner.value));
+        let message = format!(
+            "the state directory {path} belongs to topology {owner:?}, not {topology:?}; use another directory, and \
+             to continue from its checkpoint, run `squall savepoint --state {path}` and pass the file to --from"
+        );
+        Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_MISMATCH))
     }
 
     fn blocking<T: Send + 'static>(

@@ -9,7 +9,6 @@ use std::time::Duration;
 use squall_runtime::metrics::Snapshot;
 use squall_runtime::store::DirectoryStore;
 use squall_runtime::{DeliveryStats, Monitor, Program, Slot, StartError};
-use squall_types::TaskId;
 use squall_types::topology::Delivery;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
@@ -23,7 +22,7 @@ const FATAL_DRAIN: Duration = Duration::from_secs(1);
 impl Runner<'_> {
     pub(super) async fn control(mut self) -> Result<Outcome, RunError> {
         if let Some(path) = self.state_dir.take() {
-            self.program = with_state_dir(self.program, path)?;
+            self.program = with_state_dir(self.program, path).await?;
         }
         let mut stops = Stops::listen(self.signals, self.stopper.clone()).map_err(RunError::NoSignals)?;
         let topology = self.program.topology().topology();
@@ -48,15 +47,12 @@ impl Runner<'_> {
     }
 }
 
-/// Attaches a directory store. The error names the first component, since the store serves all.
-fn with_state_dir(program: Program, path: PathBuf) -> Result<Program, StartError> {
-    match DirectoryStore::open(path) {
-        Ok(store) => Ok(program.with_store(Arc::new(store))),
-        Err(error) => {
-            let component = program.topology().component(0).id.clone();
-            Err(StartError::Prepare { component, task: TaskId::new(1), what: error.to_string(), code: None })
-        }
-    }
+/// Attaches a directory store, unless it belongs to another topology.
+async fn with_state_dir(program: Program, path: PathBuf) -> Result<Program, StartError> {
+    let store = DirectoryStore::open(path).map_err(|error| StartError::of_topology(error.to_string(), None))?;
+    let bound = store.bind(&program.topology().topology().name).await;
+    bound.map_err(|error| StartError::of_topology(error.to_string(), Some(error.code())))?;
+    Ok(program.with_store(Arc::new(store)))
 }
 
 /// Waits until the topology finishes, fails, is stopped or reaches its time limit.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use squall_runtime::metrics::Snapshot;
 use squall_runtime::{Monitor, Options, Program, StartError};
-use squall_types::{TaskId, codes};
+use squall_types::codes;
 
 pub use error::RunError;
 pub(crate) use generations::{Rollbacks, record_fatal};
@@ -94,6 +94,8 @@ impl<'a> Runner<'a> {
 
     /// Saves checkpoints in this directory, and resumes from those of earlier runs. The directory is created if needed
     /// and locked during the run. A topology without checkpoints saves only the positions of its sources.
+    ///
+    /// The directory records the topology's name, and a topology with another name cannot use it.
     pub fn state_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.state_dir = Some(path.into());
         self
@@ -141,10 +143,8 @@ impl<'a> Runner<'a> {
         if self.program.checkpoint_setup().savepoint.is_some()
             && self.program.topology().topology().checkpoints.is_none()
         {
-            let component = self.program.topology().component(0).id.clone();
             let what = "cannot start from a savepoint, because the topology does not use checkpoints".to_owned();
-            let code = Some(codes::CHECKPOINT_INCOMPATIBLE);
-            return Err(StartError::Prepare { component, task: TaskId::new(1), what, code }.into());
+            return Err(StartError::of_topology(what, Some(codes::CHECKPOINT_INCOMPATIBLE)).into());
         }
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(RunError::NoRuntime)?;
