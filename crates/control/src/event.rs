@@ -444,9 +444,9 @@ fn upgrading(
                 None => write!(f, "version {from} continues, and nothing is lost"),
                 Some(ran) => write!(
                     f,
-                    "version {from} resumes from its keyed state at the switch: the state changes that version \
-                     {version} made in {:.1} s are discarded, but its writes to external systems remain (if both \
-                     versions have checkpoints, it continues from the newest one and nothing is discarded)",
+                    "version {from} resumes, and the writes of version {version} to external systems remain; if \
+                     version {from} has checkpoints, it continues from the newest one; otherwise the state changes \
+                     that version {version} made in {:.1} s are discarded",
                     std::time::Duration::from_millis(ran).as_secs_f64()
                 ),
             }

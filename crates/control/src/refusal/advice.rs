@@ -89,20 +89,19 @@ impl Refusal {
             }
             Self::NoRoomBeside { .. } => {
                 "free enough slots for the new version, start a worker, or replace the old version with \
-                 --in-place, which loses its keyed state"
+                 --in-place, which keeps keyed state only if the topology has checkpoints"
             }
             Self::Overtaken { .. } => "retry the request",
             Self::InvalidAttachments(_) => "remove `attachments` from the description, and submit with --attach",
             Self::CellChanged(_) => "read the cell again, then retry",
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
             Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } => {
-                "make the new version read the old state, rename the component, or replace the old version with \
-                 --in-place, which loses its keyed state"
+                "undo the change, or rename the component so that it starts with empty state; with checkpoints, \
+                 `squall savepoint` first keeps a copy of the old state"
             }
             Self::TableUnreadable { .. } => {
-                "store the new type in a table with a different name; declare with state_version that the new \
-                 version can read the old entries; or replace the old version with --in-place, which loses its \
-                 keyed state"
+                "store the new type in a table with a different name, declare with state_version that the new \
+                 version can read the old entries, or rename the component so that it starts with empty state"
             }
             Self::NotNewer { .. } => "restart this master; if the error recurs, replace the master and report a bug",
         }

@@ -7,6 +7,7 @@ use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, FeatureLevel, MasterName, RaftId, Revision, SlotId, TopologyName,
     TopologyVersion, UnixMillis, WorkerIncarnation, WorkerName,
 };
+use squall_types::topology::StateFormat;
 use squall_types::{Code, ComponentId};
 
 use crate::{Phase, Step, Subject, TokenId};
@@ -257,10 +258,10 @@ pub enum Refusal {
         /// The topology.
         name: TopologyName,
     },
-    /// The new version says that it can't read what a component of the old one keeps by key.
+    /// The target of an update or rollback cannot read a component's keyed state.
     #[error(
-        "component {component:?} of topology {name} has state version {kept}, but the new version reads only \
-         state versions {reads_from} to {reads_to}"
+        "component {component:?} of topology {name} cannot keep its state: {}",
+        StateFormat { version: *reads_to, reads_from: *reads_from }.mismatch(*kept)
     )]
     StateUnreadable {
         /// The topology.

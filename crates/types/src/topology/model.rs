@@ -195,6 +195,17 @@ pub struct StateFormat {
 }
 
 impl StateFormat {
+    /// Describes why this format cannot read state of version `written`.
+    ///
+    /// The versions of built-in operators are hashes of their query or settings, so large numbers are not shown.
+    pub fn mismatch(self, written: u32) -> String {
+        let Self { version, reads_from } = self;
+        if written.max(version) > u32::from(u16::MAX) && reads_from == version {
+            return "its query or settings changed, so its state has another meaning".to_owned();
+        }
+        format!("its state has version {written}, but the target reads only versions {reads_from} to {version}")
+    }
+
     fn is_default(&self) -> bool {
         *self == Self::default()
     }

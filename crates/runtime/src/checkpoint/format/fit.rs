@@ -53,7 +53,7 @@ impl ComponentEntry {
         }
         let (written, StateFormat { version, reads_from }) = (self.format.version, new.format);
         if !(reads_from..=version).contains(&written) {
-            return Some(format!("its state has version {written}, but it reads versions {reads_from} to {version}"));
+            return Some(new.format.mismatch(written));
         }
         // Code with a higher state version has declared that it reads the older types.
         self.tables.iter().filter(|_| written == version).find_map(|(table, old)| {
