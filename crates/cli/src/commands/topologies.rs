@@ -360,6 +360,20 @@ pub async fn rebalance(args: &Waited<RebalanceArgs>, session: &mut Session) -> R
     session.show(&Rebalanced { name: name.clone(), waited: args.wait.wait, answer })
 }
 
+/// Returns `true` if the topology exists and takes checkpoints.
+async fn has_checkpoints(session: &mut Session, name: &str) -> Result<bool, CliError> {
+    let call = |link| {
+        let request = v1::GetTopologyRequest { name: name.to_owned() };
+        async move { TopologiesClient::new(link).get(request).await }
+    };
+    match session.client.ask(call).await {
+        Ok(it) => Ok(serde_json::from_str::<Value>(&it.description).is_ok_and(|it| it["checkpoints"].is_object())),
+        // The kill reports its own refusal.
+        Err(CliError::Refused(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Ends a topology.
 pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let wait_ms = args.after.or(args.within).map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
@@ -368,7 +382,14 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
         let request = request.clone();
         async move { TopologiesClient::new(link).kill(request).await }
     };
+    let discards_output = wait_ms == Some(0) && has_checkpoints(session, &args.name).await?;
     let applied = session.client.change(call).await?;
+    if discards_output {
+        let name = &args.name;
+        views::warn(&[format!(
+            "{name} was killed without a last checkpoint; output that its sinks had not committed is lost"
+        )]);
+    }
     wait::gone(session, &args.wait, &args.name).await?;
     let what =
         if args.wait.wait { "gone" } else { "killed; it stops when in-flight tuples finish or the wait time expires" };

@@ -140,6 +140,28 @@ fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_doe
     assert!(!project.path("b").exists());
 }
 
+#[test]
+fn a_state_directory_is_refused_for_another_topology_and_when_the_output_is_ahead() {
+    let project = Project::new(String::new());
+    project.append("other.toml", &UNIQUE.replace("unique", "other"));
+    project.append("edited.toml", &UNIQUE.replace(r#"["n"]"#, r#"["m"]"#).replace(" }", r#", m = "int" }"#));
+    project.feed(0..10);
+    project.run("run unique.toml --state state", 0);
+    project.refused("run other.toml --state state", "belongs to topology \"unique\", not \"other\"");
+    let text = project.run("run edited.toml --state state", 1);
+    assert!(text.contains("query or settings changed") && !text.contains("(task 1)"), "{text}");
+
+    // A directory that has no record of its topology gets one.
+    std::fs::remove_file(project.path("state/topology+name.cell")).unwrap();
+    assert!(Command::new("cp").arg("-a").args(["state", "old"].map(|it| project.path(it))).status().unwrap().success());
+    project.feed(10..20);
+    project.run("run unique.toml --state state", 0);
+    project.refused("run other.toml --state state", "SQ2945");
+
+    project.refused("run unique.toml --state old", "SQ9011");
+    project.assert_writes("first.jsonl", 0..20);
+}
+
 /// Checks the cells, the files and the errors of the S3 client.
 async fn check_s3_client(s3: &S3) {
     let open = |bucket: &str, secret: &str| {
@@ -170,7 +192,7 @@ async fn check_s3_client(s3: &S3) {
 
 #[test]
 fn savepoints_move_state_from_the_masters_to_s3_and_to_a_local_run() {
-    let s3 = S3::start();
+    let mut s3 = S3::start();
     tokio::runtime::Runtime::new().unwrap().block_on(check_s3_client(&s3));
     let secrets = tempfile::tempdir().unwrap();
     let key = secrets.path().join("key");
@@ -208,8 +230,29 @@ fn savepoints_move_state_from_the_masters_to_s3_and_to_a_local_run() {
         let status = project.run("status", 0);
         if status.contains("holds the checkpoints of another topology") { Ok(()) } else { Err(status) }
     });
+    project.run("kill unique", 0);
 
     project.feed(0..700);
     project.run("run unique.toml --from b --param tasks=1 --param output=fourth.jsonl", 0);
     project.assert_writes("fourth.jsonl", 650..700);
+
+    check_kill_while_a_sink_is_down(&project, &mut s3, &keys);
+}
+
+/// Checks that a topology whose S3 sink cannot commit is killed only by force.
+fn check_kill_while_a_sink_is_down(project: &Project, s3: &mut S3, keys: &str) {
+    let source = "name = 'archive'\n[checkpoints]\ninterval = '200ms'\n[spout.ids]\ntype = 'generator'\nrate = 100\n";
+    let sink = format!("type = 's3'\ninput = 'ids'\nurl = 's3://{}/rows/'\nendpoint = '{}'", S3::BUCKET, s3.endpoint());
+    let fields = "fields.id = { type = 'sequence' }";
+    project.append("archive.toml", &format!("{source}{fields}\n[sink.out]\n{sink}\nroll_interval = '1s'\n{keys}"));
+    project.run("submit archive.toml --max-slots 1 --wait", 0);
+    project.run("savepoint archive --to c", 0);
+    s3.kill();
+    wait_for("the plan warns", || {
+        let plan = project.run("plan kill archive", 0);
+        if plan.contains("SQ2923") { Ok(()) } else { Err(plan) }
+    });
+    project.refused("kill archive", "component out has a problem");
+    assert!(project.run("kill archive --after 0s", 0).contains("had not committed is lost"));
+    assert!(!project.run("topologies", 0).contains("archive"));
 }

@@ -3,6 +3,7 @@
 pub(crate) mod checkpoints;
 pub(crate) mod components;
 pub(crate) mod progress;
+pub(crate) mod uncommitted;
 
 use std::collections::{BTreeMap, BTreeSet};
 

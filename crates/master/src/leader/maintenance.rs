@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::{Command, State, Supported};
+use squall_control::{Command, Deployed, State, Supported};
 use squall_raft::{Standing, Status};
-use squall_types::cluster::{RaftId, UnixMillis};
+use squall_types::cluster::{RaftId, TopologyName, UnixMillis};
 
 use crate::core::Core;
+use crate::health::uncommitted;
 
 /// How often the leader looks for something to do while something happens.
 const ROUND: Duration = Duration::from_millis(200);
@@ -83,7 +84,23 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
     }
 }
 
+/// Returns `true` if a killed topology is still trying to commit the output in its checkpoints.
+async fn is_committing(core: &Core, name: &TopologyName) -> bool {
+    if !core.read().topology(name).is_some_and(Deployed::has_checkpoints) {
+        return false;
+    }
+    let Ok(leading) = core.leading() else { return true };
+    let Ok(view) = leading.view().await else { return true };
+    let state = core.read();
+    state.topology(name).is_some_and(|topology| uncommitted::delays_removal(&state, &view, topology))
+}
+
 async fn due(core: &Core, task: MaintenanceTask) {
+    if let MaintenanceTask::Decide(Command::FinishKill(name)) = &task
+        && is_committing(core, name).await
+    {
+        return;
+    }
     match task {
         MaintenanceTask::Decide(command) => {
             if let Err(fault) = core.decide(core.own(), command).await {

@@ -36,6 +36,10 @@ pub(crate) fn from_checkpoint(old: &Deployed) -> String {
 
 /// The end of a topology.
 pub(crate) fn kill(topology: &Deployed) -> String {
+    if topology.has_checkpoints() {
+        let name = topology.name();
+        return format!("{name}: sinks commit a last checkpoint; with a wait of 0, their uncommitted output is lost");
+    }
     let wait = duration::format(topology.shape().checked().topology().message_timeout);
     format!("{}: in-flight tuples have {wait} to finish, unless the kill sets another wait", topology.name())
 }

@@ -14,6 +14,7 @@ use super::{checkpoint_rules, costs, enabling, read, rebalance, state_moves};
 use crate::convert;
 use crate::core::Core;
 use crate::fault::{Answer, Fault};
+use crate::health::uncommitted::Uncommitted;
 use crate::leader::{planner_input, sound};
 use crate::soft_state::View;
 
@@ -68,12 +69,13 @@ fn planned(
         }
         None => command(what)?,
     };
-    let mut ends = Vec::new();
+    let (mut ends, mut uncommitted) = (Vec::new(), None);
     let mut changed = state.clone();
     apply(&mut changed, command.clone(), first, at)?;
     if let Command::Kill { name, .. } = command {
         if let Some(topology) = state.topology(&name) {
             (ends, costs) = (ended(topology, "its topology is killed"), vec![costs::kill(topology)]);
+            uncommitted = Uncommitted::of(state, view, topology).map(|it| it.concern(topology));
         }
         // Its end, which is what a plan of it is to show.
         apply(&mut changed, Command::FinishKill(name), second, at)?;
@@ -87,6 +89,7 @@ fn planned(
         it.component = was.map_or_else(String::new, |was| component_of(was, it));
     }
     response.moves.extend(ends);
+    response.concerns.extend(uncommitted);
     response.states.extend(in_place);
     for (name, goal) in &plan.assignments {
         response.states.extend(state_moves::moved(state, &changed, name, goal));

@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 mod costs;
 mod dry_run;
 mod enabling;
+mod kill;
 pub(crate) mod link;
 pub(crate) mod live;
 mod logs;

@@ -332,11 +332,12 @@ impl Topologies for TopologiesService {
     }
 
     async fn kill(&self, request: Request<v1::KillRequest>) -> Result<Response<v1::Applied>, Status> {
-        self.change(request, |it| {
-            let name = read::parsed("name", &it.name)?;
-            Ok((it.mutation, Command::Kill { name, wait: read::wait(it.wait_ms) }))
-        })
-        .await
+        let context = read::context(&request)?;
+        let request = request.into_inner();
+        let name = read::parsed("name", &request.name)?;
+        let meta = read::meta(request.mutation, context)?;
+        let outcome = super::kill::kill(&self.0, meta, name, read::wait(request.wait_ms)).await?;
+        Ok(Response::new(convert::applied(&outcome)))
     }
 
     async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {

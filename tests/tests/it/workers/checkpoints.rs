@@ -96,7 +96,8 @@ impl<'a> Tally<'a> {
 
     /// Kills the topology, and checks that it stopped on a complete checkpoint.
     async fn ends(&self) {
-        self.run(&["kill", "tally"]);
+        // A kill is refused until the leader has heard of the latest recovery.
+        until("the kill", SOON, || async { self.cluster.json(&["kill", "tally"]) }).await;
         self.happens("topology-forgotten", 1).await;
         assert!(self.rows().expect("the last commit is complete") > 0);
         assert!(!self.events().contains("state-lost"));
