@@ -1,7 +1,12 @@
-//! Component health and stalled event time, as `status`, `why` and `top` show them.
+//! Component health and stalled event time, as `status`, `why` and `top` show them, and a worker's own services.
 
+use squall_tests::cluster::channel;
 use squall_tests::whole::{SOON, Whole};
 use squall_tests::{program, until};
+use tonic_reflection::pb::v1::ServerReflectionRequest;
+use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
+use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
+use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 /// Waits until the JSON output of a command contains all of `parts`.
 async fn shows(cluster: &Whole, command: &[&str], parts: &[&str]) {
@@ -42,4 +47,18 @@ async fn status_names_a_stalled_task_and_a_failing_component_and_turns_green_aga
         }
     };
     until("top shows the lag, the watermarks and the rejected rows", SOON, look).await;
+}
+
+#[tokio::test]
+async fn reflection_lists_only_the_services_that_a_worker_serves() {
+    let cluster = Whole::start(1, 1);
+    let mut client = ServerReflectionClient::new(channel(cluster.member("worker-1").address.parse().unwrap()));
+    let message_request = Some(MessageRequest::ListServices(String::new()));
+    let request = tokio_stream::iter([ServerReflectionRequest { host: String::new(), message_request }]);
+    let mut answers = client.server_reflection_info(request).await.unwrap().into_inner();
+    let listed = answers.message().await.unwrap().unwrap().message_response;
+    let Some(MessageResponse::ListServicesResponse(listed)) = listed else { panic!("{listed:?}") };
+    let mut names: Vec<_> = listed.service.iter().map(|it| it.name.rsplit('.').next().unwrap()).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["Health", "ServerReflection", "SlotLive", "SlotLogs"]);
 }

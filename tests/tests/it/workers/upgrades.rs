@@ -161,7 +161,8 @@ async fn a_program_with_the_sdk_of_before_outlives_its_daemon_moves_and_is_repla
     oracle.makes_progress().await;
     cluster.kill("worker-1");
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
-    taken(&cluster.squall(&["drain", "worker-2", "--wait", "--wait-timeout", "30s"]));
+    let drain = cluster.json(&["drain", "worker-2", "--wait", "--wait-timeout", "30s"]);
+    assert!(drain.is_ok(), "{drain:?}\n{}\n{:?}", events(&cluster), cluster.squall(&["logs", "oracle"]));
     let slots = cluster.running("oracle").await;
     assert!(slots.len() == 1 && slots.is_subset(&before), "{slots:?}");
     oracle.makes_progress().await;
