@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::RowGroupMetaData;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use squall::{RecordBatch, Value};
 use squall_formats::Decoder;
@@ -71,7 +72,7 @@ fn guarded<T>(name: &str, call: impl FnOnce() -> Result<T>) -> Result<T, String>
 fn read_footer(file: File) -> Result<SerializedFileReader<File>> {
     let file = SerializedFileReader::new(file)?;
     let total = file.metadata().file_metadata().num_rows();
-    let in_groups = file.metadata().row_groups().iter().map(|group| group.num_rows()).fold(0, i64::saturating_add);
+    let in_groups = file.metadata().row_groups().iter().map(RowGroupMetaData::num_rows).fold(0, i64::saturating_add);
     if in_groups < total {
         return Err(ParquetError::General(format!("the file has {total} rows, but its row groups have {in_groups}")));
     }
