@@ -278,3 +278,20 @@ mod isolated {
         duration::parse(&after.ok_or_else(malformed)?).map(Some).map_err(D::Error::custom)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mismatch_shows_counted_versions_but_not_hashes() {
+        let counted = StateFormat { version: 3, reads_from: 2 };
+        assert_eq!(counted.mismatch(1), "its state has version 1, but the target reads only versions 2 to 3");
+        let hashed = StateFormat { version: 2_247_284_740, reads_from: 2_247_284_740 };
+        for written in [7, 954_713_627] {
+            assert_eq!(hashed.mismatch(written), "its query or settings changed, so its state has another meaning");
+        }
+        let dated = StateFormat { version: 20_260_201, reads_from: 20_260_101 };
+        assert!(dated.mismatch(20_251_201).ends_with("only versions 20260101 to 20260201"));
+    }
+}
