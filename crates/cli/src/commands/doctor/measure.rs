@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_isn_t_there_yet_is_measured_where_it_would_be_and_nothing_is_left() {
+    fn a_missing_folder_is_measured_in_its_parent_and_no_file_is_left() {
         let dir = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let places = Targets {
@@ -91,7 +91,7 @@ mod tests {
         };
         let found = machine(&places);
         let of = |what: &str| found.iter().find(|it| it.what.starts_with(what)).unwrap_or_else(|| panic!("{found:?}"));
-        assert!(of("room").found.contains(" free") && of("fsync").found.contains(" ms"));
+        assert!(of("free disk space").found.contains(" free") && of("fsync").found.contains(" ms"));
         assert!(of("listen").found.contains("accepting connections"));
         assert!(found.iter().all(|it| it.what != "cgroup v2"), "nothing here is to have limits");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
