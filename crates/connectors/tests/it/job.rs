@@ -118,6 +118,8 @@ impl Job {
 
     /// Drains the job, and asserts that it succeeded.
     pub fn stop(&mut self) {
+        // A stop during start-up interrupts the run instead of draining it.
+        self.wait_until("the job to start", |job| read(&job.path("metrics.json")) != "{}");
         self.child.as_mut().unwrap().stdin = None;
         self.wait().unwrap();
     }

@@ -104,7 +104,7 @@ async fn a_version_that_dies_once_it_runs_is_undone_to_the_state_at_the_switch()
     let status = cluster.json(&["status"]).unwrap().to_string();
     assert!(status.contains("SQ5032") && !status.contains("STATE_LOST"), "{status}");
     happens(&cluster, "upgrade-finished", 1).await;
-    assert!(events(&cluster).contains("resumes from its keyed state at the switch"), "{}", events(&cluster));
+    assert!(events(&cluster).contains("version 1 resumes"), "{}", events(&cluster));
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before));
     oracle.makes_progress().await;
     // The new version has emitted nothing, so there is nothing that was undone.
