@@ -73,8 +73,8 @@ impl PeerAcceptor {
                 RowsIn::new(self.0.clone(), from.clone(), lane).map(|rows| Box::new(rows) as Box<dyn Inbound>)
             }
             Channel::Acks => {
-                if self.0.unused_acks_may_be_lost(from) || self.0.has_ack_channel(&from.from) {
-                    // It has given that one up, and what was on it may never come.
+                if self.0.closed_acks_may_be_lost(from) || self.0.has_ack_channel(&from.from) {
+                    // The caller has abandoned its previous channel, so acks on that one may be lost.
                     lost_acks(&self.0, from);
                 }
                 Ok(Box::new(AcksIn::new(self.0.clone(), from.clone())))

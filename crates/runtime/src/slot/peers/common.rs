@@ -140,8 +140,8 @@ struct Inlets {
     open: BTreeMap<u64, Open>,
     /// Lanes that let tasks go: who has no channel there gets none.
     closing: BTreeSet<LaneNumber>,
-    /// Ack channels that closed while their slot ran nothing, with the assignment at that time.
-    closed_unused: BTreeMap<SlotId, (SlotIncarnation, AssignmentVersion)>,
+    /// Ack channels that closed. If their slot ran nothing, the assignment at that time is kept too.
+    closed_acks: BTreeMap<SlotId, (SlotIncarnation, Option<AssignmentVersion>)>,
 }
 
 /// The latest lives of slots that are known.
@@ -387,22 +387,24 @@ impl Common {
         lock(&self.inlets).open.values().any(|open| open.lane.is_none() && open.from == *slot)
     }
 
-    /// Records that an ack channel closed, and returns `true`, if its slot only waits for a migration to switch.
+    /// Records that an ack channel closed. Returns `true` if its slot only waits for a migration to switch.
     pub fn close_unused_acks(&self, slot: &SlotId, incarnation: SlotIncarnation) -> bool {
         let unused_at = self.ask(|fence| {
             let placement = fence.placement();
             let is_empty = placement.slots.get(slot).is_some_and(|peer| peer.executors.is_empty());
             (is_empty && placement.step() == Some(Step::Prepare)).then_some(placement.version)
         });
-        let Some(version) = unused_at else { return false };
-        lock(&self.inlets).closed_unused.insert(slot.clone(), (incarnation, version));
-        true
+        lock(&self.inlets).closed_acks.insert(slot.clone(), (incarnation, unused_at));
+        unused_at.is_some()
     }
 
-    /// Returns `true` if a channel that seemed unused may have held acks: its sender knows a later assignment.
-    pub fn unused_acks_may_be_lost(&self, from: &Hello) -> bool {
-        let closed = lock(&self.inlets).closed_unused.remove(&from.from);
-        closed.is_some_and(|(incarnation, version)| incarnation == from.incarnation && version < from.version)
+    /// Returns `true` if the caller may have sent acks on its previous channel after that closed here: a sender can
+    /// detect a cut later than its receiver. An unused channel counts only if the caller knows a later assignment.
+    pub fn closed_acks_may_be_lost(&self, from: &Hello) -> bool {
+        let closed = lock(&self.inlets).closed_acks.remove(&from.from);
+        closed.is_some_and(|(incarnation, unused_at)| {
+            incarnation == from.incarnation && unused_at.is_none_or(|version| version < from.version)
+        })
     }
 
     /// Whether the last change has been carried out, and no other has begun.
