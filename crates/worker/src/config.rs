@@ -9,60 +9,60 @@ use squall_daemon::config::{
 };
 use squall_types::cluster::{SecretPolicy, WorkerName};
 
-/// The port that workers listen on unless told otherwise.
+/// The default port of a worker.
 pub const PORT: u16 = 7500;
 
 /// A worker's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerConfig {
-    /// What it is called; unset, it is called after where it is reached.
+    /// The worker's name. Defaults to one derived from the advertised address.
     pub name: Option<WorkerName>,
-    /// Masters, to find the cluster by; any will do.
+    /// The masters through which the worker joins the cluster. One is enough.
     pub masters: Vec<HostPort>,
-    /// Where it listens; its slots listen on the same address of this machine, each on a port of its own.
+    /// The address to listen on. Slots listen on the same IP address, each on its own port.
     pub listen: SocketAddr,
-    /// Where others reach it, port 0 for the one that it listens on; unset, where it listens.
+    /// The address that peers connect to. Port 0 means the bound port. Defaults to the bound address.
     pub advertise: Option<HostPort>,
-    /// Where it keeps what must survive it.
+    /// The directory for data that must survive a restart.
     pub data_dir: PathBuf,
-    /// What fails together with it.
+    /// The worker's failure domain.
     pub zone: String,
-    /// What components can ask for.
+    /// Tags that components can require for placement.
     pub tags: Vec<String>,
-    /// Whether it may be reached from other machines in plain text.
+    /// Whether to allow plain-text connections from other machines.
     pub insecure: bool,
-    /// Its slots.
+    /// The slot settings.
     pub slots: Slots,
     /// The secrets that topologies may read.
     pub secrets: Secrets,
-    /// What it has.
+    /// The resources offered for scheduling.
     pub capacity: Capacity,
-    /// For monitoring.
+    /// The monitoring endpoints.
     pub http: Http,
-    /// Its certificate.
+    /// The TLS settings.
     pub tls: Tls,
-    /// A file with a token, for masters that ask for one and speak plain text.
+    /// A file with a token, for masters that require tokens without TLS.
     pub token_file: Option<PathBuf>,
-    /// What it says, and how.
+    /// The log format and level.
     pub log: Log,
 }
 
-/// A worker's slots.
+/// The settings of a worker's slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slots {
-    /// How many.
+    /// The maximum number of slots.
     pub count: u32,
-    /// Variables of the worker's environment that its slots get too.
+    /// The environment variables that slots inherit from the worker.
     pub environment: Vec<String>,
-    /// The user that they run as; unset, the worker's.
+    /// The user to run slots as. Defaults to the worker's user.
     pub run_as: Option<String>,
-    /// The most CPU that one may use, in hundredths of a core.
+    /// The CPU limit per slot, in percent of one core.
     pub cpu_percent: Option<u32>,
-    /// The most memory that one may use.
+    /// The memory limit per slot.
     pub memory: Option<Size>,
-    /// How large a slot's files of stdout and stderr may become.
+    /// The size at which a slot's stdout or stderr log is rotated.
     pub log_size: Size,
-    /// How many earlier ones are kept of each.
+    /// The number of rotated files to keep for each log.
     pub log_files: u32,
 }
 
@@ -99,14 +99,14 @@ impl Secrets {
 /// The resources that a worker offers. Unset values default to the machine's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
-    /// Hundredths of a core.
+    /// Total CPU, in percent of one core.
     pub cpu_percent: Option<u32>,
-    /// Memory.
+    /// Total memory.
     pub memory: Option<Size>,
 }
 
 impl WorkerConfig {
-    /// The defaults, with this place for data.
+    /// Creates the default configuration with the given data directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         let master = SocketAddr::from(([127, 0, 0, 1], 7400));
         Self {
@@ -136,13 +136,13 @@ impl WorkerConfig {
         }
     }
 
-    /// Where others reach it, given the address that it got when it bound [`WorkerConfig::listen`].
+    /// Returns the address that peers connect to. `bound` is the result of binding [`WorkerConfig::listen`].
     pub fn advertised(&self, bound: SocketAddr) -> HostPort {
         let given = self.advertise.as_ref();
         given.map_or_else(|| bound.into(), |it| if it.port() == 0 { it.with_port(bound.port()) } else { it.clone() })
     }
 
-    /// What it is called: unless it is given, the host where others reach it, with the port if that isn't the usual one.
+    /// Returns the configured name, or else the advertised host, plus the port if it is not the default.
     pub fn called(&self, bound: SocketAddr) -> WorkerName {
         self.name.clone().unwrap_or_else(|| {
             let name = name_of(&self.advertised(bound), PORT);
@@ -150,7 +150,7 @@ impl WorkerConfig {
         })
     }
 
-    /// The certificate's files, if TLS is spoken.
+    /// Returns the certificate files, or `None` if TLS is off.
     pub fn tls_files(&self) -> Option<TlsFiles> {
         self.tls.files()
     }
@@ -191,7 +191,7 @@ impl Configured for WorkerConfig {
     }
 }
 
-/// What masters take.
+/// The largest slot count that masters accept.
 const MOST_SLOTS: u32 = 1_024;
 
 squall_daemon::settings! {

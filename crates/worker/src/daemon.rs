@@ -31,20 +31,20 @@ use crate::store::Store;
 use crate::user::SlotUser;
 use crate::wire::{self, Reach};
 
-/// Events that wait.
+/// The capacity of the event queues.
 pub(crate) const EVENTS: usize = 1_024;
-/// How often packages are looked through.
+/// The interval between garbage collections of the package cache.
 const COLLECT: Duration = Duration::from_secs(60);
-/// How often a worker that can't begin looks whether its disk has room.
+/// The interval between attempts to persist the state at startup while the disk is full.
 const ROOM: Duration = Duration::from_secs(1);
-/// How long processes may take to end when the worker leaves.
+/// How long slot processes may take to stop at shutdown.
 const LEAVING: Duration = Duration::from_secs(8);
 
 /// The dependencies of the event loop.
 pub(crate) struct Parts {
     pub config: WorkerConfig,
     pub name: WorkerName,
-    /// Where its daemon listens, as others reach it.
+    /// The daemon's advertised address.
     pub address: String,
     pub reach: Reach,
     pub capacity: v1::Resources,
@@ -54,10 +54,10 @@ pub(crate) struct Parts {
     pub packages: Packages,
     pub cells: Arc<Cells>,
     pub keys: Keys,
-    /// The user that slots run as; none: this daemon's.
+    /// The user to run slots as. `None` means the daemon's user.
     pub user: Option<SlotUser>,
     pub limits: Option<Cgroups>,
-    /// Why limits that are wanted can't be kept.
+    /// The error, if the configured resource limits cannot be enforced.
     pub unlimited: Option<String>,
     pub metrics: Metrics,
     pub readiness: watch::Sender<Readiness>,
@@ -69,8 +69,10 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// Writes down a new life of the worker, without which it can't begin. Waits while the disk is full: slots go on meanwhile, and ending
-    /// would help nobody. False: it is told to leave.
+    /// Persists the worker's new incarnation, which is required before it can start. Returns `false` if the worker is
+    /// shut down first.
+    ///
+    /// Retries while the disk is full: the slots keep running, and exiting would not help.
     async fn is_written(&self, memory: &PersistedState) -> Result<bool, WorkerError> {
         loop {
             let error = match self.store.write(memory) {
@@ -98,7 +100,7 @@ impl Parts {
     }
 }
 
-/// The loop's state.
+/// The state of the event loop.
 pub(crate) struct Daemon {
     parts: Parts,
     core: Core,
@@ -106,13 +108,14 @@ pub(crate) struct Daemon {
     slots: BTreeMap<u16, Handle>,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     tasks: JoinSet<()>,
-    /// Why what is to be remembered couldn't be written.
+    /// The error, if the last attempt to persist the state failed.
     unwritten: Option<String>,
     linked: bool,
 }
 
 impl Daemon {
-    /// Reads what is remembered, and looks into each slot's folder. None: it was told to leave before there was room to begin.
+    /// Loads the persisted state and starts adopting slot processes. Returns `None` if the worker is shut down while it
+    /// waits for disk space.
     pub(crate) async fn begin(parts: Parts) -> Result<Option<Self>, WorkerError> {
         let (memory, folders) = (parts.store.read()?, parts.store.slots()?);
         let now_ms = parts.clock.now().get();
@@ -142,7 +145,7 @@ impl Daemon {
         Ok(Some(daemon))
     }
 
-    /// Works until the worker has left, or is dropped.
+    /// Runs the event loop until the worker has shut down.
     pub(crate) async fn run(mut self) -> Result<(), WorkerError> {
         let mut ticks = interval(Timeouts::DEFAULT.tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -209,7 +212,7 @@ impl Daemon {
         }
     }
 
-    /// Tells those slots that a master is heard whose topologies stop where none is.
+    /// Forwards contact with a master to the slots whose topologies stop when isolated.
     fn pass_on(&self) {
         let wanted = self.core.memory().wanted.iter().filter(|(_, wanted)| wanted.isolated.is_some());
         wanted.filter_map(|(number, _)| self.slots.get(number)).for_each(Handle::heard);
@@ -226,7 +229,7 @@ impl Daemon {
         }
         let obeyed = matches!(event, Event::Desired(_) | Event::Leave);
         let effects = self.core.handle(self.began.elapsed(), self.parts.random.number(), event);
-        // What is about to be done must not be done twice by whoever comes after this daemon.
+        // Persist first, so that the next daemon does not repeat these effects.
         self.remember().await;
         for effect in effects {
             self.carry_out(effect).await;
@@ -343,7 +346,7 @@ impl Daemon {
         }
     }
 
-    /// Says how everything is now.
+    /// Publishes the worker's current status and metrics.
     fn publish(&self) {
         let Parts { name, address, config, capacity, said, metrics, keys, .. } = &self.parts;
         let (memory, reports) = (self.core.memory(), self.core.reports(self.began.elapsed()));
@@ -373,7 +376,7 @@ impl Daemon {
                 .iter()
                 .map(|it| wire::report(it, keys.fingerprint(name, it.number, &it.program)))
                 .collect(),
-            // Told by the stream, as it is when it begins.
+            // The link fills these in when it connects.
             witnessed: Vec::new(),
             started_ms: 0,
             platform: Platform::host().to_string(),

@@ -11,59 +11,59 @@ use squall_types::{Code, codes};
 /// An error that stops a worker or prevents it from starting.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// It can't listen.
+    /// The worker cannot bind its address.
     #[error("cannot listen on {address}")]
     Listen {
-        /// Where.
+        /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: Arc<std::io::Error>,
     },
-    /// Another process uses its data.
+    /// Another process has locked the data directory.
     #[error("another process is using {}", .0.display())]
     InUse(PathBuf),
-    /// What it remembers can't be read.
+    /// The persisted state is corrupt.
     #[error("{} is corrupt: {what}", path.display())]
     Damaged {
-        /// Which file.
+        /// The corrupt file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: &'static str,
     },
-    /// Its disk refuses.
+    /// A disk operation failed.
     #[error("cannot access {}", path.display())]
     Disk {
-        /// Which file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: Arc<std::io::Error>,
     },
-    /// Paths of its slots' sockets are longer than the system takes.
+    /// The paths of the slot sockets exceed the system's limit.
     #[error("the path {} is too long for slot sockets", .0.display())]
     PathTooLong(PathBuf),
-    /// Its certificate is no use.
+    /// The worker's certificate is unusable.
     #[error("cannot use this worker's certificate")]
     Certificate(#[source] Arc<MaterialError>),
-    /// Monitoring can't be served.
+    /// The monitoring endpoints cannot be served.
     #[error("cannot serve the monitoring endpoints")]
     Monitoring(#[source] Arc<NotServed>),
-    /// Slots can't run as the user that is wanted.
+    /// Slots cannot run as the configured user.
     #[error("{0}")]
     NoUser(String),
-    /// A part of it ended that never should.
+    /// A background task stopped unexpectedly.
     #[error("{part} stopped unexpectedly{}", if *.panicked { ": it panicked" } else { "" })]
     Part {
-        /// Which.
+        /// The task's name.
         part: &'static str,
-        /// Whether by a panic, which is a defect.
+        /// Whether the task panicked, which indicates a bug.
         panicked: bool,
     },
 }
 
 impl WorkerError {
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
             Self::Listen { .. } => codes::WORKER_CANT_LISTEN,
@@ -77,7 +77,7 @@ impl WorkerError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub fn next_step(&self) -> &'static str {
         match self {
             Self::Listen { .. } => "stop the process that uses this address, or change the listen setting",

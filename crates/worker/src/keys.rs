@@ -27,7 +27,7 @@ pub(crate) struct Keys {
 
 type Authorities = dyn Fn() -> Vec<Vec<u8>> + Send + Sync;
 
-/// A slot's certificate, and what it is for.
+/// A slot's certificate and key, with the topology version that they were created for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredCredential {
     topology: TopologyName,
@@ -59,22 +59,22 @@ impl Keys {
         Self { folder, authorities, held: Arc::default() }
     }
 
-    /// Whether slots have to speak TLS.
+    /// Returns `true` if slots must use TLS.
     pub(crate) const fn wanted(&self) -> bool {
         self.authorities.is_some()
     }
 
-    /// Who signs for daemons, in DER.
+    /// Returns the CAs that sign daemon certificates, in DER.
     pub(crate) fn authorities(&self) -> Vec<Vec<u8>> {
         self.authorities.as_ref().map(|current| current()).unwrap_or_default()
     }
 
-    /// By what a slot is known while it runs this.
+    /// Returns the fingerprint of the slot's certificate for `program`.
     pub(crate) fn fingerprint(&self, worker: &WorkerName, number: u16, program: &Program) -> Option<Fingerprint> {
         self.credential(worker, number, program).map(|it| it.fingerprint())
     }
 
-    /// A slot's certificate while it runs this: the one that it has, or a new one. None: slots speak plain text.
+    /// Returns the slot's certificate for `program`, and creates it if needed. Returns `None` if slots use plain text.
     pub(crate) fn credential(&self, worker: &WorkerName, number: u16, program: &Program) -> Option<SlotCredential> {
         self.authorities.as_ref()?;
         let mut all = self.held.lock().unwrap_or_else(PoisonError::into_inner);
@@ -93,7 +93,7 @@ impl Keys {
             certificate: made.certificate.clone(),
             key: made.key.clone(),
         };
-        // It is good for as long as this daemon lives; the next one would have to start the slot again.
+        // An unsaved certificate works until this daemon exits. The next daemon then has to restart the slot.
         if let Err(error) = write(&path, &held) {
             let why = chain(&error);
             tracing::warn!(code = %codes::WORKER_DISK, "cannot save the certificate of slot {number}: {why}");
@@ -107,7 +107,7 @@ fn read(path: &Path) -> Option<StoredCredential> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// For the worker's own user alone; whole or not at all.
+/// Writes the file atomically, readable only by the worker's user.
 fn write(path: &Path, held: &StoredCredential) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let new = path.with_extension("new");

@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 
 use squall_daemon::config::Size;
 
-/// Where the host has its cgroups, and says which one this process is in.
+/// The cgroup mount point, and the file that names this process's cgroup.
 const ROOT: &str = "/sys/fs/cgroup";
 const OWN: &str = "/proc/self/cgroup";
-/// Where the daemon itself is, beside its slots' groups: a group that has others in it may have no process.
+/// The daemon's own cgroup, a sibling of the slots' cgroups. A cgroup with children may not contain processes.
 const DAEMON: &str = "daemon";
-/// The period over which CPU time is counted out, in microseconds.
+/// The CPU quota period, in microseconds.
 const PERIOD: u64 = 100_000;
 
 /// The resource limits of one slot. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Hundredths of a core.
+    /// Percent of one core.
     pub cpu_percent: Option<u32>,
     pub memory: Option<Size>,
 }
@@ -39,7 +39,7 @@ pub(crate) enum LimitError {
     },
 }
 
-/// Slots' groups.
+/// The cgroups of a worker's slots.
 #[derive(Clone, Debug)]
 pub(crate) struct Cgroups {
     base: PathBuf,
@@ -47,10 +47,10 @@ pub(crate) struct Cgroups {
 }
 
 impl Cgroups {
-    /// Makes ready for groups of slots. None: no limits are wanted.
+    /// Prepares the parent cgroup for slots. Returns `None` if no limits are configured.
     ///
     /// # Errors
-    /// The host doesn't let it.
+    /// Fails if the host does not provide or delegate the required controllers.
     pub(crate) fn open(limits: Limits) -> Result<Option<Self>, LimitError> {
         let own = std::fs::read_to_string(OWN).unwrap_or_default();
         Self::at(Path::new(ROOT), &own, limits)
@@ -63,7 +63,8 @@ impl Cgroups {
             return Ok(None);
         }
         let group = group(root, own).ok_or(LimitError::NoCgroups)?;
-        // The daemon's group has only the controllers that are enabled for it below: none at its first start.
+        // Check the parent's controllers: the daemon's cgroup has only those enabled below, and none at the first
+        // start.
         let above = group.parent().filter(|_| group.ends_with(DAEMON));
         let base = above.unwrap_or(&group).to_owned();
         let controllers =
@@ -86,10 +87,10 @@ impl Cgroups {
         Ok(Some(Self { base, limits }))
     }
 
-    /// Puts a process, and all that it will start, under a slot's limits.
+    /// Applies a slot's limits to a process and its future children.
     ///
     /// # Errors
-    /// The host doesn't let it.
+    /// Fails if the slot's cgroup cannot be created or written.
     pub(crate) fn put(&self, number: u16, pid: u32) -> Result<(), LimitError> {
         let group = self.base.join(format!("slot-{number}"));
         make(&group)?;
@@ -99,18 +100,18 @@ impl Cgroups {
         }
         if let Some(memory) = self.limits.memory {
             write(&group.join("memory.max"), &memory.get().to_string())?;
-            // Else it would only be swapped out. Kernels without swap have no such file.
+            // Disable swap, or the slot would swap instead of hitting the limit. Kernels without swap lack this file.
             let swap = group.join("memory.swap.max");
             if swap.exists() {
                 write(&swap, "0")?;
             }
-            // A slot that has lost a thread to the kernel would be none; it is started again as a whole.
+            // A slot cannot work with only some of its processes, so the OOM killer must kill them all.
             write(&group.join("memory.oom.group"), "1")?;
         }
         write(&group.join("cgroup.procs"), &pid.to_string())
     }
 
-    /// How many processes of a slot the kernel has ended so far because there was no memory for them.
+    /// Returns how many of a slot's processes the OOM killer has killed so far.
     pub(crate) fn starved(&self, number: u16) -> u64 {
         let events =
             std::fs::read_to_string(self.base.join(format!("slot-{number}/memory.events"))).unwrap_or_default();
@@ -118,7 +119,7 @@ impl Cgroups {
     }
 }
 
-/// How many bytes of memory this process's group may use, with those around it; none: there is no limit.
+/// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes, or `None` if there is none.
 pub(crate) fn memory_limit() -> Option<u64> {
     memory_within(Path::new(ROOT), &std::fs::read_to_string(OWN).unwrap_or_default())
 }
@@ -129,7 +130,7 @@ fn memory_within(root: &Path, own: &str) -> Option<u64> {
     group.ancestors().take_while(|it| it.starts_with(root)).filter_map(limit).min()
 }
 
-/// The group that a process is in, by what the host says of it.
+/// Returns the path of a process's cgroup, given the contents of `/proc/self/cgroup`.
 fn group(root: &Path, own: &str) -> Option<PathBuf> {
     own.lines().find_map(|line| line.strip_prefix("0::/")).map(|own| root.join(own))
 }
@@ -175,7 +176,7 @@ mod tests {
 
     const BOTH: Limits = Limits { cpu_percent: Some(150), memory: Some(Size::mib(64)) };
 
-    /// A folder that looks like a host's cgroups: a group has the controllers that the one above enables, so one within this has none.
+    /// Creates a fake cgroup tree. `group` has `controllers` but enables none for its children.
     fn host(group: &str, controllers: &str) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let folder = root.path().join(group);
@@ -250,7 +251,7 @@ mod tests {
         assert_eq!(memory(), Some(4_096));
         limit("pod/box", "8192\n");
         assert_eq!(memory(), Some(4_096));
-        // In a container the root is its own group.
+        // In a container, the root is the container's own cgroup.
         limit("", "1024\n");
         assert_eq!((memory(), memory_within(root.path(), "0::/")), (Some(1_024), Some(1_024)));
     }

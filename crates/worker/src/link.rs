@@ -23,13 +23,13 @@ use crate::logs::Ticket;
 use crate::neighbours::LastSeen;
 use crate::wire;
 
-/// How long a master may take to say welcome.
+/// How long a master may take to send its welcome message.
 const WELCOME: Duration = Duration::from_millis(500);
-/// Messages up that wait for a slow master.
+/// The capacity of the queue to the master.
 const UP: usize = 64;
-/// How many reasons for silence are logged until a master is there again.
+/// The maximum number of distinct connection errors logged per outage.
 const TOLD: usize = 32;
-/// Probes under way at once. More are left to others.
+/// The maximum number of concurrent probes. Further requests are left to other workers.
 const PROBES: usize = 256;
 
 /// The slowest transfer of a large message that does not count as silence.
@@ -45,61 +45,61 @@ pub(crate) struct WorkerStatus {
 /// An event from the connection to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LinkEvent {
-    /// It has let the worker in.
+    /// The leader accepted the worker's registration.
     Welcome { masters: Vec<String> },
-    /// It is there.
+    /// The leader sent a heartbeat.
     Beat,
     /// The leader has assigned a higher incarnation.
     Incarnation(WorkerIncarnation),
-    /// What is to run.
+    /// The leader sent a desired state.
     Desired(Desired),
-    /// It is silent, or has gone; why.
+    /// The connection failed or timed out, for this reason.
     Lost(String),
 }
 
-/// The stream's own task.
+/// The task that maintains the stream.
 pub(crate) struct Link {
-    /// What this worker is called.
+    /// The worker's name.
     pub name: WorkerName,
     pub masters: Masters,
     pub descriptions: wire::Descriptions,
-    /// For masters.
+    /// Connections to masters.
     pub peers: Peers,
-    /// For those that are to be probed.
+    /// Runs the probes that the leader requests.
     pub prober: Prober,
     pub said: watch::Receiver<Arc<WorkerStatus>>,
-    /// When others were there last.
+    /// The time at which each neighbour was last seen.
     pub signs: watch::Receiver<Arc<LastSeen>>,
-    /// What slots have counted.
+    /// Slot metrics to forward to the leader.
     pub stats: mpsc::Receiver<v1::SlotStats>,
     pub heard: mpsc::Sender<LinkEvent>,
-    /// What a leader has to show to read logs.
+    /// The ticket that the leader must present to read logs.
     pub ticket: Ticket,
-    /// Its issues are reported with each heartbeat.
+    /// The worker's certificate, whose issues are reported with each heartbeat.
     pub certificate: Option<DaemonCertificate>,
     pub leave: CancellationToken,
-    /// Ends when the worker is about to leave.
+    /// Cancelled when the worker starts draining before a shutdown.
     pub retire: CancellationToken,
-    /// Ends when the leader has said, since then, that nothing of what runs here is going to move elsewhere.
+    /// Cancelled when the leader reports that no more work will move off the draining worker.
     pub settled: CancellationToken,
-    /// Whether a master has said welcome since silence was logged last.
+    /// Whether the worker has connected since the last connection error.
     pub welcome: bool,
 }
 
 /// The reason a stream ended.
 enum Disconnect {
-    /// The worker has said goodbye.
+    /// The worker sent its goodbye message.
     Left,
-    /// Nobody reads what is heard: the daemon ends.
+    /// The event receiver was dropped, because the daemon is exiting.
     Unheard,
     Lost(String),
 }
 
 impl Link {
-    /// Keeps a stream until the worker has left.
+    /// Connects and reconnects until the worker shuts down.
     pub(crate) async fn run(mut self) {
         let began = Instant::now();
-        // Since a master was there last: one that is away for long is tried several times a second.
+        // Log each error once per outage, because the worker retries several times a second.
         let mut told = BTreeSet::new();
         loop {
             match self.masters.next(began.elapsed()) {
@@ -145,7 +145,7 @@ impl Link {
         hello.witnessed = self.signs.borrow().all(Instant::now());
         let uptime_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         hello.started_ms = Machine.now().get().saturating_sub(uptime_ms);
-        // There is room for the first.
+        // The queue is new, so this cannot fail.
         let _ = up.try_send(WorkerMessage { kind: Some(Up::Hello(hello)) });
         let upward = tokio_stream::wrappers::ReceiverStream::new(upward);
         let mut client = WorkerLinkClient::new(self.peers.channel(master));
@@ -283,7 +283,8 @@ impl Stream<'_> {
         }))
     }
 
-    /// A master that takes nothing is found out by its silence.
+    /// Queues a message, or drops it if the queue is full. The silence timeout detects a master that has stopped
+    /// reading.
     fn say(&self, kind: Up) -> Option<Disconnect> {
         match self.up.try_send(WorkerMessage { kind: Some(kind) }) {
             Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => None,
@@ -293,7 +294,7 @@ impl Stream<'_> {
         }
     }
 
-    /// Says that the worker leaves, and lets it arrive.
+    /// Sends the goodbye message and waits briefly for its delivery.
     async fn goodbye(mut self) -> Disconnect {
         let _ = self.say(Up::Goodbye(v1::Goodbye {}));
         drop(self.up);
@@ -313,7 +314,7 @@ async fn probe(prober: &Prober, probe: v1::Probe) -> v1::ProbeResult {
     v1::ProbeResult { id: probe.id, answered }
 }
 
-/// Why a master refused, in a line.
+/// Formats a gRPC error as one line.
 fn reason(status: &tonic::Status) -> String {
     match Failure::from_status(status) {
         Some(failure) => format!("{}: {}", failure.code, failure.cause),

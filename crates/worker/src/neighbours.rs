@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::core::{Liveness, Neighbours};
 
-/// From so much on silence is told with each beat.
+/// Heartbeats report on neighbours once one of them has been silent this long.
 const LONG: Duration = Duration::from_secs(1);
 
 /// The time at which each neighbour was last seen.
@@ -21,7 +21,7 @@ const LONG: Duration = Duration::from_secs(1);
 pub(crate) struct LastSeen(BTreeMap<WorkerName, Instant>);
 
 impl LastSeen {
-    /// For how long each has been silent.
+    /// Returns how long each neighbour has been silent.
     pub(crate) fn all(&self, now: Instant) -> Vec<v1::Witnessed> {
         let silent = |sign: &Instant| now.saturating_duration_since(*sign).as_millis();
         let witnessed = |(worker, sign): (&WorkerName, &Instant)| v1::Witnessed {
@@ -31,14 +31,15 @@ impl LastSeen {
         self.0.iter().map(witnessed).collect()
     }
 
-    /// The same, if any of them has been silent for long: else the leader hears them itself.
+    /// Like [`Self::all`], but empty unless a neighbour has been silent for long. The leader hears from healthy workers
+    /// directly.
     pub(crate) fn if_silent(&self, now: Instant) -> Vec<v1::Witnessed> {
         let silent = self.0.values().any(|sign| now.saturating_duration_since(*sign) >= LONG);
         if silent { self.all(now) } else { Vec::new() }
     }
 }
 
-/// Looks after others until it is dropped.
+/// Probes the neighbours until the future is dropped.
 pub(crate) async fn look_after(
     prober: Prober,
     neighbours: watch::Receiver<Arc<Neighbours>>,

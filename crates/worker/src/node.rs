@@ -34,9 +34,9 @@ use crate::store::Store;
 use crate::user::SlotUser;
 use crate::wire::Reach;
 
-/// What slots have counted that waits for a master: the next are as good.
+/// The capacity of the queue of slot metrics. They are cumulative, so dropping a report loses nothing.
 const STATS: usize = 256;
-/// How long what is served may take once the worker stops.
+/// How long open requests may continue once the worker stops.
 const GRACE: Duration = Duration::from_millis(200);
 
 /// A worker's TLS configuration.
@@ -50,7 +50,7 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// Not at all.
+    /// Returns a configuration without TLS.
     pub const fn plain() -> Self {
         Self {
             server: Server::plain(),
@@ -61,20 +61,20 @@ impl Secured {
         }
     }
 
-    /// As the configuration says: by certificates, or in plain text.
+    /// Loads the configured certificate, or uses plain text if there is none.
     ///
     /// # Errors
-    /// If the certificate's files can't be read, don't belong together, or aren't good now.
+    /// Fails if the files are unreadable or do not match, or if the certificate is not valid at `now`.
     pub fn of(config: &WorkerConfig, now: UnixMillis) -> Result<Self, WorkerError> {
         let Some(files) = config.tls_files() else { return Ok(Self::plain()) };
         let (advertised, warn_before) = (config.advertised(config.listen), config.tls.warn_before());
         Self::with(DaemonCertificate::load(&files, "worker", Some(advertised.host()), warn_before, now))
     }
 
-    /// With the certificate of a master in whose process the worker runs.
+    /// Loads the certificate of the master whose process hosts this worker.
     ///
     /// # Errors
-    /// If the certificate's files can't be read, don't belong together, or aren't good now.
+    /// Fails if the files are unreadable or do not match, or if the certificate is not valid at `now`.
     pub fn of_master(files: &TlsFiles, now: UnixMillis) -> Result<Self, WorkerError> {
         // The master warns of the expiry.
         Self::with(DaemonCertificate::load(files, "master", None, Duration::ZERO, now))
@@ -109,10 +109,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a worker. It looks for its masters by itself, and for the slots that an earlier daemon left running.
+    /// Starts a worker, which connects to the masters and adopts running slots in the background.
     ///
     /// # Errors
-    /// If it can't listen, or can't use its data directory.
+    /// Fails if the worker cannot bind its addresses or use its data directory.
     pub async fn start(config: WorkerConfig, secured: Secured) -> Result<Self, WorkerError> {
         let user = slot_user(&config)?;
         let store = Arc::new(Store::open(&config.data_dir, user.is_some())?);
@@ -194,34 +194,35 @@ impl Node {
         Ok(Self { address, monitoring: monitored, name, readiness: is_ready, leave, retire, settled, stop, supervisor })
     }
 
-    /// Where it listens, to be seen to live.
+    /// Returns the address on which the worker answers liveness probes.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where it serves `/metrics`, if it does.
+    /// Returns the address that serves `/metrics`, if enabled.
     pub const fn monitoring(&self) -> Option<SocketAddr> {
         self.monitoring
     }
 
-    /// What it is called.
+    /// Returns the worker's name.
     pub const fn name(&self) -> &WorkerName {
         &self.name
     }
 
-    /// Whether a master is heard, or why not.
+    /// Watches the worker's readiness. The worker is ready while it is connected to a master.
     pub fn readiness(&self) -> watch::Receiver<Readiness> {
         self.readiness.clone()
     }
 
-    /// Waits until a master is heard, or the worker has failed.
+    /// Waits until the worker has connected to a master or has failed.
     pub async fn ready(&self) {
         let decided = |readiness: &Readiness| !matches!(readiness, Readiness::NotReady { .. });
-        // Once it has ended nothing more is told.
+        // The channel closes when the worker stops.
         let _ = self.readiness().wait_for(decided).await;
     }
 
-    /// Has what runs here move elsewhere, keyed state and all, as far as there is another place and a master to find it. Takes 15 s at most.
+    /// Drains the worker: asks the leader to migrate its work and keyed state to other workers, as far as they have
+    /// capacity. Returns after at most 15 s, or as soon as no master is reachable.
     pub async fn retire(&self) {
         const LONGEST: Duration = Duration::from_secs(15);
         self.retire.cancel();
@@ -238,24 +239,24 @@ impl Node {
         }
     }
 
-    /// Leaves: says goodbye to the masters, has its slots finish what is in flight, and stops.
+    /// Shuts down gracefully: notifies the masters, drains the slots and stops.
     ///
     /// # Errors
-    /// If it had failed before.
+    /// Returns the error if the worker had already failed.
     pub async fn leave(self) -> Result<(), WorkerError> {
         self.leave.cancel();
         self.ended().await
     }
 
-    /// Waits until it stops by itself, which it does only if it fails.
+    /// Waits until the worker stops on its own, which happens only if it fails.
     pub async fn over(&self) {
         self.stop.cancelled().await;
     }
 
-    /// Waits for its end.
+    /// Waits until all of the worker's tasks have finished.
     ///
     /// # Errors
-    /// If it failed.
+    /// Returns the error if the worker failed.
     pub async fn ended(self) -> Result<(), WorkerError> {
         let ended = self.supervisor.await;
         ended.unwrap_or_else(|error| Err(WorkerError::Part { part: "the supervisor", panicked: error.is_panic() }))
@@ -280,7 +281,7 @@ async fn watch_certificate(
     Ok(())
 }
 
-/// Works until the worker has left.
+/// Runs the event loop, the link and the neighbour probes until the worker shuts down.
 async fn work(
     parts: Parts,
     link: Link,
@@ -294,13 +295,13 @@ async fn work(
     let mut link = JoinSet::from_iter([link.run()]);
     let _looks = JoinSet::from_iter([looks]);
     let done = daemon.run().await;
-    // The goodbye is on its way.
+    // Let the link deliver its goodbye message.
     link.join_next().await;
     stop.cancel();
     done
 }
 
-/// Sees the end of each part; the first that fails ends all.
+/// Waits for all tasks. The first failure stops the others.
 async fn supervise(
     mut tasks: JoinSet<Result<(), WorkerError>>,
     stop: CancellationToken,
@@ -324,7 +325,7 @@ async fn supervise(
     outcome
 }
 
-/// Who slots run as, if that is another than the worker.
+/// Resolves the user that slots run as, if one is configured.
 fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
     let user = config.slots.run_as.as_deref().map(SlotUser::find).transpose();
     let user = user.map_err(|error| WorkerError::NoUser(error.to_string()))?;
@@ -334,7 +335,7 @@ fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
     Ok(user)
 }
 
-/// What is asked for is a few names.
+/// The request size limit. Requests contain only a few names.
 const ASKED: usize = 16 << 10;
 
 /// Creates the services through which the leader reads from slots.
@@ -342,7 +343,7 @@ fn slot_services(store: &Arc<Store>, ticket: Ticket, tls: bool) -> (Logs, LiveRe
     (Logs::new(store.clone(), ticket.clone(), tls), LiveRelay::new(store.clone(), ticket, tls))
 }
 
-/// Answers probes, whether the daemon lives, and serves logs, taps and views to the leader.
+/// Answers liveness probes, and serves logs, taps and views to the leader.
 async fn answer(
     server: Server,
     incoming: Incoming,
@@ -400,7 +401,8 @@ async fn bind(
     Ok(Some((listener, monitoring)))
 }
 
-/// Tokens are the masters' to know: with TLS a certificate of the cluster has to do.
+/// Authorizes a monitoring request. Only masters know the tokens, so with TLS any certificate of the cluster is
+/// accepted.
 fn allow(tls: bool, peer: &Peer) -> Result<(), Denied> {
     if !tls || matches!(peer.identity, Ok(Some(_))) {
         return Ok(());
@@ -410,7 +412,7 @@ fn allow(tls: bool, peer: &Peer) -> Result<(), Denied> {
     Err(Denied { unknown: true, text })
 }
 
-/// Limits of CPU and memory for its slots, or why there are none though they are wanted.
+/// Sets up the slots' cgroups, or returns the reason why the configured limits cannot be enforced.
 fn limits(config: &WorkerConfig) -> (Option<Cgroups>, Option<String>) {
     let wanted = Limits { cpu_percent: config.slots.cpu_percent, memory: config.slots.memory };
     match Cgroups::open(wanted) {
@@ -428,7 +430,7 @@ fn limits(config: &WorkerConfig) -> (Option<Cgroups>, Option<String>) {
     }
 }
 
-/// What its slots may be given.
+/// Returns the resources that the worker offers for scheduling.
 fn capacity(config: &WorkerConfig) -> v1::Resources {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let cpu_percent = config.capacity.cpu_percent.unwrap_or_else(|| u32::try_from(cores * 100).unwrap_or(u32::MAX));
@@ -436,7 +438,7 @@ fn capacity(config: &WorkerConfig) -> v1::Resources {
     v1::Resources { cpu_percent, memory_mib }
 }
 
-/// The machine's memory, or a guess where it can't be known; in a cgroup that may use less, that.
+/// Returns the machine's memory, capped by the cgroup limit. Uses a guess if the machine's memory is unknown.
 fn memory_mib() -> u64 {
     const GUESS: u64 = 4_096;
     let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();

@@ -16,9 +16,9 @@ use squall_types::cluster::{BlobId, WorkerName};
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
-/// How long a package that nobody needs any more is kept.
+/// How long an unused package stays in the cache.
 const KEPT: Duration = Duration::from_secs(600);
-/// How long a master may take to answer, and between two parts.
+/// The timeout for a master's response and for each chunk.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The packages on a worker's disk. Cheap to clone.
@@ -26,11 +26,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Packages {
     folder: PathBuf,
     peers: Peers,
-    /// A file with a token for masters that ask for one, and this worker's name.
+    /// The token file for masters that require one, and this worker's name.
     token: Option<(PathBuf, WorkerName)>,
-    /// Who may run them: its owner, or others too.
+    /// The file mode of packages. Other users may execute them only if slots run as another user.
     mode: u32,
-    /// What was found to be as its name says, and how it looked then.
+    /// The packages whose hash was verified, with their metadata at that time.
     checked: Arc<Mutex<BTreeMap<BlobId, Stamp>>>,
     unused: Arc<Mutex<BTreeMap<BlobId, Instant>>>,
 }
@@ -55,19 +55,19 @@ pub(crate) enum FetchError {
     /// The disk is full.
     #[error("not enough disk space on the worker for package {}", .0.short())]
     NoRoom(BlobId),
-    /// The disk refuses.
+    /// A disk operation failed.
     #[error("cannot store package {} on the worker's disk: {source}", id.short())]
     Disk {
         id: BlobId,
         #[source]
         source: io::Error,
     },
-    /// No master gave it.
+    /// No master could provide the package.
     #[error("cannot download package {} from any master; last tried {master}: {what}", id.short())]
     Masters { id: BlobId, master: String, what: String },
 }
 
-/// What is shown for a token that stands in a file. It is read each time: it may have been replaced.
+/// Builds the authorization header. The file is read each time, because the token may have been rotated.
 fn bearer(file: &Path) -> Result<AsciiMetadataValue, String> {
     let token = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
     format!("Bearer {}", token.trim()).parse().map_err(|_| format!("invalid token in {}", file.display()))
@@ -83,7 +83,7 @@ impl Packages {
         self.folder.join(id.to_string())
     }
 
-    /// A package's program, if it is there and as its name says. One that isn't is removed.
+    /// Verifies a cached package against its id and returns its path. Deletes a corrupt file.
     pub(crate) async fn program(&self, id: BlobId) -> Result<PathBuf, io::Error> {
         let this = self.clone();
         tokio::task::spawn_blocking(move || this.check(id)).await.map_err(io::Error::other)?
@@ -93,7 +93,7 @@ impl Packages {
         let path = self.path(id);
         let found = std::fs::metadata(&path)?;
         if found.permissions().mode() & 0o777 != self.mode {
-            // It was fetched when slots ran as another user.
+            // The package was downloaded under a different `slots.run_as` setting.
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(self.mode))?;
         }
         let stamp = Stamp::of(&std::fs::metadata(&path)?);
@@ -111,7 +111,7 @@ impl Packages {
         Ok(path)
     }
 
-    /// Sees to it that a package is there: from this disk, or from the first master that gives it.
+    /// Ensures that a package is cached, downloading it from the first master that has it.
     pub(crate) async fn fetch(&self, id: BlobId, masters: Vec<String>) -> Result<(), FetchError> {
         if self.program(id).await.is_ok() {
             return Ok(());
@@ -165,7 +165,7 @@ impl Packages {
             match written.await.map_err(io::Error::other).flatten() {
                 Ok(went_on) => (file, hash) = went_on,
                 Err(error) => {
-                    // What is there takes room that others need.
+                    // Free the space that the partial file uses.
                     let _ = std::fs::remove_file(&part);
                     return Err(disk(error));
                 }
@@ -190,7 +190,7 @@ impl Packages {
         Ok(())
     }
 
-    /// Removes packages that nobody has needed for long. Returns how many there are, and their bytes.
+    /// Removes packages that have long been unused. Returns the number and total size of the remaining ones.
     pub(crate) fn collect(&self, used: &BTreeSet<BlobId>, now: Instant) -> io::Result<(usize, u64)> {
         let (mut there, mut bytes) = (0, 0);
         let mut unused = lock(&self.unused);
@@ -207,13 +207,13 @@ impl Packages {
                 tracing::info!("removed unused package {}", id.short());
             }
         }
-        // Those whose time is up are gone: one that comes back has all of it again.
+        // Forget removed packages, so that one that is downloaded again gets the full retention time.
         unused.retain(|id, since| !used.contains(id) && now.duration_since(*since) < KEPT);
         Ok((there, bytes))
     }
 }
 
-/// Goes on with what an earlier attempt left.
+/// Opens a partial download, and returns it with the hash and length of its contents.
 fn resume(part: &Path) -> io::Result<(File, Sha256, u64)> {
     let mut hash = Sha256::default();
     let file = File::options().create(true).append(true).open(part)?;

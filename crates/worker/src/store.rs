@@ -11,12 +11,12 @@ use squall_daemon::Sha256;
 use crate::core::PersistedState;
 use crate::error::WorkerError;
 
-/// What begins the file; a later format has another number.
+/// The header of the state file. A new format must change the number.
 const MAGIC: &str = "squall-worker 1";
-/// Sockets' addresses have room for so many bytes, on all systems.
+/// The longest Unix socket path that all supported systems accept.
 const LONGEST_SOCKET: usize = 100;
 
-/// A worker's data directory, used by this process alone.
+/// A worker's data directory, locked by this process.
 #[derive(Debug)]
 pub(crate) struct Store {
     folder: PathBuf,
@@ -24,8 +24,10 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Takes the folder into use; makes it where there is none.
-    /// `shared`: slots run as another user, who has to get to their folders and programs, and sees nothing else.
+    /// Creates the directory if needed, and locks it.
+    ///
+    /// Set `shared` if slots run as another user. That user can then reach the slot directories and packages, but
+    /// nothing else.
     pub(crate) fn open(folder: &Path, shared: bool) -> Result<Self, WorkerError> {
         let disk = |source| WorkerError::Disk { path: folder.to_owned(), source: std::sync::Arc::new(source) };
         let was_there = folder.is_dir();
@@ -37,7 +39,7 @@ impl Store {
         for part in [folder.join("slots"), folder.join("packages")] {
             set_mode(&part, mode).map_err(disk)?;
         }
-        // One that was there may be others' too, as `/tmp` is: it is never closed to them.
+        // Never remove permissions from an existing directory, because it may be shared, like `/tmp`.
         let before = std::fs::metadata(folder).map_err(disk)?.permissions().mode();
         set_mode(folder, if was_there { before | mode & 0o011 } else { mode }).map_err(disk)?;
         private(&folder.join("keys")).map_err(disk)?;
@@ -59,7 +61,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Where packages are.
+    /// Returns the folder of the package cache.
     pub(crate) fn packages(&self) -> PathBuf {
         self.folder.join("packages")
     }
@@ -69,22 +71,22 @@ impl Store {
         self.folder.join("cells")
     }
 
-    /// Where slots' certificates are.
+    /// Returns the folder for slot certificates.
     pub(crate) fn keys(&self) -> PathBuf {
         self.folder.join("keys")
     }
 
-    /// A slot's folder.
+    /// Returns a slot's folder.
     pub(crate) fn slot(&self, number: u16) -> PathBuf {
         self.folder.join("slots").join(number.to_string())
     }
 
-    /// The file that says which topology a slot's files of stdout and stderr are of. Slots can't write it.
+    /// Returns the file that names the topology that owns a slot's logs. Slots cannot write to it.
     pub(crate) fn owner(&self, number: u16) -> PathBuf {
         self.folder.join("slots").join(format!("{number}.owner"))
     }
 
-    /// The slots that have folders.
+    /// Returns the numbers of the slots that have a folder.
     pub(crate) fn slots(&self) -> Result<Vec<u16>, WorkerError> {
         let folder = self.folder.join("slots");
         let entries = std::fs::read_dir(&folder).map_err(WorkerError::disk(&folder))?;
@@ -96,7 +98,7 @@ impl Store {
         self.folder.join("memory")
     }
 
-    /// What was remembered last; nothing, if nothing was.
+    /// Reads the persisted state, or returns the default if there is none.
     pub(crate) fn read(&self) -> Result<PersistedState, WorkerError> {
         let path = self.file();
         match std::fs::read_to_string(&path) {
@@ -109,7 +111,7 @@ impl Store {
         }
     }
 
-    /// Remembers this, or what was remembered before: never half of each.
+    /// Replaces the persisted state atomically.
     pub(crate) fn write(&self, memory: &PersistedState) -> io::Result<()> {
         let (path, new) = (self.file(), self.folder.join("memory.new"));
         let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
@@ -120,7 +122,7 @@ impl Store {
     }
 }
 
-/// Only the worker's own user may look in: topologies' settings have secrets.
+/// Restricts a folder to its owner, because topology settings may contain secrets.
 pub(crate) fn private(folder: &Path) -> io::Result<()> {
     set_mode(folder, 0o700)
 }
@@ -190,7 +192,7 @@ mod tests {
             let body = serde_json::to_string(&memory()).unwrap();
             let at = at.index(body.len());
             let changed = format!("{}{other}{}", &body[..at], &body[(at + cut).min(body.len())..]);
-            // With the sum that belongs to it, so that all of it is looked at.
+            // Use a valid checksum, so that the JSON parser sees the input.
             let read = decode(&format!("{MAGIC} {}\n{changed}\n", checksum(&changed)));
             prop_assert!(read.is_ok() || read == Err("unknown format, possibly from a newer release"));
         }

@@ -5,10 +5,9 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, Gid, Uid};
 
-/// Where the host lists its users.
 const USERS: &str = "/etc/passwd";
 
-/// A user of the host.
+/// A user of the host, by numeric ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlotUser {
     pub uid: u32,
@@ -27,10 +26,10 @@ pub(crate) enum NoUser {
 }
 
 impl SlotUser {
-    /// The user with this name, or these numbers as in `1000:1000`.
+    /// Resolves a user name, or numeric ids such as `1000:1000`.
     ///
     /// # Errors
-    /// There is none, or this process may not become it.
+    /// Fails if the user is unknown or is root, or if this process cannot switch users.
     pub(crate) fn find(name: &str) -> Result<Self, NoUser> {
         let users = std::fs::read_to_string(USERS).unwrap_or_default();
         Self::of(name, &users, rustix::process::geteuid().is_root())
@@ -49,13 +48,13 @@ impl SlotUser {
         if uid == 0 { Err(NoUser::Root(name.to_owned())) } else { Ok(Self { uid, gid }) }
     }
 
-    /// Gives it a file or a folder, but not what a link leads to.
+    /// Makes this user the owner of a file or folder, without following symlinks.
     pub(crate) fn own(self, path: &Path) -> std::io::Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         Ok(rustix::fs::chownat(CWD, path, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Whether a process is its.
+    /// Returns `true` if the process runs as this user.
     pub(crate) fn runs(self, pid: u32) -> bool {
         std::fs::metadata(format!("/proc/{pid}")).is_ok_and(|it| it.uid() == self.uid)
     }

@@ -65,10 +65,10 @@ impl Descriptions {
     }
 }
 
-/// What a master of this cluster wants to run on this worker.
+/// Converts the desired state that a master sent to worker `own`.
 ///
 /// # Errors
-/// Something in it can't be what it should be.
+/// Fails if a field is invalid.
 #[cfg(any(test, feature = "planted"))]
 pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) -> Result<Desired, Unreadable> {
     desired_with(cluster, own, state, &mut Descriptions::default())
@@ -138,7 +138,8 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Result<Desi
     })
 }
 
-/// A part in an upgrade, with the certificates of the slots of the other version. One that isn't known is none: nothing is done then.
+/// Converts a slot's part in an upgrade, and adds the certificates of the other version's slots. Ignores an unknown
+/// role.
 fn part(
     part: &v1::UpgradePart,
     certificates: &mut BTreeMap<SlotId, Fingerprint>,
@@ -159,12 +160,12 @@ fn part(
     Ok(Some(UpgradePart { kind, step: Revision::new(part.step), others }))
 }
 
-/// What the topology says of a process in which no master is heard of. What can't be read the program will refuse.
+/// Returns the topology's isolation timeout. Ignores an invalid description, which the program itself rejects.
 fn isolated(description: &str) -> Option<std::time::Duration> {
     serde_json::from_str::<Topology>(description).ok().and_then(|topology| topology.isolated)
 }
 
-/// A change that is under way; the slots that it speaks of are among all. One of a step that isn't known is none: nothing is prepared then.
+/// Converts a migration in progress, and adds the slots that it mentions to `slots`. Ignores an unknown step.
 fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Option<Change>, Unreadable> {
     let step = match change.step() {
         v1::change::Step::Unspecified => return Ok(None),
@@ -181,7 +182,7 @@ fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Opt
     Ok(Some(Change { step, others, parallelism: change.parallelism.clone() }))
 }
 
-/// The first bytes of a hash of the topology as it is to run, but for its numbers of executors: those change while it runs.
+/// Hashes a topology description without its executor counts, which can change while it runs.
 fn shape(description: &str) -> Result<u64, Unreadable> {
     let mut topology: serde_json::Value = match description {
         "" => serde_json::Value::Null,
@@ -211,7 +212,7 @@ fn clipped(text: &str) -> String {
     text[..text.floor_char_boundary(MAX_BYTES)].to_owned()
 }
 
-/// A slot's report, as masters take it.
+/// Converts a slot's report for the masters.
 pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotReport {
     let state = match report.state {
         State::Waiting => v1::SlotState::Waiting,
@@ -242,7 +243,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
     }
 }
 
-/// Something that isn't as it should be, as masters take it.
+/// Converts a health issue for the masters.
 pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
     v1::Concern {
         health: v1::Health::Amber.into(),
@@ -253,14 +254,14 @@ pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern
     }
 }
 
-/// Where slots listen, and by which host others reach them.
+/// The IP address that slots listen on, and the host that they advertise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reach {
     pub listen: std::net::IpAddr,
     pub advertised: String,
 }
 
-/// What a slot's process is told.
+/// Builds the instructions for a slot process.
 pub(crate) fn orders(
     worker: &WorkerName,
     number: u16,
@@ -331,7 +332,7 @@ fn placed(executor: &ExecutorId) -> internal::PlacedExecutor {
     internal::PlacedExecutor { first_task: executor.first.get().into(), last_task: executor.last.get().into() }
 }
 
-/// Who a process says it is.
+/// Converts the identity that a process reports.
 pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, Unreadable> {
     let package = Some(&identity.package).filter(|it| !it.is_empty());
     let executors = identity.executors.iter().map(|it| executor(it.first_task, it.last_task));
@@ -349,14 +350,14 @@ pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, Un
     })
 }
 
-/// What a process says.
+/// Converts a process's heartbeat.
 pub fn beat(beat: internal::Beat) -> Beat {
     let doing = match beat.phase() {
         internal::Phase::Running => Activity::Running,
         internal::Phase::Stopping => Activity::Stopping,
         internal::Phase::Failed => Activity::Failed,
         internal::Phase::Finished => Activity::Finished,
-        // What a later level knows besides is none of these yet.
+        // Phases from a newer protocol level count as starting.
         internal::Phase::Unspecified | internal::Phase::Starting => Activity::Starting,
     };
     Beat {

@@ -12,47 +12,47 @@ use squall_types::cluster::{
 /// Orders desired states by cluster epoch, then by log revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StateVersion {
-    /// The cluster's life.
+    /// The cluster epoch.
     pub epoch: Epoch,
-    /// The place in the log.
+    /// The position in the Raft log.
     pub revision: Revision,
 }
 
 /// The desired state of all of a worker's slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Desired {
-    /// Whose word it is.
+    /// The cluster that sent this state.
     pub cluster: ClusterId,
-    /// How new it is.
+    /// The version of this state.
     pub age: StateVersion,
-    /// By the slots' numbers.
+    /// The desired slots, by slot number.
     pub slots: BTreeMap<u16, DesiredSlot>,
-    /// Slots that have lost what they ran in a life that the leader doesn't know.
+    /// Slots whose current incarnation has lost its work, although the leader does not know that incarnation's number.
     pub over: BTreeSet<SlotId>,
 }
 
 /// The desired state of one slot. Its field names are stored on disk as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredSlot {
-    /// What its process is.
+    /// The program to run.
     pub program: Program,
     /// Whether its spouts may emit.
     pub active: bool,
-    /// The topology as it is to run, as JSON.
+    /// The topology description, as JSON.
     pub description: String,
-    /// Where its executors are, and those of the other slots.
+    /// The placement of the topology's executors, on this slot and the others.
     #[serde(with = "listed")]
     pub placement: Placement,
-    /// By what certificates its slots are known, where they have any.
+    /// The certificate fingerprints of the topology's slots that use TLS.
     #[serde(default, with = "pairs")]
     pub certificates: BTreeMap<SlotId, Fingerprint>,
-    /// After how long without a master it is to stop; none: it runs on.
+    /// How long the slot may run without contact to a master. `None` means indefinitely.
     #[serde(default)]
     pub isolated: Option<Duration>,
-    /// What it has to do in an upgrade of its topology; none: nothing.
+    /// The slot's part in an upgrade of its topology, if any.
     #[serde(default)]
     pub upgrade: Option<UpgradePart>,
-    /// Its latest life, as masters know: the next is no earlier.
+    /// The slot's latest incarnation known to the masters. The next incarnation must not be lower.
     #[serde(default)]
     pub latest: Option<SlotIncarnation>,
     /// The files that the description lists, which must be downloaded before the process starts.
@@ -66,9 +66,9 @@ pub struct DesiredSlot {
 /// A slot's part in an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradePart {
-    /// What it has to do.
+    /// The slot's role.
     pub kind: PartKind,
-    /// The step of the upgrade, or the kill.
+    /// The revision of the upgrade step, or of the kill.
     pub step: Revision,
     /// The slots of the other version, each with its address if that is known.
     pub others: Vec<(SlotId, Option<String>)>,
@@ -77,17 +77,17 @@ pub struct UpgradePart {
 /// A slot's role in an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PartKind {
-    /// Its spouts stop, and are closed once their trees have finished.
+    /// Stop the spouts, and close them once their tuple trees have completed.
     Close,
-    /// All rests, and slots of the new version may copy what is kept by key.
+    /// Stay idle, and let slots of the new version copy the keyed state.
     Keep,
-    /// It copies that from the slots of the old version.
+    /// Copy the keyed state from the slots of the old version.
     Take,
-    /// Its topology is killed: it says when nothing is under way any more.
+    /// The topology is being killed: report when no rows are in flight.
     Rest,
 }
 
-/// By slots, as a list.
+/// Serializes a map keyed by slot as a list of pairs.
 mod pairs {
     use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ mod pairs {
     }
 }
 
-/// A placement as a list: not every format has keys of two parts.
+/// Serializes a placement as lists, because JSON has no composite map keys.
 mod listed {
     use std::collections::BTreeSet;
 
@@ -137,21 +137,23 @@ mod listed {
 /// The program that a slot process runs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Program {
-    /// The topology.
+    /// The topology's name.
     pub topology: TopologyName,
-    /// Which of its versions.
+    /// The topology's version.
     pub version: TopologyVersion,
-    /// Its code; none: the topology was submitted without any.
+    /// The executable package, or `None` if the topology was submitted without one.
     pub package: Option<BlobId>,
-    /// A hash of the topology as it is to run: with other settings or numbers of tasks it is another.
+    /// A hash of the topology description. It changes with the settings and the task counts.
     pub shape: u64,
-    /// The executors that run in it.
+    /// The executors that the process runs.
     pub executors: BTreeSet<ExecutorId>,
 }
 
 impl Program {
-    /// Whether a process that runs this can go on as that: it may take more executors while it runs, and let others go. Where it can't, it
-    /// says so and ends.
+    /// Returns `true` if a process that runs this program can switch to `other` without a restart.
+    ///
+    /// Executors may differ, because a running process can gain and release them. If it cannot, it reports that and
+    /// exits.
     pub fn may_become(&self, other: &Self) -> bool {
         (&self.topology, self.version, self.package, self.shape)
             == (&other.topology, other.version, other.package, other.shape)
@@ -164,13 +166,15 @@ impl DesiredSlot {
         self.program.package.into_iter().chain(self.attachments.blobs())
     }
 
-    /// The assignment that placed it.
+    /// Returns the version of the assignment that placed this slot.
     pub const fn assignment(&self) -> AssignmentVersion {
         self.placement.version
     }
 
-    /// Takes over what is known of the other slots and isn't said anew: a leader that has just come to lead hasn't heard of them yet, and
-    /// nobody is to lose a connection for that. Of slots that are over the next life is the latest.
+    /// Carries over peer addresses, incarnations and certificates from the previous state where this one lacks them.
+    ///
+    /// A new leader does not know them yet, and that must not break connections. A slot in `over` advances to its next
+    /// incarnation.
     pub fn remember(&mut self, before: &Self, over: &BTreeSet<SlotId>) {
         if before.program.topology != self.program.topology {
             return;
@@ -186,7 +190,7 @@ impl DesiredSlot {
             if let Some(known) = known {
                 peer.incarnation = known.incarnation;
                 peer.address.clone_from(&known.address);
-                // It has an address in the life that is over, and none from then on: that life ends once.
+                // Clearing the address ensures that the incarnation advances only once.
                 if over.contains(slot) && peer.address.take().is_some() {
                     peer.incarnation = known.incarnation.map(SlotIncarnation::next);
                 }

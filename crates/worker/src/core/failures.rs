@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-/// The wait before the third start; each one after waits twice as long.
+/// The backoff after the second failure. It doubles with each further failure.
 const BASE: Duration = Duration::from_millis(500);
-/// The longest wait.
 const LONGEST: Duration = Duration::from_secs(30);
-/// What has run for so long has started well: what comes then is a failure of its own.
+/// A process that runs this long resets the failure count.
 const SETTLED: Duration = Duration::from_secs(60);
-/// From so many failures in a row on it is a crash loop.
+/// The number of consecutive failures that is reported as a crash loop.
 const LOOP: u32 = 3;
 
-/// Failures in a row.
+/// A slot's consecutive failures.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
     count: u32,
@@ -19,8 +18,10 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// One more, after it ran for so long. Says how long to wait: the first is answered at once, later ones after twice as long each, shifted
-    /// by up to a quarter either way so that many don't come back together.
+    /// Records the failure of a process that was up for `uptime`, and returns the backoff.
+    ///
+    /// The first restart is immediate. Later ones back off exponentially, with 25% jitter so that slots do not restart
+    /// together.
     pub fn add(&mut self, ran: Duration, why: String, random: u64) -> Duration {
         if ran >= SETTLED {
             self.count = 0;
@@ -33,19 +34,18 @@ impl Failures {
         whole.mul_f64(0.75 + f64::from(share) / 2_000.0)
     }
 
-    /// It has run for so long since.
+    /// Resets the failures if the current process has been up long enough.
     pub fn ran(&mut self, for_so_long: Duration) {
         if self.count > 0 && for_so_long >= SETTLED {
             *self = Self::default();
         }
     }
 
-    /// How many.
     pub const fn count(&self) -> u32 {
         self.count
     }
 
-    /// What there is to say, if there is.
+    /// Describes the failures for a status report. Returns an empty string if there are none.
     pub fn text(&self, wait: Option<Duration>) -> String {
         if self.count == 0 {
             return String::new();

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// After so long without a word it is another master's turn.
+/// The worker switches to another master after this long without a message.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Attempts begin at least this often, and no more often.
+/// The interval between the starts of connection attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// The known masters and the next one to try.
@@ -19,7 +19,7 @@ pub struct Masters {
 /// The next connection attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Turn to this master.
+    /// Connect to this master.
     Try(String),
     /// Wait until this time.
     Wait(Duration),
@@ -28,28 +28,28 @@ pub enum Next {
 }
 
 impl Masters {
-    /// Those that are configured, and those that a master once named.
+    /// Creates the list from the configured addresses and those discovered earlier.
     pub const fn new(configured: Vec<String>, told: Vec<String>) -> Self {
         Self { configured, told, turn: 0, tried_at: None }
     }
 
-    /// How long a master may be silent.
+    /// Returns how long a master may be silent before the worker disconnects.
     pub const fn silence() -> Duration {
         SILENCE
     }
 
-    /// All addresses, each once.
+    /// Returns all addresses, without duplicates.
     pub fn all(&self) -> Vec<String> {
         let mut all = self.configured.clone();
         all.extend(self.told.iter().filter(|it| !self.configured.contains(it)).cloned());
         all
     }
 
-    /// A master has said who all masters are.
+    /// Replaces the discovered addresses with the list that a master has sent.
     pub fn told(&mut self, masters: &[String]) {
         let turn = self.current();
         self.told = masters.to_vec();
-        // It stays with the one that it has.
+        // Keep the current master.
         self.turn = turn.and_then(|address| self.all().iter().position(|it| *it == address)).unwrap_or(0);
     }
 
@@ -58,7 +58,7 @@ impl Masters {
         all.get(self.turn % all.len().max(1)).cloned()
     }
 
-    /// Whom to turn to now.
+    /// Returns the master to try now, or the time to wait for.
     pub fn next(&mut self, now: Duration) -> Next {
         let Some(address) = self.current() else { return Next::Nobody };
         match self.tried_at.map(|at| at + PAUSE).filter(|at| now < *at) {
@@ -70,7 +70,7 @@ impl Masters {
         }
     }
 
-    /// The one whose turn it was isn't to be had, or has fallen silent.
+    /// Moves on to the next master, because the current one is unreachable or silent.
     pub fn failed(&mut self) {
         self.turn = (self.turn + 1) % self.all().len().max(1);
     }

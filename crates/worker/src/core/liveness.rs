@@ -11,9 +11,8 @@ use squall_types::cluster::{Fingerprint, WorkerName};
 
 use super::DesiredSlot;
 
-/// How many others a worker looks after.
+/// The number of neighbours that a worker monitors.
 const OTHERS: usize = 3;
-/// How often it asks each.
 const ROUND: Duration = Duration::from_millis(500);
 
 /// An address to probe, with the slot's certificate fingerprint if it has one.
@@ -22,7 +21,7 @@ pub type ProbeTarget = (String, Option<Fingerprint>);
 /// The workers to monitor, each with its probe targets.
 pub type Neighbours = BTreeMap<WorkerName, Vec<ProbeTarget>>;
 
-/// The next others in the order of names, so that each is looked after by as many.
+/// Returns the workers that follow `own` in name order, wrapping around, so that monitoring is spread evenly.
 pub fn neighbours(own: &WorkerName, wanted: &BTreeMap<u16, DesiredSlot>) -> Neighbours {
     let mut all = BTreeMap::<&WorkerName, BTreeSet<ProbeTarget>>::new();
     for wanted in wanted.values() {
@@ -48,23 +47,23 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// How often there is a round, and so how long an answer may take.
+    /// Returns the interval between probe rounds, which is also the probe timeout.
     pub const fn pause() -> Duration {
         ROUND
     }
 
-    /// A round begins. Says whom to ask, and where; at another of its places each time.
+    /// Starts a round and returns the probes to send. Successive rounds cycle through each neighbour's addresses.
     pub fn round(&mut self, now: Duration, neighbours: &Neighbours) -> Vec<(WorkerName, ProbeTarget)> {
         self.forgive_own_stall(now);
         self.rounds += 1;
-        // Of one that is new here nothing is known from before.
+        // A new neighbour counts as seen now.
         let known = |name| self.signs.get(name).copied().unwrap_or(now);
         self.signs = neighbours.keys().map(|name| (name.clone(), known(name))).collect();
         let place = |places: &Vec<ProbeTarget>| places.get(self.rounds % places.len().max(1)).cloned();
         neighbours.iter().filter_map(|(name, places)| Some((name.clone(), place(places)?))).collect()
     }
 
-    /// Time in which nobody was asked says nothing of anybody.
+    /// Discounts a stall of this daemon, during which it probed no neighbour.
     fn forgive_own_stall(&mut self, now: Duration) {
         let stall = now.saturating_sub(self.last).saturating_sub(ROUND);
         if stall > ROUND {
@@ -73,12 +72,12 @@ impl Liveness {
         self.last = now;
     }
 
-    /// Something of it has answered.
+    /// Records that one of the worker's slots answered a probe.
     pub fn answered(&mut self, now: Duration, worker: &WorkerName) {
         self.signs.entry(worker.clone()).and_modify(|sign| *sign = (*sign).max(now));
     }
 
-    /// When each was there last, or when it was first asked.
+    /// Returns when each neighbour last answered, or when it was first probed.
     pub const fn signs(&self) -> &BTreeMap<WorkerName, Duration> {
         &self.signs
     }
@@ -95,7 +94,7 @@ mod tests {
         name.parse().unwrap()
     }
 
-    /// A topology in these slots, each with its address.
+    /// Returns a desired slot whose topology is placed on these slots and addresses.
     fn placed(slots: &[(&str, u16, Option<&str>)]) -> DesiredSlot {
         let slot = |(worker, number, address): &(&str, u16, Option<&str>)| {
             let peer = Peer { address: address.map(str::to_owned), ..Peer::default() };

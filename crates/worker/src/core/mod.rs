@@ -41,22 +41,22 @@ use process::{Process, ProcessState};
 /// The timeouts for supervising slot processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// How long a process may take to say hello.
+    /// How long a new process may take to complete its handshake.
     pub hello: Duration,
-    /// How long it may be silent then.
+    /// How long a process may go without a heartbeat.
     pub silence: Duration,
-    /// How long what is in flight may take to finish when it is asked to end.
+    /// How long a stopping process may drain its in-flight rows.
     pub drain: Duration,
-    /// The same, when another process waits for its place.
+    /// The drain timeout when another process is waiting for the slot.
     pub replaced: Duration,
-    /// How long a worker waits for a master's word at its start before it goes by what it remembers.
+    /// How long a new daemon waits for a desired state before it uses the persisted one.
     pub word: Duration,
-    /// How often [`Event::Tick`] comes.
+    /// The interval of [`Event::Tick`].
     pub tick: Duration,
 }
 
 impl Timeouts {
-    /// What workers have.
+    /// The timeouts used in production.
     pub const DEFAULT: Self = Self {
         hello: Duration::from_secs(10),
         silence: Duration::from_secs(3),
@@ -70,59 +70,59 @@ impl Timeouts {
 /// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A master has said what is to run.
+    /// A desired state arrived from the leader.
     Desired(Desired),
-    /// A look into a slot's folder, at the daemon's start: who lives there, if anybody does.
+    /// The daemon checked a slot's directory for a running process at startup.
     Found {
-        /// Which slot.
+        /// The slot number.
         number: u16,
-        /// Its process and who it says it is.
+        /// The process id and reported identity, if a process was found.
         found: Option<(u32, Identity)>,
     },
-    /// A package was fetched, or can't be had and why.
+    /// A package download finished.
     Fetched {
-        /// Which.
+        /// The package's id.
         package: BlobId,
-        /// Whether it is there.
+        /// The outcome, with an error message on failure.
         result: Result<(), String>,
     },
-    /// A process was started, or couldn't be.
+    /// An attempt to start a process finished.
     Started {
-        /// Which slot.
+        /// The slot number.
         number: u16,
-        /// Which of its lives.
+        /// The process's incarnation.
         incarnation: SlotIncarnation,
-        /// The process.
+        /// The process id, or the error.
         result: Result<u32, NotStarted>,
     },
-    /// A process that was started has said hello.
+    /// A new process completed its handshake.
     Greeted {
-        /// Which slot.
+        /// The slot number.
         number: u16,
-        /// Which of its lives.
+        /// The process's incarnation.
         incarnation: SlotIncarnation,
     },
-    /// A process is heard.
+    /// A process sent a heartbeat.
     Beat {
-        /// Which slot.
+        /// The slot number.
         number: u16,
-        /// Which of its lives.
+        /// The process's incarnation.
         incarnation: SlotIncarnation,
-        /// What it says.
+        /// The heartbeat.
         beat: Beat,
     },
-    /// A process is gone.
+    /// A process exited.
     Exited {
-        /// Which slot.
+        /// The slot number.
         number: u16,
-        /// Which of its lives.
+        /// The process's incarnation.
         incarnation: SlotIncarnation,
-        /// How it ended.
+        /// The exit status and the end of stderr.
         exit: Exit,
     },
-    /// A master is heard.
+    /// A message arrived from a master.
     Heard,
-    /// The worker leaves its cluster for now: nothing is to run any more.
+    /// The worker is shutting down, and all its slots must stop.
     Leave,
     /// Time has passed.
     Tick,
@@ -131,9 +131,9 @@ pub enum Event {
 /// An error starting a slot process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotStarted {
-    /// Its package isn't as it should be: it has to be fetched again.
+    /// The package is missing or corrupt, and must be downloaded again.
     Package(String),
-    /// The system refuses.
+    /// The operating system could not start the process.
     System(String),
     /// The disk is full.
     NoRoom(String),
@@ -142,34 +142,34 @@ pub enum NotStarted {
 /// An action for the daemon to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A package is to be fetched.
+    /// Download a package.
     Fetch(BlobId),
-    /// A process is to be started.
+    /// Start a process.
     Start {
-        /// In which slot.
+        /// The slot number.
         number: u16,
-        /// Which of its lives.
+        /// The incarnation of the new process.
         incarnation: SlotIncarnation,
-        /// Its program.
+        /// The package to execute.
         package: BlobId,
     },
-    /// A process is to be told what to run.
+    /// Send instructions to a process.
     Order {
-        /// In which slot.
+        /// The slot number.
         number: u16,
-        /// What, and who it is.
+        /// The instructions.
         orders: Box<Orders>,
     },
-    /// A process is to be asked to end.
+    /// Ask a process to stop.
     Stop {
-        /// In which slot.
+        /// The slot number.
         number: u16,
-        /// How long what is in flight may take.
+        /// How long the process may drain its in-flight rows.
         drain: Duration,
     },
-    /// A process is to be killed.
+    /// Kill a process.
     Kill {
-        /// In which slot.
+        /// The slot number.
         number: u16,
     },
 }
@@ -177,11 +177,11 @@ pub enum Effect {
 /// The instructions sent to a slot process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Orders {
-    /// Who it is.
+    /// The identity assigned to the process.
     pub identity: Identity,
-    /// What it runs.
+    /// The slot's desired state.
     pub wanted: DesiredSlot,
-    /// The port that it had; 0: any.
+    /// The port that the slot used before, or 0 for any port.
     pub port: u16,
 }
 
@@ -190,9 +190,9 @@ pub struct Orders {
 struct Slot {
     life: ProcessState,
     failures: Failures,
-    /// Why the disk kept the last start back, if it did.
+    /// The error, if the last start failed because the disk was full.
     no_room: Option<String>,
-    /// Since the worker's start.
+    /// The number of starts since the daemon started.
     restarts: u32,
 }
 
@@ -201,7 +201,7 @@ impl Slot {
         Self { life, failures: Failures::default(), no_room: None, restarts: 0 }
     }
 
-    /// Another program is to run here: it doesn't wait for what the one before has done.
+    /// Clears the failures and the backoff, because a different program is assigned to the slot.
     fn begin_another(&mut self, now: Duration) {
         (self.failures, self.no_room) = (Failures::default(), None);
         if let ProcessState::Empty { not_before } = &mut self.life {
@@ -217,12 +217,13 @@ pub struct Core {
     memory: PersistedState,
     slots: BTreeMap<u16, Slot>,
     packages: Packages,
-    /// Until this time a worker that was started anew waits for a master's word; none: it has had one. What it remembers may be older than
-    /// what its processes run, so none is ended by that.
+    /// Until this time, a new daemon waits for a desired state before it starts processes. `None` once one has arrived.
+    ///
+    /// The persisted state may be older than the running processes, so it never causes one to be stopped.
     word_by: Option<Duration>,
     began: Duration,
     last_tick: Duration,
-    /// When a master was heard last, by this daemon.
+    /// The time of this daemon's last contact with a master.
     heard_at: Option<Duration>,
     refused: Option<String>,
     leaving: bool,
@@ -232,7 +233,8 @@ pub struct Core {
 }
 
 impl Core {
-    /// A worker that remembers this, and has these slots' folders to look into. It begins a new life.
+    /// Creates the state machine and begins a new worker incarnation. `folders` lists the slots that may have a process
+    /// to adopt.
     pub fn new(
         timeouts: Timeouts,
         now: Duration,
@@ -258,7 +260,7 @@ impl Core {
         }
     }
 
-    /// Something happened at this time. `random` decides nothing but how long exactly a crashed process waits.
+    /// Handles an event and returns the effects to perform. `random` is used only for the jitter of restart backoffs.
     pub fn handle(&mut self, now: Duration, random: u64, event: Event) -> Vec<Effect> {
         match event {
             Event::Desired(desired) => {
@@ -278,22 +280,22 @@ impl Core {
         self.reconcile(now)
     }
 
-    /// What is to survive this daemon.
+    /// Returns the state that must survive a daemon restart.
     pub const fn memory(&self) -> &PersistedState {
         &self.memory
     }
 
-    /// Whether that has changed since this was last asked.
+    /// Returns `true` if the persisted state has changed since the last call.
     pub fn take_dirty(&mut self) -> bool {
         std::mem::take(&mut self.dirty)
     }
 
-    /// It couldn't be written: it has to be, later.
+    /// Marks the persisted state as changed again, after a failed write.
     pub fn not_written(&mut self) {
         self.dirty = true;
     }
 
-    /// Masters' addresses, as a master has told them.
+    /// Records the master addresses that a master has sent.
     pub fn met_masters(&mut self, masters: Vec<String>) {
         self.dirty |= self.memory.masters != masters;
         self.memory.masters = masters;
@@ -305,7 +307,7 @@ impl Core {
         self.dirty = true;
     }
 
-    /// Whether no process of this worker's cluster is left.
+    /// Returns `true` if no process of the current cluster and epoch is left.
     pub fn is_empty(&self) -> bool {
         let (cluster, epoch) = (self.memory.cluster, self.memory.age.epoch);
         let done = |slot: &Slot| match &slot.life {
@@ -316,7 +318,7 @@ impl Core {
         self.slots.values().all(done)
     }
 
-    /// The packages that may be needed.
+    /// Returns the packages that desired slots or running processes need.
     pub fn packages(&self) -> BTreeSet<BlobId> {
         let wanted = self.memory.wanted.values().flat_map(DesiredSlot::blobs);
         let alive = self.slots.values().filter_map(|slot| match &slot.life {
@@ -326,7 +328,7 @@ impl Core {
         wanted.chain(alive).collect()
     }
 
-    /// What stays of a slot when nothing is known of it.
+    /// Returns a slot, and creates an empty one if it is unknown.
     fn slot(&mut self, number: u16, now: Duration) -> &mut Slot {
         self.slots.entry(number).or_insert_with(|| Slot::new(ProcessState::Empty { not_before: now }))
     }
@@ -355,7 +357,7 @@ impl Core {
                 self.slots.get_mut(number).filter(|_| is_another).into_iter().for_each(|slot| slot.begin_another(now));
             }
         }
-        // What it is told of the processes that it has is all that it needs to wait for.
+        // A desired state from the leader ends the startup wait.
         self.word_by = None;
         let known = (self.memory.cluster, self.memory.age, &self.memory.wanted) == (Some(cluster), age, &slots);
         self.dirty |= !known;
@@ -371,7 +373,7 @@ impl Core {
     }
 }
 
-/// Why a state isn't obeyed, if it isn't.
+/// Returns the reason to reject a desired state, if there is one.
 fn refusal(memory: &PersistedState, desired: &Desired) -> Option<String> {
     let name = |cluster: ClusterId| cluster.to_string();
     match memory.cluster {
@@ -397,8 +399,8 @@ struct Target<'a> {
     cluster: Option<ClusterId>,
     epoch: Epoch,
     wanted: Option<&'a DesiredSlot>,
-    /// It is wanted, but not where no master is heard, as now.
+    /// The slot has had no contact with a master for longer than its topology allows.
     isolated: bool,
-    /// A master has said so to this daemon: it isn't only remembered.
+    /// This daemon received the desired state from a master, and did not just load it from disk.
     is_fresh: bool,
 }

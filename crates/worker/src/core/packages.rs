@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall_types::cluster::BlobId;
 
-/// The waits between attempts.
+/// The range of the backoff between download attempts.
 const FIRST: Duration = Duration::from_millis(250);
 const LONGEST: Duration = Duration::from_secs(10);
 
@@ -16,23 +16,23 @@ enum Package {
     Failed { attempts: u32, again_at: Duration, why: String },
 }
 
-/// The packages that slots want.
+/// The download state of the packages that slots need.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Packages(BTreeMap<BlobId, Package>);
 
-/// Whether a package can be run.
+/// The availability of a package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// It is there.
+    /// The package is in the cache.
     No,
-    /// It has to be fetched now.
+    /// The caller must start a download.
     Fetch,
-    /// It is being fetched, or will be; why not before.
+    /// A download is in progress or waiting for a retry. Holds the status text.
     Until(String),
 }
 
 impl Packages {
-    /// Whether a package can be run, or has to be fetched.
+    /// Returns the availability of a package, and marks it as downloading if a download is due.
     pub fn want(&mut self, package: BlobId, now: Duration) -> Wait {
         let attempts = match self.0.get(&package) {
             Some(Package::There) => return Wait::No,
@@ -45,7 +45,7 @@ impl Packages {
         Wait::Fetch
     }
 
-    /// What is to be said of it while it isn't there.
+    /// Returns the status text of a package that is not available yet.
     pub fn text(&self, package: BlobId) -> Option<&str> {
         match self.0.get(&package)? {
             Package::There => None,
@@ -54,7 +54,7 @@ impl Packages {
         }
     }
 
-    /// It was fetched, or not.
+    /// Records the result of a download.
     pub fn fetched(&mut self, package: BlobId, result: Result<(), String>, now: Duration) {
         let attempts = match self.0.get(&package) {
             Some(Package::Fetching { attempts }) => *attempts,
@@ -70,12 +70,12 @@ impl Packages {
         self.0.insert(package, state);
     }
 
-    /// It isn't there after all: it is damaged, or somebody took it away.
+    /// Forgets a package whose cached file is corrupt or missing.
     pub fn lost(&mut self, package: BlobId) {
         self.0.remove(&package);
     }
 
-    /// Those that can't be had, and why.
+    /// Returns the packages whose download failed, each with its error.
     pub fn troubles(&self) -> impl Iterator<Item = (BlobId, &str)> {
         self.0.iter().filter_map(|(id, package)| match package {
             Package::Failed { why, .. } => Some((*id, why.as_str())),
@@ -83,7 +83,7 @@ impl Packages {
         })
     }
 
-    /// Forgets those that nobody wants.
+    /// Forgets unneeded packages, unless they are still downloading.
     pub fn retain(&mut self, wanted: impl Fn(&BlobId) -> bool) {
         self.0.retain(|id, package| wanted(id) || matches!(package, Package::Fetching { .. }));
     }

@@ -10,31 +10,35 @@ use super::desired::{DesiredSlot, StateVersion};
 /// A worker's persisted state. Its field names are stored on disk as JSON and must not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersistedState {
-    /// The cluster that it obeys; none: it has met none yet.
+    /// The cluster that the worker belongs to, or `None` before it has joined one.
     pub cluster: Option<ClusterId>,
-    /// Its own life.
+    /// The worker's incarnation.
     pub incarnation: WorkerIncarnation,
-    /// The newest state that it has obeyed.
+    /// The version of the last applied desired state.
     pub age: StateVersion,
-    /// What it is to run.
+    /// The desired slots, by slot number.
     pub wanted: BTreeMap<u16, DesiredSlot>,
-    /// The latest life of each of its slots.
+    /// The latest incarnation of each slot.
     pub incarnations: BTreeMap<u16, SlotIncarnation>,
-    /// The port of each of its slots, which its next life gets too.
+    /// The port of each slot, which its next incarnation reuses.
     pub ports: BTreeMap<u16, u16>,
-    /// Where masters were last, besides those that are configured.
+    /// The master addresses discovered from the cluster.
     pub masters: Vec<String>,
 }
 
 impl PersistedState {
-    /// A new life of the worker. Its number is the wall time in milliseconds, or the next where that isn't later: so a worker whose disk was lost is
-    /// still newer than it was before, and of two daemons that use one name the one that was started last has it.
+    /// Begins a new worker incarnation: the wall-clock time in milliseconds, or the last incarnation plus one if that
+    /// is higher.
+    ///
+    /// The number therefore increases even after the disk is lost. If two daemons share a name, the one that started
+    /// last wins.
     pub fn begin_incarnation(&mut self, now_ms: u64) {
         let next = self.incarnation.get().saturating_add(1);
         self.incarnation = WorkerIncarnation::new(next.max(now_ms));
     }
 
-    /// The next life of a slot: newer than its last, and no earlier than what masters call its latest, as another daemon may have had this name.
+    /// Allocates a slot's next incarnation. It is at least `latest`, the one that the masters know, because another
+    /// daemon may have used this worker's name.
     pub fn next_slot_incarnation(&mut self, number: u16, told: Option<SlotIncarnation>) -> SlotIncarnation {
         let first = SlotIncarnation::new(self.incarnation.get());
         let next = self.incarnations.get(&number).map_or(first, |last| last.next());
@@ -63,7 +67,7 @@ mod tests {
         let mut lost = PersistedState::default();
         lost.begin_incarnation(9_000);
         assert!(lost.incarnation > memory.incarnation && lost.next_slot_incarnation(3, None) > first);
-        // That one had the name for a while; now this one is started again.
+        // The original daemon restarts after another one has used its name.
         memory.begin_incarnation(9_500);
         assert!(memory.incarnation > lost.incarnation);
         let told = SlotIncarnation::new(20_000);

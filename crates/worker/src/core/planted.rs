@@ -2,17 +2,17 @@
 
 use super::Core;
 
-/// A bug.
+/// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A state that is older than the one obeyed is obeyed.
+    /// Applies a desired state that is older than the last one applied.
     OlderStateObeyed,
-    /// A daemon that was started anew starts a process beside the one that it finds.
+    /// A restarted daemon starts a second process instead of adopting the running one.
     AdoptedTwice,
 }
 
 impl Core {
-    /// Plants a bug.
+    /// Sets or clears the injected bug.
     pub fn plant(&mut self, bug: Option<Planted>) {
         self.planted = bug;
     }

@@ -10,13 +10,13 @@ use super::desired::{DesiredSlot, Program};
 /// The identity that a slot process reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster whose orders it had.
+    /// The cluster that last sent instructions to the process.
     pub cluster: ClusterId,
-    /// Which of the cluster's lives.
+    /// The cluster epoch of those instructions.
     pub epoch: Epoch,
-    /// Which of the slot's lives it is.
+    /// The slot's incarnation.
     pub incarnation: SlotIncarnation,
-    /// What it runs.
+    /// The program that the process runs.
     pub program: Program,
 }
 
@@ -25,34 +25,34 @@ pub struct Identity {
 pub enum Activity {
     /// Components are being prepared.
     Starting,
-    /// It runs.
+    /// The topology is running.
     Running,
-    /// It ends.
+    /// The topology is shutting down.
     Stopping,
-    /// It can't be started.
+    /// The topology could not be started.
     Failed,
-    /// Its spouts are done, and nothing is in flight.
+    /// The spouts have finished, and no rows are in flight.
     Finished,
 }
 
 /// A heartbeat, which a slot process sends several times per second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
-    /// What it is doing.
+    /// The state of the topology.
     pub doing: Activity,
-    /// Where it takes tuples and probes; empty: nowhere yet.
+    /// The address that accepts tuples and probes. Empty until the slot listens.
     pub address: String,
-    /// The assignment that it runs by.
+    /// The assignment that the slot is using.
     pub version: AssignmentVersion,
-    /// The newest assignment whose step it has taken.
+    /// The newest assignment whose migration step the slot has completed.
     pub done: AssignmentVersion,
-    /// The newest step of an upgrade of which it has done its part.
+    /// The newest upgrade step that the slot has completed.
     pub upgraded: Revision,
-    /// Why it can't read what the version before keeps by key; empty: it can.
+    /// The error from restoring the previous version's keyed state. Empty if there was none.
     pub misread: String,
-    /// Grows with all that is handed over there, or from there, while executors move.
+    /// A progress counter for state that is transferred to or from the slot during a migration.
     pub handed: u64,
-    /// Other slots that it has to send to and doesn't reach, each with where and why.
+    /// Downstream slots that this slot cannot reach, each with its address and the error.
     pub unreached: Vec<String>,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
@@ -62,7 +62,7 @@ pub struct Beat {
     pub failed_generations: u32,
     /// Problems that the slot has detected.
     pub issues: Vec<HealthIssue>,
-    /// What there is to say.
+    /// A status message.
     pub text: String,
 }
 
@@ -77,73 +77,73 @@ pub struct HealthIssue {
     pub next_step: String,
 }
 
-/// How a process ended.
+/// The outcome of a process that has exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
-    /// As `exit code 101` or `killed by signal 9`.
+    /// The exit status, such as `exit code 101` or `killed by signal 9`.
     pub how: String,
-    /// The last of what it wrote to stderr.
+    /// The last lines of stderr.
     pub stderr: String,
 }
 
 /// The lifecycle phase of a running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// It was started and has said nothing yet.
+    /// The process has started but has not completed its handshake.
     Started,
-    /// It has said hello, and is heard since.
+    /// The process has completed its handshake and sends heartbeats.
     Heard,
-    /// It was asked to end, and is killed at this time, and again and again after.
+    /// The process was asked to stop.
     Stopping {
-        /// When.
+        /// The time of the next kill signal. Signals repeat until the process exits.
         kill_at: Duration,
     },
-    /// It was silent for too long, and is killed, again and again.
+    /// The process timed out, and is killed repeatedly until it exits.
     Killing {
-        /// When next.
+        /// The time of the next kill signal.
         again_at: Duration,
-        /// What it is killed for.
+        /// The reason for the kill.
         why: &'static str,
     },
 }
 
-/// A process that lives.
+/// A running slot process.
 #[derive(Clone, Debug)]
 pub(super) struct Process {
     pub identity: Identity,
     pub pid: Option<u32>,
     pub phase: Phase,
     pub since: Duration,
-    /// When it was heard last.
+    /// The time of the last handshake or heartbeat.
     pub heard: Duration,
     pub beat: Option<Beat>,
-    /// Whether it ever had orders: until then it is nobody's.
+    /// Whether the process has ever received instructions. Until then it belongs to no cluster.
     pub ordered: bool,
-    /// The last orders that it was given by this daemon.
+    /// The last instructions that this daemon sent.
     pub told: Option<(Epoch, DesiredSlot)>,
 }
 
 /// The state of a slot's process.
 #[derive(Clone, Debug)]
 pub(super) enum ProcessState {
-    /// The daemon was started and hasn't looked yet whether an earlier one left a process.
+    /// The daemon has not yet checked whether an earlier daemon left a process.
     Unknown,
-    /// No process.
+    /// The slot has no process.
     Empty {
-        /// Before this time none is started.
+        /// The earliest time to start one.
         not_before: Duration,
     },
-    /// A process.
+    /// The slot has a process.
     Alive(Box<Process>),
 }
 
 impl Process {
-    /// Whether it does what its slot is for: neither ending nor being ended.
+    /// Returns `true` unless the process is being stopped or killed.
     pub const fn is_well(&self) -> bool {
         matches!(self.phase, Phase::Started | Phase::Heard)
     }
 
-    /// Whether a state of this cluster's life decides over it.
+    /// Returns `true` if desired states of this cluster and epoch control the process.
     pub fn belongs(&self, cluster: Option<ClusterId>, epoch: Epoch) -> bool {
         !self.ordered || (cluster == Some(self.identity.cluster) && epoch == self.identity.epoch)
     }

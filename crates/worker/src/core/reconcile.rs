@@ -10,7 +10,7 @@ use super::packages::Wait;
 use super::process::{Activity, Beat, Exit, Identity, Phase, Process, ProcessState};
 use super::{Core, DesiredSlot, Effect, NotStarted, Orders, Target};
 
-/// How long a process that was killed may take to be gone before it is killed again.
+/// The interval between kill signals, and the minimum delay after a failed start.
 const AGAIN: Duration = Duration::from_secs(1);
 
 impl Core {
@@ -24,7 +24,7 @@ impl Core {
             slot.life = ProcessState::Empty { not_before: now };
             return;
         };
-        // Its counter may have been lost; it must never be used twice.
+        // The persisted counter may have been lost, and an incarnation must never be reused.
         let latest = self.memory.incarnations.entry(number).or_insert(identity.incarnation);
         self.dirty |= *latest < identity.incarnation;
         *latest = (*latest).max(identity.incarnation);
@@ -60,7 +60,7 @@ impl Core {
             Err(NotStarted::System(why)) => {
                 let slot = self.slot(number, now);
                 let wait = slot.failures.add(Duration::ZERO, why, random);
-                // The system needs time: an immediate second attempt would meet the same.
+                // An immediate retry would hit the same system error.
                 slot.life = ProcessState::Empty { not_before: now + wait.max(AGAIN) };
             }
             Err(NotStarted::NoRoom(why)) => {
@@ -84,7 +84,7 @@ impl Core {
         process.heard = now;
         let ran = now.saturating_sub(process.since);
         let port = beat.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        // What has only got ready has yet to show that it stays up.
+        // A process that is still starting has not shown that it stays up.
         let runs = beat.doing != Activity::Starting;
         process.beat = Some(beat);
         if runs {
@@ -108,7 +108,8 @@ impl Core {
                 slot.failures = Failures::default();
                 Duration::ZERO
             }
-            // It ended in order, by its own decision: as when executors move off it. One that does so at once has failed all the same.
+            // The process chose to stop, for example because its executors moved away. An immediate stop still counts
+            // as a failure.
             Phase::Started | Phase::Heard if stops && ran > AGAIN => Duration::ZERO,
             Phase::Started | Phase::Heard => slot.failures.add(ran, why(&exit, said.as_deref()), random),
             Phase::Killing { why, .. } => slot.failures.add(ran, why.to_owned(), random),
@@ -116,7 +117,7 @@ impl Core {
         slot.life = ProcessState::Empty { not_before: now + wait };
     }
 
-    /// In time that this daemon has slept through nobody was silent.
+    /// Discounts a stall of this daemon, so that its processes do not time out because of it.
     pub(super) fn forgive_own_stall(&mut self, now: Duration) {
         let slept = now.saturating_sub(self.last_tick);
         self.last_tick = now;
@@ -129,7 +130,7 @@ impl Core {
         }
     }
 
-    /// Looks at every slot, and returns what is to be done.
+    /// Reconciles every slot and returns the effects.
     pub(super) fn reconcile(&mut self, now: Duration) -> Vec<Effect> {
         let numbers: BTreeSet<u16> = self.slots.keys().chain(self.memory.wanted.keys()).copied().collect();
         let effects = numbers.into_iter().flat_map(|number| self.settle(now, number)).collect();
@@ -138,7 +139,7 @@ impl Core {
         effects
     }
 
-    /// Whether what is wanted isn't wanted without a master, and none is heard.
+    /// Returns `true` if the worker has had no contact with a master for longer than the slot's topology allows.
     pub(super) fn is_isolated(&self, wanted: &DesiredSlot, now: Duration) -> bool {
         wanted.isolated.is_some_and(|after| is_isolated(self.heard_at, now, after))
     }
@@ -153,7 +154,7 @@ impl Core {
             cluster: memory.cluster,
             epoch: memory.age.epoch,
             wanted,
-            // What an earlier daemon has left may have heard masters until then.
+            // An adopted process may have had contact with a master until this daemon started.
             isolated: isolated(Some(heard_at.unwrap_or(*began))),
             is_fresh: word_by.is_none(),
         };
@@ -209,12 +210,12 @@ impl Core {
     }
 }
 
-/// Whether no master was heard for so long. A daemon that has heard none yet can't know since when.
+/// Returns `true` if the last contact with a master is older than `after`, or if there has been none.
 fn is_isolated(heard_at: Option<Duration>, now: Duration, after: Duration) -> bool {
     heard_at.is_none_or(|heard| now.saturating_sub(heard) > after)
 }
 
-/// What is to be done about a process that lives.
+/// Returns the effects for a running process.
 fn supervise(
     process: &mut Process,
     word: &Target<'_>,
@@ -223,7 +224,7 @@ fn supervise(
     (number, port): (u16, u16),
 ) -> Vec<Effect> {
     if let (Phase::Stopping { kill_at }, Some(_)) = (&mut process.phase, word.wanted) {
-        // Another is to take its place by now, and can't before it is gone: it has as long as one that is replaced.
+        // The slot is needed again, so shorten the deadline to that of a replaced process.
         *kill_at = (*kill_at).min(now + timeouts.replaced + AGAIN);
     }
     // The slot enforces the cleanup deadline itself, so the worker waits while it keeps sending heartbeats.
@@ -248,7 +249,7 @@ fn supervise(
         Phase::Started | Phase::Heard => {}
     }
     if word.isolated {
-        // Others may do its work already: what is in flight isn't waited for.
+        // Other slots may have taken over its work already, so do not drain.
         process.phase = Phase::Stopping { kill_at: now + AGAIN };
         return vec![Effect::Stop { number, drain: Duration::ZERO }];
     }
@@ -256,7 +257,7 @@ fn supervise(
         Some(wanted) if process.phase == Phase::Heard => order(process, word, wanted, number, port),
         Some(_) => Vec::new(),
         None if word.is_fresh && process.belongs(word.cluster, word.epoch) => {
-            // One that another is to replace makes way: what is in flight is emitted again.
+            // A replacement shortens the drain. Rows that are still in flight are replayed.
             let drain = if word.wanted.is_some() { timeouts.replaced } else { timeouts.drain };
             process.phase = Phase::Stopping { kill_at: now + drain + AGAIN };
             vec![Effect::Stop { number, drain }]
@@ -270,7 +271,7 @@ fn kill(process: &mut Process, now: Duration, number: u16, why: &'static str) ->
     vec![Effect::Kill { number }]
 }
 
-/// Tells a process what to run, if it hasn't been told just that.
+/// Sends instructions to a process, unless it already has the same ones.
 fn order(process: &mut Process, word: &Target<'_>, wanted: &DesiredSlot, number: u16, port: u16) -> Vec<Effect> {
     let is_told = process.told.as_ref().is_some_and(|(epoch, told)| *epoch == word.epoch && told == wanted);
     let Some(cluster) = word.cluster.filter(|_| !is_told) else { return Vec::new() };

@@ -12,34 +12,34 @@ use super::{Core, Slot};
 /// A slot's reported state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// No process is there yet.
+    /// The slot has no process yet.
     Waiting,
-    /// Its process doesn't run the topology yet.
+    /// The process has started but does not run the topology yet.
     Starting,
-    /// It runs.
+    /// The topology is running.
     Running,
-    /// It ends.
+    /// The process is stopping.
     Stopping,
-    /// It has a process that no state decides over.
+    /// The process is an orphan from another cluster or epoch, which no desired state controls.
     Kept,
 }
 
 /// The status report of one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Which slot.
+    /// The slot number.
     pub number: u16,
-    /// What runs there, or is to.
+    /// The running program, or the desired one if there is no process.
     pub program: Program,
-    /// The assignment that it runs by, or is to.
+    /// The assignment that the slot is using, or the desired one.
     pub version: AssignmentVersion,
-    /// The newest assignment whose step it has taken.
+    /// The newest assignment whose migration step the slot has completed.
     pub done: AssignmentVersion,
-    /// The newest step of an upgrade of which it has done its part.
+    /// The newest upgrade step that the slot has completed.
     pub upgraded: Revision,
-    /// Why it can't read what the version before keeps by key; empty: it can.
+    /// The error from restoring the previous version's keyed state. Empty if there was none.
     pub misread: String,
-    /// Grows with all that is handed over there, or from there, while executors move.
+    /// A progress counter for state that is transferred to or from the slot during a migration.
     pub handed: u64,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
@@ -47,22 +47,22 @@ pub struct Report {
     pub active: Option<bool>,
     /// Generations that a component ended since the last committed checkpoint.
     pub failed_generations: u32,
-    /// Which of its lives; none: no process was started yet.
+    /// The process's incarnation, or `None` if there is no process.
     pub incarnation: Option<SlotIncarnation>,
-    /// How it does.
+    /// The slot's state.
     pub state: State,
-    /// Where its process takes tuples and probes; empty: nowhere.
+    /// The address that accepts tuples and probes. Empty if the slot is not listening.
     pub address: String,
-    /// Its process.
+    /// The process id.
     pub pid: Option<u32>,
-    /// How often in a row it has failed.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// What there is to say.
+    /// A status message.
     pub text: String,
 }
 
 impl Core {
-    /// What is to be said of all slots now.
+    /// Returns the current reports of all slots.
     pub fn reports(&self, now: Duration) -> Vec<Report> {
         let of = |(number, slot): (&u16, &Slot)| {
             let wanted = self.memory.wanted.get(number);
@@ -133,7 +133,7 @@ impl Core {
         }
     }
 
-    /// What isn't as it should be, slots aside.
+    /// Returns the worker's health issues.
     pub fn concerns(&self) -> Vec<HealthIssue> {
         let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,
@@ -163,15 +163,16 @@ impl Core {
         issues
     }
 
-    /// Whether a process is none that the masters know of, nor one that they may end.
+    /// Returns `true` if the masters neither know the process nor may stop it.
     fn is_kept(&self, process: &Process, wanted: Option<&DesiredSlot>) -> bool {
         let is_wanted = wanted.is_some_and(|wanted| process.identity.program.may_become(&wanted.program));
-        // A daemon that has lost its memory can't tell before masters have spoken, and they move the work of what it calls kept.
+        // A daemon that has lost its persisted state must wait for a desired state to tell, because the masters
+        // reassign the work of a reported orphan.
         let can_tell = self.memory.cluster.is_some();
         can_tell && !is_wanted && process.is_well() && !process.belongs(self.memory.cluster, self.memory.age.epoch)
     }
 
-    /// Processes here that no state decides over.
+    /// Returns an issue for each orphaned process.
     fn kept(&self) -> impl Iterator<Item = HealthIssue> {
         let kept = |(number, slot): (&u16, &Slot)| {
             let ProcessState::Alive(process) = &slot.life else { return None };
@@ -186,7 +187,7 @@ impl Core {
         self.slots.iter().filter_map(kept)
     }
 
-    /// Slots here that don't reach others.
+    /// Returns an issue for each slot that cannot reach its peers.
     fn cuts(&self) -> impl Iterator<Item = HealthIssue> {
         let cut = |(number, slot): (&u16, &Slot)| {
             let ProcessState::Alive(process) = &slot.life else { return None };

@@ -13,15 +13,16 @@ use std::path::Path;
 use rustix::fs::OFlags;
 use squall_proto::slot;
 
-/// Opens a file of a slot's folder for reading. The folder is the slot's to write: what isn't a plain file there is none.
+/// Opens a file in a slot's directory for reading. The slot can write there, so anything but a regular file is
+/// rejected.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
 }
 
-/// Begins new files of stdout and stderr in place of those that are longer than so many bytes, and keeps so many earlier ones of each: a
-/// process that ends at once can't see to that itself.
+/// Rotates the stdout and stderr logs that exceed `bytes`, and keeps `kept` older files of each. A process that exits
+/// immediately cannot do this itself.
 pub(crate) fn make_room(folder: &Path, (bytes, kept): (u64, u32)) {
     for name in [slot::STDOUT, slot::STDERR] {
         let log = folder.join(name);
@@ -33,7 +34,7 @@ pub(crate) fn make_room(folder: &Path, (bytes, kept): (u64, u32)) {
     }
 }
 
-/// Does what a [rotation](slot::rotation) asks for.
+/// Performs the renames and deletions of a [rotation](slot::rotation).
 fn rotate(log: &Path, kept: u32) -> io::Result<()> {
     for (from, to) in slot::rotation(log, kept) {
         let done = to.map_or_else(|| std::fs::remove_file(&from), |to| std::fs::rename(&from, to));

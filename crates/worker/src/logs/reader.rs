@@ -10,34 +10,33 @@ use squall_proto::v1::LogMark;
 
 use super::open;
 
-/// A piece that is read at a time.
 const PIECE: usize = 64 << 10;
-/// A line that is longer is cut.
+/// Longer lines are truncated.
 const LONGEST: usize = 64 << 10;
-/// The most moments that are looked through.
+/// The maximum number of bytes read from a log's timestamp index.
 const MOMENTS: u64 = 4 << 20;
-/// Earlier files that are looked for.
+/// The maximum number of rotated files to look for.
 const MOST_FILES: u32 = 1_000;
 
-/// Where reading stands.
+/// A cursor in a log.
 pub(super) struct Reader {
     log: PathBuf,
     at: Option<At>,
-    /// What has no end yet.
+    /// The incomplete last line.
     rest: Vec<u8>,
-    /// What is longer than a line may be is left out up to its end.
+    /// Whether the remainder of a truncated line is being skipped.
     skipping: bool,
     from: From,
-    /// Where the last whole line ended.
+    /// The position after the last complete line.
     mark: Option<LogMark>,
 }
 
-/// What is read of what is there.
+/// The position at which reading starts.
 #[derive(Clone, Copy)]
 enum From {
-    /// What was written after that.
+    /// At the first output written since this Unix time in milliseconds.
     Since(u64),
-    /// What comes after a place where reading stood before.
+    /// At an earlier reader's position.
     Mark(LogMark),
 }
 
@@ -53,21 +52,21 @@ impl At {
     }
 }
 
-/// What there is to read.
+/// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
     Lines(Vec<String>),
-    /// All that is there was read.
+    /// The reader has reached the current end of the log.
     End,
 }
 
 impl Reader {
-    /// From the oldest file on, but what was written before then.
+    /// Creates a reader that starts at the oldest file and skips output written before `since_ms`.
     pub(super) fn new(log: PathBuf, since_ms: u64) -> Self {
         Self::from(log, From::Since(since_ms))
     }
 
-    /// From where another reader stood. If that file is gone, from the oldest on that is kept.
+    /// Creates a reader that resumes at `mark`, or at the oldest file if the marked file is gone.
     pub(super) fn after(log: PathBuf, mark: LogMark) -> Self {
         Self::from(log, From::Mark(mark))
     }
@@ -76,7 +75,7 @@ impl Reader {
         Self { log, at: None, rest: Vec::new(), skipping: false, from, mark: None }
     }
 
-    /// From the end on: only what comes.
+    /// Creates a reader that returns only new output.
     pub(super) fn at_end(log: PathBuf) -> Self {
         let at = open(&log).ok().and_then(|mut file| {
             let offset = file.seek(SeekFrom::End(0)).ok()?;
@@ -85,12 +84,12 @@ impl Reader {
         Self { mark: at.as_ref().map(At::mark), at, ..Self::new(log, 0) }
     }
 
-    /// How far the lines lead that were read: from there on another goes on without a gap, and reads none of them again.
+    /// Returns the position from which another reader can resume without missing or repeating a line.
     pub(super) const fn mark(&self) -> Option<LogMark> {
         self.mark
     }
 
-    /// The next lines.
+    /// Reads the next lines.
     pub(super) fn read(&mut self) -> io::Result<Read> {
         loop {
             let Some(at) = &mut self.at else {
@@ -120,7 +119,7 @@ impl Reader {
         }
     }
 
-    /// What there is behind the last end of a line.
+    /// Takes the text after the last newline.
     pub(super) fn rest(&mut self) -> Option<String> {
         let rest = std::mem::take(&mut self.rest);
         (!rest.is_empty()).then(|| String::from_utf8_lossy(&rest).into_owned())
@@ -145,7 +144,7 @@ impl Reader {
         lines
     }
 
-    /// The file that was begun after this one; the oldest, if there is none or it is gone.
+    /// Opens the file that follows inode `after`, or the oldest file if `after` is `None` or has been deleted.
     fn next_file(&self, after: Option<u64>) -> io::Result<Option<At>> {
         let newest_first: Vec<_> = std::iter::once(self.log.clone())
             .chain((1..=MOST_FILES).map(|number| slot::earlier(&self.log, number)))
@@ -163,7 +162,7 @@ impl Reader {
         let Some((path, length, mut at)) = oldest_first.into_iter().next() else { return Ok(None) };
         at.offset = match self.from {
             From::Since(since_ms) => written_before(&path, since_ms),
-            // A later file may have the number of one that is gone.
+            // A later file may reuse the inode of a deleted one.
             From::Mark(mark) if after.is_none() && at.inode == mark.file && length >= mark.offset => mark.offset,
             From::Mark(_) => 0,
         };
@@ -172,7 +171,7 @@ impl Reader {
     }
 }
 
-/// How much of a file was there before a moment, as far as that was written down.
+/// Returns the last length that the timestamp index recorded for a log before `since_ms`.
 fn written_before(log: &Path, since_ms: u64) -> u64 {
     let read = || -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
@@ -265,7 +264,7 @@ mod tests {
         let mut next = Reader::after(log.clone(), mark);
         assert_eq!(lines(&mut next), ["half", "3"]);
         assert_eq!(lines(&mut Reader::after(log.clone(), next.mark().unwrap())), [""; 0]);
-        // Where it stood is gone, or was another file with that number.
+        // The marked file was deleted, or its inode was reused.
         for gone in [LogMark { file: 0, offset: 3 }, LogMark { offset: 1_000, ..mark }] {
             assert_eq!(lines(&mut Reader::after(log.clone(), gone)), ["1", "2", "half", "3"]);
         }

@@ -19,16 +19,16 @@ use tonic::{Request, Response, Status};
 use super::reader::{Read, Reader};
 use crate::store::Store;
 
-/// Readers at once.
+/// The maximum number of concurrent log streams.
 const READERS: usize = 32;
-/// How often a file is looked at for more.
+/// The interval at which a followed log is polled.
 const LOOK: Duration = Duration::from_millis(250);
-/// Messages that wait for a slow reader.
+/// The number of chunks buffered for a slow client.
 const WAITING: usize = 4;
-/// The longest pattern, and the largest program that one is made into.
+/// Size limits for a pattern and for its compiled form.
 const PATTERN: usize = 1 << 10;
 const COMPILED: usize = 1 << 20;
-/// The most lines that are asked for from the end of a file.
+/// The maximum number of lines for `tail`.
 const MOST_TAIL: u32 = 100_000;
 
 /// The ticket that the leader must present. Clones share the same value.
@@ -36,7 +36,7 @@ const MOST_TAIL: u32 = 100_000;
 pub(crate) struct Ticket(Arc<Mutex<String>>);
 
 impl Ticket {
-    /// A leader has given another.
+    /// Stores the ticket that the leader has issued.
     pub(crate) fn is(&self, ticket: String) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ticket;
     }
@@ -50,12 +50,12 @@ impl Ticket {
 
     fn is_shown(&self, shown: Option<&str>) -> bool {
         let ticket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Each link has another, so there is nothing to find out by trying.
+        // The comparison need not take constant time, because each connection has a new ticket.
         !ticket.is_empty() && shown == Some(ticket.as_str())
     }
 }
 
-/// The service.
+/// The `SlotLogs` service of a worker.
 pub(crate) struct Logs {
     store: Arc<Store>,
     ticket: Ticket,
@@ -110,7 +110,7 @@ impl SlotLogs for Logs {
         let folder = number.map(|number| self.store.slot(number));
         let (chunks, receiver) = mpsc::channel(WAITING);
         let served = serve(folder, asked, pattern, chunks, permit);
-        // Dropped with the stream: who goes away takes it along.
+        // The response stream owns the future, so a disconnect cancels it.
         let served = futures_util::stream::once(served).filter_map(|()| None);
         let receiver = tokio_stream::wrappers::ReceiverStream::new(receiver).map(Ok);
         Ok(Response::new(Box::pin(futures_util::stream::select(receiver, served))))
@@ -123,7 +123,7 @@ impl SlotLogs for Logs {
             let numbers = store.slots().unwrap_or_default().into_iter();
             numbers.filter(|it| owner(&store.owner(*it)).as_deref() == Some(&topology)).map(u32::from).collect()
         };
-        // What can't be looked for isn't found.
+        // A failed scan finds no logs.
         let numbers = tokio::task::spawn_blocking(look).await.unwrap_or_default();
         Ok(Response::new(FoundLogs { numbers }))
     }
@@ -144,7 +144,7 @@ fn pattern(text: &str) -> Result<Option<Regex>, Status> {
     made.map(Some).map_err(|error| refused(format!("invalid regular expression {text:?}: {error}")))
 }
 
-/// The topology that ran in a slot last.
+/// Returns the name of the topology that last ran in a slot.
 fn owner(file: &Path) -> Option<String> {
     use std::io::Read as _;
     let mut name = String::new();
@@ -166,7 +166,7 @@ async fn serve(
         let lines = Lines { pattern, chunks, stderr };
         let follow = asked.follow;
         both.spawn(async move { one(log, &asked, lines).await });
-        // One file after the other, unless both go on.
+        // Send the files in sequence, unless the client follows both.
         if !follow {
             both.join_next().await;
         }
@@ -175,7 +175,7 @@ async fn serve(
     while both.join_next().await.is_some() {}
 }
 
-/// Where lines of a file go.
+/// Filters the lines of one log and sends them to the client.
 struct Lines {
     pattern: Option<Regex>,
     chunks: mpsc::Sender<LogChunk>,
@@ -190,19 +190,19 @@ impl Lines {
         }
     }
 
-    /// Says them, with how far they lead. Whether anybody still reads.
+    /// Sends lines with their resume position. Returns `false` if the client has disconnected.
     async fn say(&self, lines: Vec<String>, mark: Option<LogMark>) -> bool {
         lines.is_empty() || self.chunks.send(LogChunk { stderr: self.stderr, lines, mark }).await.is_ok()
     }
 
-    /// Says how far all that there is leads, whether any of it was wanted or not.
+    /// Sends only the resume position, which also covers lines that were filtered out.
     async fn stand(&self, mark: Option<LogMark>) -> bool {
         let chunk = LogChunk { stderr: self.stderr, lines: Vec::new(), mark };
         mark.is_none() || self.chunks.send(chunk).await.is_ok()
     }
 }
 
-/// Reads one file. Whoever is slow makes it wait.
+/// Streams one log, with back-pressure from the client.
 async fn one(log: PathBuf, asked: &ReadLogs, lines: Lines) {
     let after = if lines.stderr { asked.stderr_after } else { asked.stdout_after };
     let mut reader = match (after, asked.tail) {
@@ -210,7 +210,7 @@ async fn one(log: PathBuf, asked: &ReadLogs, lines: Lines) {
         (None, Some(0)) => Reader::at_end(log),
         (None, _) => Reader::new(log, asked.since_ms),
     };
-    // The last lines of what is there are kept back until it is known that they are the last.
+    // For `tail`, buffer the last lines until the end of the log is reached.
     let tail = asked.tail.filter(|tail| *tail > 0 && after.is_none());
     let mut tail = tail.map(|tail| (tail.min(MOST_TAIL) as usize, Vec::new()));
     let mut stood = false;

@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
-/// A kind of something.
+/// The `kind` label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct Kind {
     pub kind: &'static str,
@@ -24,15 +24,15 @@ pub(crate) struct Metrics {
     pub slots: Family<Kind, Gauge>,
     /// Processes started.
     pub starts: Counter,
-    /// Processes that ended though nobody asked them to.
+    /// Processes that have exited.
     pub failures: Counter,
-    /// 1 while a master is heard.
+    /// 1 while the worker is connected to a master.
     pub linked: Gauge,
-    /// The place in the log of the state that is obeyed.
+    /// The log revision of the applied desired state.
     pub revision: Gauge,
-    /// Packages on the disk.
+    /// The number of cached packages.
     pub packages: Gauge,
-    /// Their bytes.
+    /// The total size of the cached packages.
     pub package_bytes: Gauge,
     /// Connections refused before a request, by port.
     pub refused: Family<Kind, Counter>,
@@ -41,7 +41,7 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// A worker's own, at zero.
+    /// Creates and registers the metrics.
     pub(crate) fn new(version: &'static str) -> Self {
         let mut metrics = Self {
             registry: Arc::default(),
@@ -77,7 +77,7 @@ impl Metrics {
         all
     }
 
-    /// All of it, as Prometheus reads it (OpenMetrics 1.0).
+    /// Encodes all metrics in the OpenMetrics 1.0 text format.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("a string takes all text");

@@ -14,33 +14,32 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 
-/// How long a process may take to answer.
+/// How long a process may take to complete the handshake.
 const ANSWER: Duration = Duration::from_secs(3);
 /// The capacity of the queue to a slot.
 pub(super) const DOWN: usize = 32;
 
-/// A stream to a process that has said who it is.
+/// A stream to a process that has completed the handshake.
 pub(super) struct Attached {
     pub down: mpsc::Sender<ToSlot>,
     pub up: Streaming<FromSlot>,
     pub hello: SlotHello,
 }
 
-/// Why there is no stream.
+/// An error connecting to a slot process.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AttachError {
-    /// Nobody listens there.
+    /// No process listens on the socket.
     #[error("no process is listening on the slot's socket")]
     Nobody(#[source] io::Error),
-    /// Somebody listens there, and doesn't answer as a slot does.
+    /// A process accepted the connection but did not complete the handshake.
     #[error("process {pid} is not responding")]
     Silent {
-        /// Who.
         pid: u32,
     },
 }
 
-/// Connects to the process of a folder. Its socket says which process that is.
+/// Connects to the process in a slot's directory. Also returns its pid, from the socket's peer credentials.
 pub(super) async fn attach(folder: &Path) -> Result<(Attached, u32), AttachError> {
     let socket = UnixStream::connect(folder.join(slot::SOCKET)).await.map_err(AttachError::Nobody)?;
     let credentials = socket.peer_cred().map_err(AttachError::Nobody)?;
@@ -52,7 +51,7 @@ pub(super) async fn attach(folder: &Path) -> Result<(Attached, u32), AttachError
 }
 
 async fn greet(socket: UnixStream) -> Option<Attached> {
-    // One connection: whoever listens there later is another process.
+    // Never reconnect: a later listener on this path would be a different process.
     let socket = Arc::new(OnceLock::from(std::sync::Mutex::new(Some(socket))));
     let connector = tower::service_fn(move |_| {
         let socket = socket.get().and_then(|it| it.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take());
@@ -70,13 +69,13 @@ async fn greet(socket: UnixStream) -> Option<Attached> {
     }
 }
 
-/// Connects to the process that was just started, as soon as it listens. Never returns before.
+/// Connects to a new process, retrying until it listens.
 pub(super) async fn attach_soon(folder: PathBuf, pid: u32) -> Attached {
     const AGAIN: Duration = Duration::from_millis(10);
     loop {
         match attach(&folder).await {
             Ok((attached, found)) if found == pid => return attached,
-            // An earlier process's socket, perhaps: this one will put its own in that place.
+            // The socket may belong to an earlier process. The new one will replace it.
             Ok(_) | Err(_) => tokio::time::sleep(AGAIN).await,
         }
     }

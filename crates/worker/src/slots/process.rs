@@ -14,31 +14,31 @@ use tokio::process::{Child, Command};
 
 use crate::user::SlotUser;
 
-/// A process of a slot.
+/// A slot's operating system process.
 #[derive(Debug)]
 pub(super) enum Process {
-    /// This daemon has started it.
+    /// Started by this daemon.
     Child { child: Child, pid: u32 },
-    /// An earlier daemon has.
+    /// Started by an earlier daemon.
     Adopted(Adopted),
 }
 
-/// How a slot's process is started.
+/// The parameters for starting a slot process.
 #[derive(Clone, Debug)]
 pub(super) struct Start {
     pub program: PathBuf,
     pub folder: PathBuf,
-    /// What it runs, and the file that says what ran there last.
+    /// The topology to run, and the file that records which topology last ran in the slot.
     pub topology: TopologyName,
     pub owner: PathBuf,
-    /// The user that it runs as; none: the daemon's.
+    /// The user to run as. `None` means the daemon's user.
     pub user: Option<SlotUser>,
-    /// What it gets of this daemon's environment.
+    /// The complete environment, apart from the variable that names the slot's directory.
     pub environment: Vec<(String, String)>,
 }
 
 impl Process {
-    /// Starts a process in a group of its own, with nothing of this daemon's but a few variables: it must not end with it.
+    /// Starts a process in its own process group and with a clean environment, so that it can outlive the daemon.
     pub(super) fn start(start: &Start) -> io::Result<Self> {
         let Start { program, folder, topology, owner, user, environment } = start;
         let work = folder.join(slot::WORK);
@@ -49,7 +49,7 @@ impl Process {
         std::fs::create_dir_all(&work)?;
         crate::store::private(folder)?;
         own(folder, owner, topology)?;
-        // The folder is the slot's to write: what it has put there is not followed.
+        // The slot can write to this directory, so do not follow symlinks.
         let flags = OFlags::NOFOLLOW.bits().cast_signed();
         let log = |name: &str| -> io::Result<File> {
             let path = folder.join(name);
@@ -64,7 +64,7 @@ impl Process {
         command.env_clear().envs(environment.iter().cloned()).env(slot::VARIABLE, folder).current_dir(work);
         command.stdin(Stdio::null()).stdout(log(slot::STDOUT)?).stderr(log(slot::STDERR)?);
         if let Some(user) = user {
-            // Other groups of the daemon's are dropped with its user.
+            // Setting the user also drops the daemon's supplementary groups.
             command.uid(user.uid).gid(user.gid);
         }
         let child = command.process_group(0).kill_on_drop(false).spawn();
@@ -86,7 +86,7 @@ impl Process {
         }
     }
 
-    /// Waits for its end, and says how it ended. May be dropped and asked again.
+    /// Waits for the process to exit and describes its exit status. Cancel safe.
     pub(super) async fn ended(&mut self) -> String {
         match self {
             Self::Child { child, .. } => match child.wait().await {
@@ -100,13 +100,13 @@ impl Process {
         }
     }
 
-    /// Kills it with all that it has started.
+    /// Kills the process group.
     pub(super) fn kill(&self) {
         kill_group(self.pid());
     }
 }
 
-/// Files of stdout and stderr are of one topology: what another has left is removed.
+/// Records the topology that owns the slot's logs, and deletes the logs of any other topology.
 fn own(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Result<()> {
     if std::fs::read_to_string(owner).is_ok_and(|name| name == topology.as_str()) {
         return Ok(());
@@ -121,7 +121,7 @@ fn own(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Result<()> {
     std::fs::write(owner, topology.as_str())
 }
 
-/// Kills a process group. One that is gone already has ended by itself.
+/// Kills a process group. Ignores errors, because the group may already have exited.
 pub(super) fn kill_group(pid: u32) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         let _ = rustix::process::kill_process_group(pid, Signal::KILL);
@@ -137,7 +137,7 @@ fn how(status: ExitStatus) -> String {
     }
 }
 
-/// A process that isn't this daemon's child.
+/// A process that is not a child of this daemon.
 #[derive(Debug)]
 pub(super) struct Adopted {
     pid: u32,
@@ -146,7 +146,7 @@ pub(super) struct Adopted {
 }
 
 impl Adopted {
-    /// The process that is at the other end of a socket right now.
+    /// Adopts a process. The caller must have just obtained `pid`, so that it has not been reused.
     pub(super) fn new(pid: u32) -> Self {
         Self {
             pid,
@@ -158,7 +158,7 @@ impl Adopted {
     #[cfg(target_os = "linux")]
     async fn ended(&self) {
         match &self.handle {
-            // A process's handle becomes readable when it ends.
+            // A pidfd becomes readable when the process exits.
             Some(handle) => drop(handle.readable().await),
             None => self.polled().await,
         }
@@ -169,7 +169,7 @@ impl Adopted {
         self.polled().await;
     }
 
-    /// Where the system has no handles of processes.
+    /// Polls for the exit, on systems without pidfds.
     async fn polled(&self) {
         const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
         while is_alive(self.pid) {
@@ -192,26 +192,26 @@ fn is_alive(pid: u32) -> bool {
     pid.is_some_and(|pid| rustix::process::test_kill_process(pid).is_ok())
 }
 
-/// Whether a process holds the folder's lock: it lives, whatever it says or doesn't.
+/// Returns `true` if a process holds the directory's lock, which proves that it is alive even if it does not respond.
 pub(super) fn is_taken(folder: &Path) -> bool {
     use rustix::fs::FlockOperation;
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let lock = File::options().write(true).custom_flags(flags).open(folder.join(slot::LOCK));
     let Ok(file) = lock else { return false };
-    // Let go of at once, with the file.
+    // Closing the file releases the lock again.
     rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
 }
 
-/// The process that holds the folder's lock, as it has written there.
+/// Returns the pid that the lock's holder wrote to the lock file.
 pub(super) fn holder(folder: &Path, user: Option<SlotUser>) -> Option<u32> {
     use std::io::Read as _;
     let mut text = String::new();
     crate::logs::open(&folder.join(slot::LOCK)).ok()?.take(32).read_to_string(&mut text).ok()?;
-    // Slots of another user can't have this one kill whom they name.
+    // Check the owner, so that an unprivileged slot cannot make the daemon kill an arbitrary process.
     text.trim().parse().ok().filter(|pid| user.is_none_or(|user| user.runs(*pid)))
 }
 
-/// The last lines of what was written to stderr from `from` on.
+/// Returns the last lines of stderr after offset `from`.
 pub(super) fn last_lines(folder: &Path, from: u64) -> String {
     use std::io::{Read as _, Seek as _, SeekFrom};
     const BYTES: u64 = 4 << 10;
@@ -219,7 +219,7 @@ pub(super) fn last_lines(folder: &Path, from: u64) -> String {
     let read = || -> io::Result<String> {
         let mut file = crate::logs::open(&folder.join(slot::STDERR))?;
         let length = file.metadata()?.len();
-        // It may have been rotated since.
+        // The log may have been rotated since.
         let from = if from > length { 0 } else { from };
         file.seek(SeekFrom::Start(from.max(length.saturating_sub(BYTES))))?;
         let mut bytes = Vec::new();

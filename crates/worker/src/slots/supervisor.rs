@@ -25,12 +25,12 @@ use crate::limits::Cgroups;
 use crate::user::SlotUser;
 use crate::wire;
 
-/// How long what a process said last may take to be read once it has ended.
+/// How long to keep reading messages from a process that has exited.
 const LAST_WORDS: Duration = Duration::from_millis(200);
-/// How long a process that was found may take to be gone once it is killed, or to listen if it was just started.
+/// How long a process found at startup may take to listen, or to exit once it is killed.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// From this level of the protocol on slots have certificates.
+/// The first protocol level that supports slot certificates.
 const CERTIFICATES: u32 = 2;
 
 /// The location of a slot process and the channels that receive its events.
@@ -39,9 +39,9 @@ pub(crate) struct SlotContext {
     pub number: u16,
     pub folder: PathBuf,
     pub environment: Vec<(String, String)>,
-    /// How large its files of stdout and stderr may become, and how many earlier ones are kept of each.
+    /// The rotation size of the stdout and stderr logs, and the number of rotated files to keep.
     pub logs: (u64, u32),
-    /// The file that says what ran there last.
+    /// The file that records which topology last ran in the slot.
     pub owner: PathBuf,
     pub user: Option<SlotUser>,
     pub limits: Option<Cgroups>,
@@ -49,7 +49,7 @@ pub(crate) struct SlotContext {
     pub keys: Keys,
     pub cells: Arc<Cells>,
     pub events: mpsc::Sender<Event>,
-    /// Takes what slots have counted.
+    /// The queue for the slot's metrics.
     pub stats: mpsc::Sender<v1::SlotStats>,
 }
 
@@ -62,7 +62,7 @@ impl SlotContext {
         }
     }
 
-    /// How often the slot had no memory left.
+    /// Returns the slot's count of OOM kills.
     fn starved(&self) -> u64 {
         self.limits.as_ref().map_or(0, |limits| limits.starved(self.number))
     }
@@ -74,11 +74,11 @@ struct DesiredState {
     orders: Option<internal::Orders>,
     /// The cells that the process may access. Unset until it has orders.
     scope: Option<Scope>,
-    /// It is to end; what is in flight has so long.
+    /// The drain timeout, once the process has been asked to stop.
     stop: Option<Duration>,
-    /// How often it was to be killed.
+    /// The number of kill requests.
     kills: u32,
-    /// How often it was to be told that a master is heard.
+    /// The number of contacts with a master to forward to the process.
     heard: u64,
 }
 
@@ -91,17 +91,17 @@ impl Handle {
         self.0.send_modify(|desired| (desired.orders, desired.scope) = (Some(orders), Some(scope)));
     }
 
-    /// Asks it to end.
+    /// Asks the process to stop.
     pub(crate) fn stop(&self, drain: Duration) {
         self.0.send_modify(|desired| desired.stop = Some(drain));
     }
 
-    /// A master is heard.
+    /// Notifies the process of contact with a master.
     pub(crate) fn heard(&self) {
         self.0.send_modify(|desired| desired.heard += 1);
     }
 
-    /// Kills it.
+    /// Kills the process.
     pub(crate) fn kill(&self) {
         self.0.send_modify(|desired| desired.kills += 1);
     }
@@ -156,7 +156,7 @@ pub(crate) fn start(
     (Handle(desired), work)
 }
 
-/// Why the system starts no process. A full disk is no fault of the slot's.
+/// Classifies an error from starting a process. A full disk does not count as a failure of the slot.
 pub(crate) fn refused(error: &io::Error) -> NotStarted {
     let why = format!("cannot start the slot process: {error}");
     match error.kind() {
@@ -165,7 +165,7 @@ pub(crate) fn refused(error: &io::Error) -> NotStarted {
     }
 }
 
-/// Looks for a process that an earlier daemon has started, and sees to it if there is one.
+/// Adopts and supervises the process that an earlier daemon started in a slot, if there is one.
 pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
     let (desired, wishes) = watch::channel(DesiredState::default());
     let work = async move {
@@ -180,7 +180,7 @@ pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
             let incarnation = identity.incarnation;
             let stderr = std::fs::metadata(place.folder.join(slot::STDERR)).map_or(0, |it| it.len());
             let attached = Some(attached);
-            // They may have been others, or none, when it was started.
+            // The limits may have changed since the process started.
             place.limit(pid);
             let starved = place.starved();
             Supervisor {
@@ -202,7 +202,7 @@ pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
     (Handle(desired), work)
 }
 
-/// The process of a folder, if one lives there that says who it is. One that doesn't is nobody's, and is ended.
+/// Connects to the process in a slot's directory, if there is one. Kills a process that cannot identify itself.
 async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -218,7 +218,7 @@ async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
             }
             Err(AttachError::Silent { pid }) => return end(place, pid).await,
             Err(AttachError::Nobody(_)) if !process::is_taken(&place.folder) => return None,
-            // It was just started, or has lost its socket.
+            // The process has just started, or its socket was deleted.
             Err(AttachError::Nobody(_)) if Instant::now() < until => tokio::time::sleep(PATIENCE / 100).await,
             Err(AttachError::Nobody(_)) => {
                 // A forked child may hold the lock of a slot that has died.
@@ -233,12 +233,13 @@ async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
     }
 }
 
-/// Whether a process shows to others what they are told to expect of it: it may have been started before the worker had certificates.
+/// Returns `true` if the process presents the certificate that its peers expect. It may have started before the worker
+/// used TLS.
 fn is_secured(place: &SlotContext, hello: &internal::SlotHello, identity: &Identity) -> bool {
     Fingerprint::read(&hello.certificate) == place.keys.fingerprint(&place.worker, place.number, &identity.program)
 }
 
-/// Why a program of this level of the protocol can't be a slot of a worker that has TLS, or has none.
+/// Returns an error message if the worker requires TLS and the program's protocol level does not support it.
 fn misfit(tls: bool, level: u32) -> Option<String> {
     let code = codes::SLOT_CERTIFICATE;
     (tls && level < CERTIFICATES).then(|| {
@@ -246,7 +247,7 @@ fn misfit(tls: bool, level: u32) -> Option<String> {
     })
 }
 
-/// Ends a process that nobody can speak with. Returns once it is gone.
+/// Kills a process that cannot be adopted, and waits until it has exited.
 async fn end(place: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)> {
     tracing::warn!(pid, "killing a process in slot {} that did not identify itself", place.number);
     let mut process = Process::Adopted(Adopted::new(pid));
@@ -261,23 +262,23 @@ async fn end(place: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)>
 }
 
 async fn tell(events: &mpsc::Sender<Event>, event: Event) {
-    // A daemon that has ended needs not be told: the next one finds the process.
+    // If this daemon has stopped, the next one adopts the process.
     let _ = events.send(event).await;
 }
 
 struct Supervisor {
-    /// How often the slot had no memory left before.
+    /// The slot's count of OOM kills before this process was supervised.
     starved: u64,
     place: SlotContext,
     incarnation: SlotIncarnation,
     process: Process,
     attached: Option<Attached>,
     wishes: watch::Receiver<DesiredState>,
-    /// What the process was told over the stream that there is.
+    /// The part of the desired state that was sent over the current stream.
     sent: DesiredState,
-    /// Where in its file of stderr it began.
+    /// The length of the stderr log when supervision began.
     stderr: u64,
-    /// Why it can't be a slot here.
+    /// The reason why the program cannot run on this worker, if any.
     misfit: Option<String>,
     /// Cell requests in flight.
     requests: JoinSet<CellResponse>,
@@ -287,7 +288,7 @@ struct Supervisor {
 enum SupervisorEvent {
     Ended(String),
     Wished,
-    /// Nobody will wish anything any more: the daemon ends.
+    /// The handle was dropped, because the daemon is exiting.
     Alone,
     Attached(Box<Attached>),
     Message(Option<FromSlot>),
@@ -345,7 +346,7 @@ impl Supervisor {
         }
     }
 
-    /// Tells the process what it hasn't been told yet.
+    /// Sends the process any changes to its desired state.
     fn carry_out(&mut self) {
         let desired = self.wishes.borrow_and_update().clone();
         if desired.kills > self.sent.kills {
@@ -353,7 +354,7 @@ impl Supervisor {
             self.sent.kills = desired.kills;
         }
         let Some(attached) = &self.attached else {
-            // One that can't be spoken with can't be asked.
+            // Without a stream, the only way to stop the process is to kill it.
             if desired.stop.is_some() {
                 self.process.kill();
             }
@@ -406,7 +407,7 @@ impl Supervisor {
         }
     }
 
-    /// The next are as good: those that there is no room for are left out.
+    /// Forwards metrics, or drops them if the queue is full. They are cumulative, so the next report replaces them.
     fn pass_on(&self, stats: v1::SlotStats) {
         let (number, incarnation) = (self.place.number.into(), self.incarnation.get());
         let slot = Some(v1::Slot { worker: String::new(), number });
@@ -428,7 +429,7 @@ impl Supervisor {
         Event::Beat { number: self.place.number, incarnation: self.incarnation, beat }
     }
 
-    /// It is gone: reads what it said last, and ends what it has left behind.
+    /// Handles the exit: reads the last messages, kills leftover processes and reports the exit status.
     async fn ended(mut self, how: String) {
         if let Some(Attached { up, .. }) = &mut self.attached {
             let (mut said, mut counted) = (Vec::new(), None);

@@ -6,7 +6,7 @@ use squall_types::codes;
 
 use super::*;
 
-/// Brings slot 0 to run program 1, in its life 1000, at time 10.
+/// Returns a core whose slot 0 runs program 1 as incarnation 1000, at 10 ms.
 fn running() -> Core {
     let mut core = fresh();
     assert_eq!(core.handle(ms(0), 0, Event::Desired(desired(1, 5, &[(0, 1)]))), [Effect::Fetch(package(1))]);
@@ -131,7 +131,7 @@ fn only_a_process_that_runs_has_got_over_its_failures() {
     }
 }
 
-/// A newer state in which slot 0 runs these executors of program 1.
+/// Returns a desired state in which slot 0 runs these executors of program 1.
 fn with_executors(revision: u64, firsts: &[u16], shape: u64) -> Event {
     let mut state = desired(1, revision, &[(0, 1)]);
     let executor = |first: &u16| ExecutorId { first: TaskId::new(*first), last: TaskId::new(*first) };
@@ -252,10 +252,10 @@ fn what_a_later_life_of_the_cluster_does_not_know_runs_on_and_is_listed() {
     assert!(kept.state == State::Kept && kept.text.contains("epoch 1") && kept.text.contains("process 77"), "{kept:?}");
     assert!(core.is_empty(), "it isn't this cluster's any more");
     assert!(core.concerns().iter().any(|it| it.code == codes::SLOT_KEPT && it.cause.contains(&kept.text)));
-    // Another topology in its place has to wait for it.
+    // A different topology must wait for the slot.
     assert_eq!(core.handle(ms(22), 0, Event::Desired(desired(2, 3, &[(0, 2)]))), []);
     assert_eq!(report(&core, 22).state, State::Kept);
-    // The same topology takes it over, and from then on it is the new life's.
+    // Assigning the same topology adopts the process into the new epoch.
     let effects = core.handle(ms(23), 0, Event::Desired(desired(2, 4, &[(0, 1)])));
     assert!(matches!(effects.as_slice(), [Effect::Order { .. }]), "{effects:?}");
     assert_eq!(report(&core, 23).state, State::Running);
@@ -292,7 +292,7 @@ fn a_daemon_that_has_lost_its_memory_calls_no_process_kept_before_masters_have_s
 fn what_a_new_daemon_finds_is_not_ended_by_what_it_remembers_but_by_a_masters_word_or_when_it_leaves() {
     let identity =
         Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
-    // What was obeyed last couldn't be written: the slot had nothing to run before, or another program.
+    // The last applied state was not persisted. In the one before, the slot was empty or ran another program.
     for remembered in [desired(1, 4, &[]), desired(1, 4, &[(0, 2)])] {
         let mut before = fresh();
         before.handle(ms(0), 0, Event::Desired(remembered));
@@ -382,7 +382,7 @@ fn a_topology_without_a_program_is_said_to_have_none() {
     assert_eq!(report(&core, 0).text, "the topology was submitted without a program");
 }
 
-/// A newer state in which slot 0 runs program 1, and stops where no master is heard for 5 s.
+/// Returns a desired state in which slot 0 runs program 1 and stops after 5 s without a master.
 fn hermit(revision: u64) -> Event {
     let mut state = desired(1, revision, &[(0, 1)]);
     state.slots.get_mut(&0).unwrap().isolated = Some(ms(5_000));

@@ -24,7 +24,7 @@ pub fn package(number: u8) -> BlobId {
     BlobId::from_bytes([number; 32])
 }
 
-/// A topology called after its package.
+/// Returns a program whose topology is named after its package.
 pub fn program(number: u8) -> Program {
     Program {
         topology: format!("t{number}").parse().unwrap(),
@@ -50,7 +50,7 @@ pub fn wanted(number: u8, active: bool) -> DesiredSlot {
     }
 }
 
-/// Slots by number, each with the program that it is to run.
+/// Builds a desired state from pairs of slot number and program number.
 pub fn desired(epoch: u64, revision: u64, slots: &[(u16, u8)]) -> Desired {
     Desired {
         cluster: cluster(1),
@@ -82,7 +82,7 @@ pub fn exit(how: &str) -> Exit {
     Exit { how: how.to_owned(), stderr: String::new() }
 }
 
-/// A worker that knows nothing and has waited for nothing.
+/// Returns the core of a new worker, with no persisted state.
 pub fn fresh() -> Core {
     Core::new(Timeouts::DEFAULT, ms(0), 1_000, PersistedState::default(), BTreeSet::new())
 }

@@ -8,20 +8,20 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A newer state, with these programs in slots 0, 1, 2.
+    /// A newer desired state arrives, with these programs in slots 0, 1 and 2.
     Say([Option<u8>; 3]),
-    /// A state that came late.
+    /// A stale desired state arrives.
     SayOld([Option<u8>; 3]),
-    /// A later life of the cluster.
+    /// The cluster begins a new epoch.
     Epoch([Option<u8>; 3]),
-    /// One of the answers that are under way arrives.
+    /// One of the pending events is delivered.
     Arrive(Index),
     /// A process dies.
     Die(Index),
-    /// Processes are heard.
+    /// All processes send a heartbeat.
     Hear,
     Wait(u64),
-    /// The daemon is killed and started anew.
+    /// The daemon is killed and restarted.
     Restart,
 }
 
@@ -39,7 +39,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A process that lives. What it says it is, it knows once it has had orders.
+/// A simulated process. It has an identity once it has received instructions.
 #[derive(Clone, Debug)]
 struct Living {
     incarnation: SlotIncarnation,
@@ -65,7 +65,7 @@ struct World {
     revision: u64,
     newest: [Option<u8>; 3],
     living: BTreeMap<u16, Living>,
-    /// Answers under way.
+    /// Events that have not been delivered yet.
     coming: Vec<Event>,
 }
 
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// What is said of one slot arrives in the order in which it was said.
+    /// Delivers a pending event. The events of one slot stay in order.
     fn arrive(&mut self, index: usize) {
         let slot = slot_of(&self.coming[index]);
         let first = self.coming.iter().position(|it| slot.is_some() && slot_of(it) == slot).unwrap_or(index);
@@ -168,8 +168,8 @@ impl World {
         }
     }
 
-    /// What was under way to the old daemon is lost; the new one looks into each folder. Processes that had no orders yet can't say who they
-    /// are: they are ended by who looks.
+    /// Restarts the daemon. Pending events are lost, and the new daemon checks each slot's directory. It kills
+    /// processes that have had no instructions, because they cannot identify themselves.
     fn restart(&mut self) {
         self.coming.clear();
         let memory = self.core.memory().clone();
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Everything that is under way arrives, processes are heard, time passes.
+    /// Delivers all events and heartbeats for long enough that every backoff expires.
     fn heal(&mut self) {
         self.tell(Event::Desired(self.state(self.newest)));
         for _ in 0..450 {
@@ -195,7 +195,7 @@ impl World {
         }
     }
 
-    /// The programs that run, by slot; those of earlier lives of the cluster aside.
+    /// Returns the program in each slot, ignoring processes of earlier epochs.
     fn run(&self) -> [Option<u8>; 3] {
         let runs = |number: u16| {
             let identity = self.living.get(&number)?.identity.as_ref()?;
@@ -223,7 +223,7 @@ proptest! {
         world.heal();
         for number in 0_u16..3 {
             let index = usize::from(number);
-            // A process of an earlier life of the cluster keeps its place until somebody ends it.
+            // A process of an earlier epoch keeps its slot until an operator stops it.
             if !world.has_stranger(number) {
                 prop_assert_eq!(world.run()[index], world.newest[index], "slot {}", number);
             }
