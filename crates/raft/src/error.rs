@@ -6,38 +6,38 @@ use squall_types::{Code, Retry, codes};
 use crate::machine::Fatal;
 use crate::store::StorageError;
 
-/// Why a command was not, or not surely, applied.
+/// An error from proposing a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another master leads. The command was not and will not be applied.
+    /// Another master is the leader. The command will never be applied.
     #[error("this master is not the leader")]
     NotLeader {
-        /// Who does, if it is known.
+        /// The leader, if known.
         leader: Option<RaftId>,
     },
-    /// Leadership was lost while the command was under way: it may be applied yet, or never.
+    /// Leadership was lost while the command was in flight. It may or may not be applied.
     #[error("leadership was lost while the command was in flight; it may or may not have been applied")]
     Unknown,
-    /// Too many commands are under way. This one was not applied.
+    /// Too many commands are in flight. The command was not applied.
     #[error("too many commands in flight")]
     Overloaded,
-    /// The command is larger than the log takes.
+    /// The command exceeds the size limit of a log entry.
     #[error("the command is {size} bytes, over the log entry limit of {limit}")]
     TooLarge {
-        /// Its size in bytes.
+        /// The command's size in bytes.
         size: usize,
-        /// The largest that is taken, in bytes.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The host has stopped. Whether the command is applied is not known.
+    /// The host has stopped. The command may or may not be applied.
     #[error("this master's Raft log has stopped")]
     Stopped,
 }
 
-/// Why a read can't be shown to be linearizable.
+/// An error from a linearizable read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader has answered in time.
+    /// No leader confirmed the read in time.
     #[error("timed out waiting for a leader to confirm the read")]
     NoLeader,
     /// Too many reads are waiting.
@@ -48,37 +48,37 @@ pub enum ReadError {
     Stopped,
 }
 
-/// Why the members were not, or not surely, changed.
+/// An error from a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Another master leads.
+    /// Another master is the leader.
     #[error("this master is not the leader")]
     NotLeader {
-        /// Who does, if it is known.
+        /// The leader, if known.
         leader: Option<RaftId>,
     },
-    /// An earlier change is still under way.
+    /// An earlier change is still in progress.
     #[error("another membership change is in progress")]
     InProgress,
-    /// They are not as the caller has seen them.
+    /// The membership has changed since the caller read it.
     #[error("the membership has changed since it was read")]
     Changed,
     /// There is no such member.
     #[error("{id} is not a member")]
     UnknownMember {
-        /// Who was meant.
+        /// The requested id.
         id: RaftId,
     },
-    /// There is such a member already, by id or by name.
+    /// A member with this id or name already exists.
     #[error("{id} is already a member")]
     AlreadyMember {
-        /// The member there is.
+        /// The existing member.
         id: RaftId,
     },
     /// Only a learner can be promoted.
     #[error("{id} is not a learner")]
     NotALearner {
-        /// Who was meant.
+        /// The requested id.
         id: RaftId,
     },
     /// The learner's log is too far behind.
@@ -86,30 +86,30 @@ pub enum ChangeError {
     NotCaughtUp {
         /// The learner.
         id: RaftId,
-        /// How many entries it lacks.
+        /// The number of entries that the learner is missing.
         behind: u64,
     },
-    /// Too few of the voters that would be left are alive.
+    /// Too few of the remaining voters are alive to form a quorum.
     #[error("only {alive} of the {voters} remaining voters are alive")]
     WouldLoseQuorum {
-        /// How many are alive.
+        /// The number of remaining voters that are alive.
         alive: usize,
-        /// How many voters there would be.
+        /// The number of remaining voters.
         voters: usize,
     },
-    /// The leader can't remove itself.
+    /// The leader cannot remove itself.
     #[error("{id} is the leader")]
     Leads {
         /// The leader.
         id: RaftId,
     },
-    /// The id was a member's before. Ids are never used again.
+    /// The id belonged to a removed member. Ids are never reused.
     #[error("{id} was removed from the cluster and cannot rejoin")]
     IdUsedBefore {
         /// The id.
         id: RaftId,
     },
-    /// Leadership was lost while the change was under way.
+    /// Leadership was lost while the change was in flight. It may or may not be applied.
     #[error("leadership was lost during the membership change; it may or may not have been applied")]
     Unknown,
     /// The host has stopped.
@@ -117,22 +117,22 @@ pub enum ChangeError {
     Stopped,
 }
 
-/// Why leadership was not handed over.
+/// An error from a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Another master leads.
+    /// Another master is the leader.
     #[error("this master is not the leader")]
     NotLeader {
-        /// Who does, if it is known.
+        /// The leader, if known.
         leader: Option<RaftId>,
     },
-    /// No other voter is alive; or the one that was named isn't, or is no voter.
+    /// No other voter is alive, or the requested target is not a live voter.
     #[error("no live voter can take over leadership")]
     NoTarget,
-    /// The other one didn't take over in time. This one leads on.
+    /// The target did not take over in time.
     #[error("timed out transferring leadership to {to}")]
     TimedOut {
-        /// Who should have.
+        /// The target.
         to: RaftId,
     },
     /// The host has stopped.
@@ -140,19 +140,19 @@ pub enum TransferError {
     Stopped,
 }
 
-/// What ends a host, and its master with it.
+/// A fatal error that stops a host and its master.
 #[derive(Debug, thiserror::Error)]
 pub enum StopReason {
     /// The disk failed.
     #[error("Raft storage failed")]
     Storage(#[source] StorageError),
-    /// The state machine can't go on.
+    /// The state machine cannot apply an entry or restore a snapshot.
     #[error("cannot apply a committed entry")]
     Machine(#[source] Fatal),
-    /// Something that can't be was: a defect, or memory that flips bits. What is on disk is what was there before.
+    /// An invariant was violated, by a bug or by faulty memory. The data on disk is unaffected.
     #[error("Raft invariant violated: {what}")]
     Defect {
-        /// What it said.
+        /// The error or panic message.
         what: String,
     },
 }
@@ -161,7 +161,7 @@ const STOPPED: &str = "check this master's log output for the cause, then restar
 const FIND_LEADER: &str = "try again; any master forwards the call once a leader is elected";
 
 impl ProposeError {
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NotLeader { .. } => codes::NOT_LEADER,
@@ -172,7 +172,7 @@ impl ProposeError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => FIND_LEADER,
@@ -185,7 +185,7 @@ impl ProposeError {
         }
     }
 
-    /// Whether trying again may help.
+    /// Returns whether a retry may succeed.
     pub const fn retry(&self) -> Retry {
         match self {
             Self::TooLarge { .. } => Retry::No,
@@ -195,7 +195,7 @@ impl ProposeError {
 }
 
 impl ReadError {
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NoLeader => codes::NO_LEADER,
@@ -204,7 +204,7 @@ impl ReadError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NoLeader => "check that a majority of the masters is running and connected, then try again",
@@ -213,14 +213,14 @@ impl ReadError {
         }
     }
 
-    /// Whether trying again may help.
+    /// Returns whether a retry may succeed.
     pub const fn retry(&self) -> Retry {
         Retry::Later
     }
 }
 
 impl ChangeError {
-    /// The member that it speaks of.
+    /// Returns the member that the error refers to, if any.
     pub const fn member(&self) -> Option<RaftId> {
         match self {
             Self::UnknownMember { id }
@@ -238,7 +238,7 @@ impl ChangeError {
         }
     }
 
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NotLeader { .. } => codes::NOT_LEADER,
@@ -255,7 +255,7 @@ impl ChangeError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => FIND_LEADER,
@@ -275,7 +275,7 @@ impl ChangeError {
         }
     }
 
-    /// Whether trying again may help.
+    /// Returns whether a retry may succeed.
     pub const fn retry(&self) -> Retry {
         match self {
             Self::UnknownMember { .. }
@@ -295,7 +295,7 @@ impl ChangeError {
 }
 
 impl TransferError {
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NotLeader { .. } => codes::NOT_LEADER,
@@ -305,7 +305,7 @@ impl TransferError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NotLeader { .. } => FIND_LEADER,
@@ -315,14 +315,14 @@ impl TransferError {
         }
     }
 
-    /// Whether trying again may help.
+    /// Returns whether a retry may succeed.
     pub const fn retry(&self) -> Retry {
         Retry::Later
     }
 }
 
 impl StopReason {
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::Storage(error) => error.code(),
@@ -331,7 +331,7 @@ impl StopReason {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub fn next_step(&self) -> String {
         match self {
             Self::Storage(error) => error.next_step().to_owned(),

@@ -12,7 +12,9 @@ use crate::machine::Applied;
 use crate::members::{Member, Members};
 use crate::status::Status;
 
-/// A host, as everybody else sees it. Cheap to clone; the host ends when it is [shut down](Self::shutdown), not when handles are dropped.
+/// A handle to a Raft host. Cheap to clone.
+///
+/// Stop the host with [`shutdown`](Self::shutdown), not by dropping its handles.
 pub struct Raft<R> {
     pub(crate) inputs: mpsc::Sender<Input<R>>,
     pub(crate) status: watch::Receiver<Status>,
@@ -26,12 +28,12 @@ impl<R> Clone for Raft<R> {
 }
 
 impl<R: Send + 'static> Raft<R> {
-    /// Has a command committed and applied. On the leader only.
+    /// Proposes a command and waits until it is committed and applied. Only the leader accepts proposals.
     ///
-    /// Dropping the future withdraws nothing: the command may be applied all the same.
+    /// Dropping the future does not withdraw the command.
     ///
     /// # Errors
-    /// [`ProposeError`] says for each case whether the command may still be applied.
+    /// Each variant of [`ProposeError`] states whether the command may still be applied.
     pub async fn propose(&self, command: Bytes) -> Result<Applied<R>, ProposeError> {
         let (answer, answered) = oneshot::channel();
         self.inputs.try_send(Input::Propose { command, answer }).map_err(|error| match error {
@@ -41,11 +43,11 @@ impl<R: Send + 'static> Raft<R> {
         answered.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    /// From here on what this master has applied is at least what was committed when this was asked: local reads are linearizable. Works on
-    /// followers too.
+    /// Waits until this master has applied everything that was committed before the call, so that a local read is
+    /// linearizable. Also works on followers.
     ///
     /// # Errors
-    /// If no leader confirms it within two seconds.
+    /// Fails if no leader confirms the read within two seconds.
     pub async fn read_barrier(&self) -> Result<Revision, ReadError> {
         let (answer, answered) = oneshot::channel();
         self.inputs.try_send(Input::Read { answer }).map_err(|error| match error {
@@ -55,45 +57,48 @@ impl<R: Send + 'static> Raft<R> {
         answered.await.unwrap_or(Err(ReadError::Stopped))
     }
 
-    /// What the host knows, and each change of it.
+    /// Watches the host's status.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
 
-    /// Lets a new member in: it gets everything, and doesn't vote yet.
+    /// Adds a learner: a member that replicates the log but does not vote.
     ///
     /// # Errors
-    /// If it may not be one, if another change is under way, or if this master doesn't lead.
+    /// Fails if the id or name is taken, another change is in progress, or this master is not the leader.
     pub async fn add_learner(&self, member: Member) -> Result<Revision, ChangeError> {
         self.change(Change::AddLearner(member), Terms::default()).await
     }
 
-    /// The same changes of the members, on terms.
+    /// Returns a handle that makes a membership change with a precondition or a note.
     pub const fn on_terms(&self, terms: Terms) -> OnTerms<'_, R> {
         OnTerms { raft: self, terms }
     }
 
-    /// Lets a learner that has caught up vote.
+    /// Promotes a learner to a voter.
     ///
     /// # Errors
-    /// If it has not, is none, if another change is under way, or if this master doesn't lead.
+    /// Fails if the member is not a learner or has not caught up, another change is in progress, or this master is not
+    /// the leader.
     pub async fn promote(&self, id: RaftId) -> Result<Revision, ChangeError> {
         self.change(Change::Promote(id), Terms::default()).await
     }
 
-    /// Takes a member out, for ever.
+    /// Removes a member permanently.
     ///
     /// # Errors
-    /// If that would lose the quorum, if it leads, is no member, if another change is under way, or if this master doesn't lead.
+    /// Fails if the member is unknown or is the leader, the cluster would lose its quorum, another change is in
+    /// progress, or this master is not the leader.
     pub async fn remove(&self, id: RaftId) -> Result<Revision, ChangeError> {
         self.change(Change::Remove(id), Terms::default()).await
     }
 
-    /// A member lost its disk: takes its old id out and lets the new one in as a learner. If it fails between the two, the old id is out, and
-    /// [`add_learner`](Self::add_learner) is what is left to do.
+    /// Replaces a member that lost its disk: removes the old id, then adds the new one as a learner.
+    ///
+    /// The two steps are not atomic. If the second fails, finish with [`add_learner`](Self::add_learner).
     ///
     /// # Errors
-    /// As [`remove`](Self::remove) and [`add_learner`](Self::add_learner).
+    /// See [`remove`](Self::remove) and [`add_learner`](Self::add_learner).
     pub async fn replace(&self, old: RaftId, new: Member) -> Result<Revision, ChangeError> {
         self.remove(old).await?;
         self.add_learner(new).await
@@ -105,28 +110,29 @@ impl<R: Send + 'static> Raft<R> {
         answered.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
-    /// Hands leadership over; with no name given, to the voter that has most of the log. Says who leads then.
+    /// Transfers leadership to `to`, or by default to the most up-to-date voter. Returns the new leader.
     ///
     /// # Errors
-    /// If there is nobody to hand it to, if that one doesn't take over within a second, or if this master doesn't lead.
+    /// Fails if there is no live target, the target does not take over within a second, or this master is not the
+    /// leader.
     pub async fn transfer(&self, to: Option<RaftId>) -> Result<RaftId, TransferError> {
         let (answer, answered) = oneshot::channel();
         self.inputs.send(Input::Transfer { to, answer }).await.map_err(|_| TransferError::Stopped)?;
         answered.await.unwrap_or(Err(TransferError::Stopped))
     }
 
-    /// Hands leadership over if this master has it, then stops the host and waits until it has. Takes at most two seconds. Says who leads
-    /// then, if it was handed over.
+    /// Transfers leadership if this master is the leader, then stops the host and waits for it. Takes at most two
+    /// seconds. Returns the new leader if the transfer succeeded.
     pub async fn shutdown(self) -> Option<RaftId> {
         let next = self.transfer(None).await.ok();
         self.halt().await;
         next
     }
 
-    /// The cluster has begun a new life without this host's members: from now on it is none of them, and has no part in what the others of
-    /// the old life decide.
+    /// Fences the host, because disaster recovery has started a new cluster epoch without it. The host then ignores all
+    /// peers, so it cannot help the old members to form a quorum.
     pub async fn fence(&self) {
-        // A host that has stopped has no part in anything.
+        // A stopped host needs no fencing.
         let _ = self.inputs.send(Input::Fence).await;
     }
 
@@ -136,41 +142,42 @@ impl<R: Send + 'static> Raft<R> {
         let _ = self.inputs.send(Input::Address { id, address }).await;
     }
 
-    /// Stops the host as it is, without handing anything over, and waits until it has.
+    /// Stops the host without transferring leadership, and waits for it.
     pub async fn halt(self) {
         self.stop.send_replace(true);
         self.inputs.closed().await;
     }
 }
 
-/// What a change of the members is bound to.
+/// Options for a membership change.
 #[derive(Clone, Debug, Default)]
 pub struct Terms {
-    /// The members as who asks has seen them: if they are others by then, nothing is changed.
+    /// The membership that the caller read. The change fails if the current one differs.
     pub seen: Option<Arc<Members>>,
-    /// Goes with the change into the log, for [`StateMachine::members_changed_by`](crate::StateMachine::members_changed_by).
+    /// Data that is logged with the change and passed to
+    /// [`StateMachine::members_changed_by`](crate::StateMachine::members_changed_by).
     pub note: Vec<u8>,
 }
 
-/// Changes of the members, on [`Terms`].
+/// Makes a membership change with [`Terms`].
 pub struct OnTerms<'a, R> {
     raft: &'a Raft<R>,
     terms: Terms,
 }
 
 impl<R: Send + 'static> OnTerms<'_, R> {
-    /// [`Raft::add_learner`].
+    /// Like [`Raft::add_learner`].
     ///
     /// # Errors
-    /// As that, and [`ChangeError::Changed`].
+    /// Can also fail with [`ChangeError::Changed`].
     pub async fn add_learner(self, member: Member) -> Result<Revision, ChangeError> {
         self.raft.change(Change::AddLearner(member), self.terms).await
     }
 
-    /// [`Raft::remove`].
+    /// Like [`Raft::remove`].
     ///
     /// # Errors
-    /// As that, and [`ChangeError::Changed`].
+    /// Can also fail with [`ChangeError::Changed`].
     pub async fn remove(self, id: RaftId) -> Result<Revision, ChangeError> {
         self.raft.change(Change::Remove(id), self.terms).await
     }

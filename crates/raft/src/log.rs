@@ -10,20 +10,21 @@ use raft::{GetEntriesContext, RaftState, Storage};
 use crate::store::{self, HardState};
 use crate::wire::{conf_from_raft, conf_to_raft, entry_from_store};
 
-/// A snapshot and the entries around it. Never shorter than what is on disk, and never ahead of what was handed to it.
+/// The latest snapshot and the entries around it. Matches what has been submitted to the disk, and may be ahead of what
+/// is durable.
 pub(crate) struct Log {
     hard: HardState,
     snapshot: Snapshot,
-    /// The term of the entry before the first kept.
+    /// The term of the entry before `first`.
     term_before: u64,
-    /// The index of the first entry kept, whether there is one or not.
+    /// The index of the first retained entry, or of the next entry if there is none.
     first: u64,
     entries: VecDeque<eraftpb::Entry>,
-    /// What the entries take, as [`size`] counts it.
+    /// The total [`size`] of the entries.
     bytes: usize,
-    /// What they took when entries were last forgotten.
+    /// The value of `bytes` after the last compaction.
     kept: usize,
-    /// Set when a follower needs a newer snapshot than there is.
+    /// Set when a follower needs a newer snapshot than the current one.
     wanted: Cell<bool>,
 }
 
@@ -35,17 +36,17 @@ struct Snapshot {
     image: Bytes,
 }
 
-/// A log entry of a kind that no release has written.
+/// A log entry has an unknown type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnknownKind;
 
-/// What an entry takes in memory, about.
+/// Estimates an entry's memory use.
 fn size(entry: &eraftpb::Entry) -> usize {
     size_of::<eraftpb::Entry>() + entry.data.len() + entry.context.len()
 }
 
 impl Log {
-    /// The log of a master that was sent nothing yet.
+    /// Creates the log of a master that has received nothing yet.
     pub(crate) fn empty(hard: HardState) -> Self {
         Self {
             hard,
@@ -59,7 +60,7 @@ impl Log {
         }
     }
 
-    /// A log that was found valid on disk.
+    /// Creates the mirror of a validated log from disk.
     pub(crate) fn restored(log: store::Log) -> Result<Self, UnknownKind> {
         let first = log.entries.first().map_or(log.snapshot.index + 1, |entry| entry.index);
         let entries: VecDeque<_> =
@@ -87,18 +88,18 @@ impl Log {
         self.snapshot.index
     }
 
-    /// What the entries take in memory, about.
+    /// Returns the estimated memory use of the entries.
     #[cfg(test)]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// By how much more they take now than when entries were last forgotten.
+    /// Returns the growth in bytes since the last compaction.
     pub(crate) fn growth(&self) -> usize {
         self.bytes.saturating_sub(self.kept)
     }
 
-    /// The index from which on entries take no more than this: so many of the last can be kept.
+    /// Returns the first index of the longest suffix that fits in `bytes`.
     pub(crate) fn last_within(&self, bytes: usize) -> u64 {
         let mut taken = 0;
         let last = self.entries.iter().rev().take_while(|entry| {
@@ -108,12 +109,12 @@ impl Log {
         self.last() + 1 - last.count() as u64
     }
 
-    /// Whether a follower waits for a newer snapshot; asked once.
+    /// Returns `true` if a follower needs a newer snapshot, and clears the flag.
     pub(crate) fn take_wanted(&self) -> bool {
         self.wanted.replace(false)
     }
 
-    /// Appends, in place of all from the first one's index on.
+    /// Appends entries, replacing any existing ones from the first new index on.
     pub(crate) fn append(&mut self, entries: &[eraftpb::Entry]) {
         let Some(start) = entries.first().map(|entry| entry.index) else { return };
         assert!((self.first..=self.last() + 1).contains(&start), "Raft appends without leaving a gap");
@@ -123,7 +124,7 @@ impl Log {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// Takes a leader's snapshot in place of everything.
+    /// Replaces the whole log with a leader's snapshot.
     pub(crate) fn install(&mut self, snapshot: &eraftpb::Snapshot) {
         let meta = snapshot.get_metadata();
         self.set_snapshot(meta.index, meta.term, conf_from_raft(meta.get_conf_state()), snapshot.data.clone());
@@ -134,17 +135,17 @@ impl Log {
         self.hard.commit = self.hard.commit.max(meta.index);
     }
 
-    /// Takes a snapshot of this master's own; the entries stay until [`compact`](Self::compact).
+    /// Stores a local snapshot. The entries remain until [`compact`](Self::compact).
     pub(crate) fn set_snapshot(&mut self, index: u64, term: u64, conf: store::ConfState, image: Bytes) {
         self.snapshot = Snapshot { index, term, conf, image };
     }
 
-    /// Forgets entries below an index, if they are in the snapshot. Says what is then the first, and the term before it.
+    /// Discards the entries below `below` that the snapshot covers. Returns the new first index and the term before it.
     pub(crate) fn compact(&mut self, below: u64) -> (u64, u64) {
         self.cut(below.min(self.snapshot.index + 1))
     }
 
-    /// Forgets entries below an index, wherever the snapshot ends.
+    /// Discards the entries below `below`, even if the snapshot does not cover them.
     pub(crate) fn cut(&mut self, below: u64) -> (u64, u64) {
         while self.first < below {
             let Some(entry) = self.entries.pop_front() else { break };

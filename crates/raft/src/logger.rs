@@ -15,7 +15,7 @@ impl Drain for Bridge {
     type Err = slog::Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), slog::Never> {
-        // Without a listener nothing is put together.
+        // The macros format the line only if its level is enabled.
         match record.level() {
             Level::Critical | Level::Error => tracing::error!(target: "raft", "{}", line(record)),
             Level::Warning => tracing::warn!(target: "raft", "{}", line(record)),
@@ -28,7 +28,7 @@ impl Drain for Bridge {
 
 fn line(record: &Record<'_>) -> String {
     let mut line = Line(record.msg().to_string());
-    // A value that can't be written is left out.
+    // Values that cannot be formatted are omitted.
     let _ = record.kv().serialize(record, &mut line);
     line.0
 }

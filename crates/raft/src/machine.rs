@@ -7,57 +7,60 @@ use squall_types::cluster::Revision;
 
 use crate::members::Members;
 
-/// The state that the log is for. Every master has one, and applies the same commands in the same order.
+/// A replicated state machine. Every master applies the same commands to it in the same order.
 ///
-/// Only the host changes it, from its own task. What others read of it they read through whatever the implementation shares.
+/// Only the host's task changes it. An implementation shares its state with readers by its own means.
 pub trait StateMachine: Send + 'static {
-    /// What a command answers to the one who proposed it.
+    /// The result of a command, which is returned to its proposer.
     type Reply: Send + 'static;
 
-    /// Applies a committed command. It must come to the same on every master: no clock, no randomness, nothing but the state and the
-    /// command. `index` is the command's place in the log.
+    /// Applies the committed command at log position `index`.
+    ///
+    /// Must be deterministic: the result may depend only on the state and the command, never on a clock or randomness.
     ///
     /// # Errors
-    /// If this master can't apply it: a command that it doesn't know. It stops rather than go on with another state than the others'.
+    /// Fails if this master cannot apply the command, for example because it is unknown. The master then stops rather
+    /// than diverge.
     fn apply(&mut self, index: Revision, command: &[u8]) -> Result<Self::Reply, Fatal>;
 
-    /// The whole state, in a form that [`restore`](Self::restore) reads.
+    /// Serializes the whole state for [`restore`](Self::restore).
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Replaces the state by one that was taken by [`snapshot`](Self::snapshot), here or on another master.
+    /// Replaces the state with a [`snapshot`](Self::snapshot) from this master or another.
     ///
     /// # Errors
-    /// If this master can't read it. It stops.
+    /// Fails if this master cannot decode the snapshot. The master then stops.
     fn restore(&mut self, index: Revision, bytes: &[u8]) -> Result<(), Fatal>;
 
-    /// The members have changed at `index`; also told after each [`restore`](Self::restore).
+    /// Called when the membership changes at `index`, and after each [`restore`](Self::restore).
     fn members_changed(&mut self, index: Revision, members: &Members);
 
-    /// The same, with the [note](crate::Terms::note) that the change was made with; empty, if it was made with none.
+    /// Like [`members_changed`](Self::members_changed), with the change's [note](crate::Terms::note), which may be
+    /// empty.
     fn members_changed_by(&mut self, index: Revision, members: &Members, note: &[u8]) {
         let _ = note;
         self.members_changed(index, members);
     }
 }
 
-/// What a command came to.
+/// The result of an applied command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied<R> {
-    /// Its place in the log.
+    /// The command's log index.
     pub index: Revision,
-    /// What the state machine answered.
+    /// The state machine's reply.
     pub reply: R,
 }
 
-/// A state machine that can't go on.
+/// An unrecoverable error of the state machine.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot apply the entry")]
 pub struct Fatal {
-    /// What an operator looks up.
+    /// The stable error code.
     pub code: Code,
-    /// What to do about it.
+    /// Advice for the operator.
     pub next_step: String,
-    /// Why.
+    /// The cause.
     #[source]
     pub source: Box<dyn Error + Send + Sync>,
 }

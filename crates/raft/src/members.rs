@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{MasterName, RaftId};
 
-/// A member of the cluster, as its conf change introduced it.
+/// A member of the cluster, as recorded when it was added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its disk's life.
+    /// The Raft id, which belongs to one disk and changes if that disk is wiped.
     pub id: RaftId,
-    /// What people call it.
+    /// The master's name.
     pub name: MasterName,
-    /// Where the others reach it: `host:port`.
+    /// The address for peers, as `host:port`.
     pub address: String,
 }
 
-/// What a member's word counts for.
+/// A member's voting status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Standing {
-    /// It votes, and its disk counts towards a majority.
+    /// Votes, and counts towards the quorum.
     Voter,
-    /// It gets everything and counts for nothing, until it is promoted.
+    /// Replicates the log, but does not vote or count towards the quorum until it is promoted.
     Learner,
 }
 
-/// All members, and who was one before.
+/// The current members, and the ids of removed ones.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Members {
     members: BTreeMap<RaftId, (Member, Standing)>,
@@ -33,50 +33,50 @@ pub struct Members {
 }
 
 impl Members {
-    /// Voters alone, as a new cluster has them.
+    /// Creates the membership of a new cluster, in which all members are voters.
     pub fn of_voters(voters: impl IntoIterator<Item = Member>) -> Self {
         let members = voters.into_iter().map(|member| (member.id, (member, Standing::Voter))).collect();
         Self { members, removed: BTreeSet::new() }
     }
 
-    /// One voter alone, in a new life of the cluster: whoever was a member before never will be again.
+    /// Returns the membership after disaster recovery: `only` is the sole voter, and all earlier members are removed.
     #[must_use]
     pub fn succeeded_by(self, only: Member) -> Self {
         let removed = self.members.into_keys().chain(self.removed).collect();
         Self { removed, ..Self::of_voters([only]) }
     }
 
-    /// The member with this id.
+    /// Returns the member with this id.
     pub fn get(&self, id: RaftId) -> Option<(&Member, Standing)> {
         self.members.get(&id).map(|(member, standing)| (member, *standing))
     }
 
-    /// The member with this name.
+    /// Returns the member with this name.
     pub fn named(&self, name: &MasterName) -> Option<(&Member, Standing)> {
         self.iter().find(|(member, _)| member.name == *name)
     }
 
-    /// All, in the order of their ids.
+    /// Iterates over all members, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = (&Member, Standing)> {
         self.members.values().map(|(member, standing)| (member, *standing))
     }
 
-    /// The voters, in the order of their ids.
+    /// Iterates over the voters, ordered by id.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.iter().filter(|(_, standing)| *standing == Standing::Voter).map(|(member, _)| member)
     }
 
-    /// How many there are.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there are none: a master that has joined, and has not been sent anything yet.
+    /// Returns `true` if there are no members, as on a master that has joined but has received nothing yet.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether this id was a member once, and never will be again.
+    /// Returns `true` if this id was removed. It can never rejoin.
     pub fn was_removed(&self, id: RaftId) -> bool {
         self.removed.contains(&id)
     }

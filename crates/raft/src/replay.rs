@@ -10,24 +10,26 @@ use crate::members::Members;
 use crate::store::{self, Contents, Flaw, StorageError};
 use crate::wire::entry_from_store;
 
-/// Where a log ends, and who the members are then.
+/// The state at the end of a replayed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
-    /// The members.
+    /// The final membership.
     pub members: Members,
-    /// The last entry.
+    /// The index of the last entry.
     pub last: Revision,
-    /// Its term, or that of a vote given later.
+    /// The latest term that the master had seen.
     pub term: Term,
-    /// Up to where the disk knows entries to be committed. Whether those behind it are, no disk alone can tell.
+    /// The commit index on disk. One disk cannot tell whether later entries were committed.
     pub committed: Revision,
 }
 
-/// Applies a log to a state machine, to its end: an entry that was acknowledged is in the logs of a majority, and may be known to be committed
-/// by those alone that are lost. One that was not is an outcome that nobody was told. None, if the disk has no log.
+/// Applies the whole log to a state machine. Returns `None` if the disk has no log.
+///
+/// Entries beyond the commit index are applied too, because only the lost masters may have known that they were
+/// committed. If one was not, applying it is still safe: no client was told its outcome.
 ///
 /// # Errors
-/// If the log can't be trusted, or an entry can't be applied by this build.
+/// Fails if the log is corrupt, or if this release cannot apply an entry.
 pub fn replay<M: StateMachine>(contents: &Contents, machine: &mut M) -> Result<Option<Replayed>, StopReason> {
     let Some(log) = &contents.log else { return Ok(None) };
     log.validate().map_err(StopReason::Storage)?;

@@ -9,67 +9,67 @@ use crate::error::StopReason;
 use crate::members::Members;
 use crate::store::SEED;
 
-/// A host's part in its cluster.
+/// A host's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Takes what a leader sends, and votes.
+    /// Replicates the leader's log and votes.
     Follower,
-    /// Asks for votes.
+    /// Campaigns for leadership.
     Candidate,
-    /// Decides.
+    /// Accepts proposals and replicates them.
     Leader,
-    /// Takes what a leader sends, and doesn't vote yet.
+    /// Replicates the leader's log but does not vote.
     Learner,
-    /// Was a member, and isn't any more: it neither votes nor asks for votes.
+    /// Has been removed from the cluster, and neither votes nor campaigns.
     Removed,
 }
 
-/// A host at one moment. Cheap to clone.
+/// A point-in-time status of a host. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// The host.
+    /// The host's Raft id.
     pub id: RaftId,
-    /// Its cluster.
+    /// The host's cluster.
     pub cluster: ClusterId,
-    /// Its part.
+    /// The current role.
     pub role: Role,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// Whom it follows; itself if it leads.
+    /// The current leader, if known. May be this host.
     pub leader: Option<RaftId>,
-    /// As leader: the index of the first entry of its own term, once that is applied. From then on it knows all that was ever committed, and
-    /// answers reads.
+    /// On a leader, the index of the first entry of its term, once applied. From then on the leader has applied all
+    /// earlier commits and can serve reads.
     pub established: Option<Revision>,
-    /// What is known to be committed.
+    /// The highest index known to be committed.
     pub commit: Revision,
-    /// What the state machine has applied.
+    /// The highest applied index.
     pub applied: Revision,
-    /// The last entry of its log.
+    /// The index of the last log entry.
     pub last: Revision,
-    /// Who the members are.
+    /// The current membership.
     pub members: Arc<Members>,
-    /// Where others say that they are reached. It counts before the address in the list of members, which is from when they became one.
+    /// Addresses that peers have announced. They override those in `members`, which date from when each member joined.
     pub heard_from: Arc<BTreeMap<RaftId, String>>,
-    /// As leader: how far each of the others is; brought up to date with each tick.
+    /// On a leader, the replication progress of the other members.
     pub progress: Arc<[Progress]>,
-    /// Whether it runs, or why not.
+    /// Whether the host is running, or why it stopped.
     pub health: Health,
 }
 
 impl Status {
-    /// Whether nothing was ever decided in its cluster, as far as the host knows: it has the first state and no more. One that
-    /// has joined and was sent nothing yet can't tell, and says no.
+    /// Returns `true` if this host knows of no commit after the cluster's initial state. Returns `false` on a host that
+    /// has joined but has received nothing yet.
     pub fn is_undecided(&self) -> bool {
         self.commit == SEED
     }
 
-    /// Where a member is reached, as far as this host knows.
+    /// Returns a member's last known address.
     pub fn address(&self, id: RaftId) -> Option<&str> {
         reached_at(&self.heard_from, &self.members, id)
     }
 }
 
-/// Where a member says that it is, else where it was when it became one.
+/// Returns the address that a member has announced, or else the one that it joined with.
 pub(crate) fn reached_at<'a>(
     heard_from: &'a BTreeMap<RaftId, String>,
     members: &'a Members,
@@ -79,26 +79,26 @@ pub(crate) fn reached_at<'a>(
     heard_from.get(&id).map(String::as_str).or_else(listed)
 }
 
-/// How far another member is, as the leader knows it.
+/// The leader's view of another member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The member.
     pub id: RaftId,
-    /// Up to where its log is known to be the leader's.
+    /// The highest index at which the member's log is known to match the leader's.
     pub matched: Revision,
-    /// Whether it was heard of within the last election timeout.
+    /// Whether the member sent a message within the last election timeout.
     pub recent_active: bool,
-    /// Whether a snapshot is on its way to it.
+    /// Whether a snapshot is being sent to the member.
     pub snapshot: bool,
 }
 
-/// Whether a host runs.
+/// The run state of a host.
 #[derive(Clone, Debug)]
 pub enum Health {
-    /// It does.
+    /// The host is running.
     Running,
-    /// It was asked to stop, and did.
+    /// The host was shut down on request.
     Shutdown,
-    /// It stopped by itself, and the master with it.
+    /// The host stopped with a fatal error, which also stops its master.
     Stopped(Arc<StopReason>),
 }

@@ -16,44 +16,43 @@ use crate::status::{Health, Status};
 use crate::store::{Contents, Queue, StorageError, Writer, Written};
 use crate::ticks::Ticks;
 
-/// Inputs that may wait for the host.
 const QUEUE: usize = 8_192;
-/// Inputs that share one turn, and so one fsync.
+/// The maximum number of inputs that share one turn, and therefore one fsync.
 const TOGETHER: usize = 1_024;
 
-/// What a host is started with.
+/// The parameters for starting a host.
 pub struct Settings {
-    /// What the disk holds; its identity has a cluster.
+    /// The contents of the disk. Its identity must name a cluster.
     pub contents: Contents,
     /// The disk.
     pub writer: Writer,
-    /// Where the other masters reach this one.
+    /// The address at which other masters reach this one.
     pub address: String,
-    /// How they are reached.
+    /// Opens connections to other masters.
     pub dial: Arc<dyn Dial>,
-    /// Decides how long elections wait; random, or in a simulation of its seed.
+    /// The seed for election timeouts. Random in production, and reproducible in a simulation.
     pub seed: u64,
-    /// How the log is kept.
+    /// The snapshot and compaction policy.
     pub keeping: Keeping,
-    /// A bug to plant.
+    /// A bug to inject.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::host::injected_bugs::Planted>,
 }
 
-/// A host that runs.
+/// A running host.
 pub struct Running<R> {
-    /// The host.
+    /// The handle to the host.
     pub handle: Raft<R>,
-    /// What its peers call.
+    /// The gRPC service for the host's peers.
     pub service: RaftService<R>,
-    /// Ends when the host does: after a shutdown with nothing, else with why.
+    /// Completes when the host stops: with `None` after a shutdown, otherwise with the error.
     pub ended: JoinHandle<Option<Arc<StopReason>>>,
 }
 
-/// Starts a host, on its own task of the runtime that this is called in.
+/// Starts a host as a task of the current runtime.
 ///
 /// # Errors
-/// If what the disk holds can't be trusted or applied.
+/// Fails if the disk's contents are invalid or cannot be applied.
 pub fn start<M: StateMachine>(settings: Settings, machine: M) -> Result<Running<M::Reply>, StopReason> {
     let defect = |what: &str| StopReason::Defect { what: what.to_owned() };
     let identity = settings.contents.identity.clone().ok_or_else(|| defect("the disk has no identity"))?;
@@ -74,7 +73,7 @@ pub fn start<M: StateMachine>(settings: Settings, machine: M) -> Result<Running<
     Ok(Running { handle, service, ended: tokio::spawn(watch_over(running, status)) })
 }
 
-/// Sees the host's end, and says why: Raft panics at what it can't explain.
+/// Waits for the host to stop, and publishes the reason. The `raft` crate panics on a violated invariant.
 async fn watch_over(
     running: JoinHandle<Result<(), StopReason>>,
     status: watch::Sender<Status>,
@@ -110,7 +109,7 @@ struct Shell<M: StateMachine> {
 impl<M: StateMachine> Shell<M> {
     async fn run(mut self) -> Result<(), StopReason> {
         let ended = self.serve().await;
-        // The disk is free for the next once its thread has let go of it.
+        // Wait for the writer to close the disk, so that it can be reopened.
         drop(self.disk);
         while self.written.recv().await.is_some() {}
         ended
@@ -160,7 +159,7 @@ impl<M: StateMachine> Shell<M> {
         Ok(())
     }
 
-    /// One turn, and those that follow from what it did at once.
+    /// Runs one turn, performs its I/O and publishes the status.
     fn turn(&mut self) -> Result<(), StopReason> {
         let Output { messages, batches } = self.host.turn()?;
         for (number, batch) in batches {
@@ -192,7 +191,7 @@ impl<M: StateMachine> Shell<M> {
     }
 }
 
-/// Whether somebody may want to know.
+/// Returns `true` if the status has changed in a way that watchers need to see.
 fn differs(before: &Status, after: &Status) -> bool {
     let part =
         |status: &Status| (status.role, status.term, status.leader, status.established, status.commit, status.applied);

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Raft's unit of time. Heartbeats every four, elections after nine to sixteen.
+/// Raft's unit of time. Heartbeats are sent every 4 ticks, and elections start after 9 to 16.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Counts ticks. Who counts says for how many it may sleep, and is told how many have passed whenever it wakes.
+/// A tick counter. The caller sets how many ticks it will sleep, and asks how many have passed when it wakes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticks {
-    /// When the last tick was that has been counted.
+    /// The time of the last counted tick.
     last: Instant,
-    /// How many may pass before anybody looks.
+    /// The number of ticks in the current sleep.
     asleep: u32,
 }
 
@@ -21,20 +21,20 @@ impl Ticks {
         Self { last: now, asleep: 1 }
     }
 
-    /// So many ticks may pass before anybody looks. Returns when that is.
+    /// Sets the number of ticks to sleep, and returns the wake-up time.
     pub(crate) fn sleep_for(&mut self, ticks: u64) -> Instant {
         self.asleep = u32::try_from(ticks).unwrap_or(u32::MAX).max(1);
         self.due()
     }
 
-    /// When it is time to look again.
+    /// Returns the wake-up time.
     pub(crate) fn due(&self) -> Instant {
         self.last + TICK * self.asleep
     }
 
-    /// How many ticks have passed.
+    /// Returns the number of ticks since the last call.
     ///
-    /// A stall counts for no more than was slept for: what others said in it waits to be read.
+    /// A stall counts as no more than the planned sleep, because messages that arrived during it are still unread.
     pub(crate) fn passed(&mut self, now: Instant) -> u32 {
         let passed = u32::try_from(now.duration_since(self.last).as_nanos() / TICK.as_nanos()).unwrap_or(u32::MAX);
         if passed > self.asleep {

@@ -11,7 +11,7 @@ use crate::store;
 #[error("invalid Raft message: {0}")]
 pub(crate) struct InvalidMessage(&'static str);
 
-/// The most entries in one message: more than Raft ever sends.
+/// The maximum number of entries in a message, well above what Raft sends.
 const MOST_ENTRIES: usize = 65_536;
 
 pub(crate) fn to_wire(mut message: eraftpb::Message) -> wire::Message {
@@ -60,7 +60,7 @@ fn meta_to_wire(meta: &eraftpb::SnapshotMetadata) -> wire::SnapshotMeta {
     wire::SnapshotMeta { index: meta.index, term: meta.term, conf_state: Some(conf) }
 }
 
-/// What came between two members, as Raft takes it. A snapshot's data comes apart from it.
+/// Validates a peer's message and converts it for Raft. Snapshot data is transferred separately.
 pub(crate) fn from_wire(from: u64, to: u64, message: wire::Message) -> Result<eraftpb::Message, InvalidMessage> {
     let kind = i32::try_from(message.r#type)
         .ok()
@@ -96,7 +96,7 @@ pub(crate) fn from_wire(from: u64, to: u64, message: wire::Message) -> Result<er
     Ok(raft)
 }
 
-/// What Raft takes for granted of a message, and would panic without.
+/// Checks the assumptions about a message whose violation would make the `raft` crate panic.
 fn check_shape(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), InvalidMessage> {
     let first = message.entries.first();
     let fits = match kind {
@@ -110,7 +110,8 @@ fn check_shape(kind: eraftpb::MessageType, message: &wire::Message) -> Result<()
     check_numbers(kind, message)
 }
 
-/// Raft takes a message without a term for one of its own host, adds to terms and indices, and finds term 0 wherever its log doesn't reach.
+/// Checks terms and indexes. The `raft` crate treats a message with term 0 as local, adds to these numbers without
+/// overflow checks, and uses term 0 for indexes outside its log.
 fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), InvalidMessage> {
     const MOST: u64 = 1 << 62;
     let wire::Message { term, log_term, index, commit, commit_term, request_snapshot, reject_hint, .. } = *message;
@@ -118,7 +119,7 @@ fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<
         return Err(InvalidMessage("number out of range"));
     }
     let fits = match kind {
-        // Passed on to the leader as it is, which Raft does without a term alone.
+        // Raft forwards this message to the leader unchanged, which requires term 0.
         eraftpb::MessageType::MsgReadIndex => term == 0,
         eraftpb::MessageType::MsgAppend => {
             let terms = std::iter::once(log_term).chain(message.entries.iter().map(|entry| entry.term)).chain([term]);
@@ -133,7 +134,7 @@ fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<
     if fits { Ok(()) } else { Err(InvalidMessage("inconsistent terms")) }
 }
 
-/// Types that a host sends to itself; from outside they would steer it.
+/// Returns `true` for local message types, with which a peer could control the host.
 fn is_local(kind: eraftpb::MessageType) -> bool {
     use eraftpb::MessageType::{MsgBeat, MsgCheckQuorum, MsgHup, MsgPropose, MsgSnapStatus, MsgUnreachable};
     matches!(kind, MsgHup | MsgBeat | MsgUnreachable | MsgSnapStatus | MsgCheckQuorum | MsgPropose)
@@ -162,7 +163,7 @@ fn entry_from_wire(entry: wire::Entry) -> Result<eraftpb::Entry, InvalidMessage>
     raft.set_entry_type(kind);
     raft.data = match kind {
         eraftpb::EntryType::EntryNormal => entry.data,
-        // Raft decodes these with protobuf 2, so they are made anew from what our own decoder understood.
+        // Raft decodes these with protobuf 2, so re-encode them from the output of our own decoder.
         eraftpb::EntryType::EntryConfChangeV2 => conf_change_anew(&entry.data)?,
         eraftpb::EntryType::EntryConfChange => return Err(InvalidMessage("unsupported entry type")),
     };
@@ -216,7 +217,7 @@ pub(crate) fn entry_to_store(entry: &eraftpb::Entry) -> store::Entry {
     }
 }
 
-/// An entry that this crate has written.
+/// Converts a stored entry. Returns `None` if its type is unknown.
 pub(crate) fn entry_from_store(entry: store::Entry) -> Option<eraftpb::Entry> {
     let mut raft = eraftpb::Entry { index: entry.index, term: entry.term, ..Default::default() };
     raft.set_entry_type(eraftpb::EntryType::from_i32(i32::from(entry.kind))?);

@@ -12,10 +12,10 @@ use crate::handle::Terms;
 use crate::machine::StateMachine;
 use crate::members::{Member, Members, Standing};
 
-/// A learner that lacks more entries than this is not promoted: it would slow down every commit.
+/// The maximum lag, in entries, at which a learner is promoted. A lagging voter would slow down commits.
 const CAUGHT_UP: u64 = 256;
 
-/// A change under way: where it stands in the log, in which term, and who waits.
+/// A membership change that was proposed but is not applied yet.
 pub(super) struct Changing {
     index: u64,
     term: u64,
@@ -50,7 +50,7 @@ impl<M: StateMachine> Host<M> {
         Ok((self.raw.raft.raft_log.last_index(), self.raw.raft.term))
     }
 
-    /// What to propose, if it may be.
+    /// Validates a change, and returns the type, member and context to propose.
     fn checked(&self, change: Change) -> Result<(ConfChangeType, RaftId, Vec<u8>), ChangeError> {
         match change {
             Change::AddLearner(member) => {
@@ -94,7 +94,7 @@ impl<M: StateMachine> Host<M> {
         if alive > left.len() / 2 { Ok(()) } else { Err(ChangeError::WouldLoseQuorum { alive, voters: left.len() }) }
     }
 
-    /// Brings the list up to date with a committed change, and answers who asked for it.
+    /// Applies a committed change to the membership, and replies to its proposer.
     pub(super) fn members_changed(&mut self, entry: &Entry, change: &ConfChangeV2) {
         let members = Arc::make_mut(&mut self.members);
         carry_out(members, entry, change);
@@ -109,7 +109,7 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// Another leader's entries took the place of those from this index on.
+    /// Fails the pending change if another leader's entries, starting at `from`, have overwritten it.
     pub(super) fn change_replaced(&mut self, from: u64) {
         let term_at = |index| self.raw.store().term(index).ok();
         let gone = self.changing.as_ref().is_some_and(|it| it.index >= from && term_at(it.index) != Some(it.term));
@@ -125,7 +125,7 @@ impl<M: StateMachine> Host<M> {
     }
 }
 
-/// Brings a list up to date with a committed change.
+/// Applies a committed change to a membership list.
 pub(crate) fn carry_out(members: &mut Members, entry: &Entry, change: &ConfChangeV2) {
     for single in change.get_changes() {
         let Some(id) = RaftId::new(single.node_id) else { continue };
@@ -141,7 +141,7 @@ pub(crate) fn carry_out(members: &mut Members, entry: &Entry, change: &ConfChang
     }
 }
 
-/// The change of members that an entry is.
+/// Decodes the membership change in an entry.
 pub(crate) fn read(entry: &Entry) -> Result<ConfChangeV2, StopReason> {
     protobuf::Message::parse_from_bytes(&entry.data)
         .map_err(|_| StopReason::Defect { what: "cannot decode a committed membership change".to_owned() })

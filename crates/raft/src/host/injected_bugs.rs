@@ -6,27 +6,27 @@ use super::Host;
 use crate::machine::StateMachine;
 use crate::members::Standing;
 
-/// A bug.
+/// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// Promises are sent before what they rest on is durable.
+    /// Votes and acknowledgements are sent before their data is durable.
     SkippedFsync,
-    /// The disk is told the term and not the vote.
+    /// The term is persisted without the vote.
     VoteNotStored,
-    /// The leader answers reads without asking anybody.
+    /// The leader serves reads without confirming its leadership with a quorum.
     ReadWithoutQuorum,
-    /// A snapshot names the voters that the one before it had.
+    /// A snapshot keeps the voters of the previous snapshot.
     SnapshotWithoutConf,
-    /// The log is cut beyond what the snapshot holds.
+    /// The log is compacted beyond the snapshot's index.
     LogCutPastFollower,
-    /// A learner's disk counts towards a majority.
+    /// Learners count towards the commit quorum.
     LearnerCounted,
-    /// A master whose disk was lost comes back under its old id. Planted where disks are given their ids.
+    /// A master that lost its disk rejoins under its old id. The code that assigns ids to disks injects this one.
     WipedDiskVotes,
 }
 
 impl<M: StateMachine> Host<M> {
-    /// The same with a bug, or none.
+    /// Sets or clears the injected bug.
     pub(crate) fn with_planted(mut self, bug: Option<Planted>) -> Self {
         self.planted = bug;
         self
@@ -36,7 +36,7 @@ impl<M: StateMachine> Host<M> {
         self.planted == Some(bug)
     }
 
-    /// The planted bug [`Planted::LearnerCounted`].
+    /// Implements [`Planted::LearnerCounted`].
     pub(super) fn count_learners(&mut self) {
         if !self.has(Planted::LearnerCounted) || !self.is_leader() {
             return;

@@ -36,20 +36,21 @@ use crate::members::{Member, Members, Standing};
 use crate::status::{Health, Progress, Role, Status, reached_at};
 use crate::store::{self, Batch, Contents, StorageError};
 
-/// The shortest election timeout in ticks; the longest is twice that.
+/// The base election timeout, in ticks. The randomized timeout is up to twice as long.
 const ELECTION_TICKS: u64 = 8;
 const HEARTBEAT_TICKS: usize = 4;
-/// A member counts as alive for so many ticks after its last message.
+/// A member counts as alive for this many ticks after its last message.
 const ALIVE_TICKS: u64 = 16;
 
-/// How the log is kept.
+/// The snapshot and log compaction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keeping {
-    /// A snapshot is taken after so many entries.
+    /// The number of applied entries between snapshots.
     pub snapshot_every: u64,
-    /// So many entries before it are kept for followers that are a little behind.
+    /// The number of entries retained before a snapshot, for followers that lag slightly.
     pub tail: u64,
-    /// About how much memory the log may take, in bytes: a snapshot is taken after half of that, too, and no more than half is kept before it.
+    /// The approximate memory limit of the log, in bytes. Growth by half of it triggers a snapshot, and compaction
+    /// retains at most half.
     pub bytes: usize,
 }
 
@@ -59,15 +60,15 @@ impl Default for Keeping {
     }
 }
 
-/// Where an answer goes. Whoever has given up waiting misses nothing.
+/// The reply channel of a request.
 pub(crate) type Answer<T, E> = oneshot::Sender<Result<T, E>>;
 
-/// Answers who asked. Nobody may be waiting any more.
+/// Sends a reply. The caller may have stopped waiting.
 fn tell<T>(who: oneshot::Sender<T>, what: T) {
     let _ = who.send(what);
 }
 
-/// What is asked of the members' list.
+/// A requested membership change.
 #[derive(Debug)]
 pub(crate) enum Change {
     AddLearner(Member),
@@ -75,7 +76,7 @@ pub(crate) enum Change {
     Remove(RaftId),
 }
 
-/// What happens to a host.
+/// An input to the host.
 pub(crate) enum Input<R> {
     Tick,
     Peer {
@@ -107,14 +108,14 @@ pub(crate) enum Input<R> {
         to: RaftId,
         stored: bool,
     },
-    /// Another member says that this one is none any more.
+    /// A peer reported that this member has been removed.
     Removed,
-    /// The cluster has begun a new life without this one's members.
+    /// Disaster recovery has started a new cluster epoch without this member.
     Fence,
     Written(u64),
 }
 
-/// What is to be done after a turn, in this order.
+/// The messages to send and the batches to write after a turn, each in order.
 #[derive(Default)]
 pub(crate) struct Output {
     pub messages: Vec<Message>,
@@ -127,22 +128,23 @@ pub(crate) struct Host<M: StateMachine> {
     raw: RawNode<Log>,
     machine: M,
     members: Arc<Members>,
-    /// Where others say that they are reached: members that this master doesn't know as such yet, and those that have moved since they became one.
+    /// Addresses that peers have announced. They cover members that this master does not know yet, and those that have
+    /// moved since they joined.
     heard_from: Arc<BTreeMap<RaftId, String>>,
     keeping: Keeping,
     seed: u64,
     ticks: u64,
     last_heard: BTreeMap<u64, u64>,
     applied: u64,
-    /// In which term, and by which entry.
+    /// The term and index of the first entry that this host applied from its own term as leader.
     established: Option<(u64, u64)>,
     removed: bool,
-    /// Whether its whole cluster is of a life that is over: then the others' word counts for nothing either.
+    /// Whether the host belongs to a superseded cluster epoch, and therefore ignores all peers.
     fenced: bool,
-    /// The last write handed to the disk.
+    /// The sequence number of the last batch submitted to the disk.
     write: u64,
     in_flight: VecDeque<InFlight>,
-    /// Whether term, vote or commit changed since they were last handed to the disk.
+    /// Whether the hard state has changed since it was last submitted to the disk.
     hard_is_dirty: bool,
     proposals: Proposals<M::Reply>,
     reads: Reads,
@@ -154,7 +156,8 @@ pub(crate) struct Host<M: StateMachine> {
 }
 
 impl<M: StateMachine> Host<M> {
-    /// Raft on what a disk held. `seed` decides how long elections wait; it should differ from master to master.
+    /// Restores a host from the contents of its disk. `seed` randomizes election timeouts, and should differ between
+    /// masters.
     pub(crate) fn new(
         id: RaftId,
         cluster: ClusterId,
@@ -217,7 +220,7 @@ impl<M: StateMachine> Host<M> {
         };
         host.draw_election_timeout();
         if host.members.voters().map(|member| member.id).eq([id]) {
-            // Nobody else could object, so there is nothing to wait for.
+            // The only voter need not wait for an election timeout.
             host.campaign();
         }
         Ok(host)
@@ -229,7 +232,7 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// Takes in what happened.
+    /// Processes one input.
     pub(crate) fn step(&mut self, input: Input<M::Reply>) {
         match input {
             Input::Tick => self.tick(),
@@ -253,7 +256,7 @@ impl<M: StateMachine> Host<M> {
 
     fn tick(&mut self) {
         self.ticks += 1;
-        // A master that is none any more would only disturb the others.
+        // A removed member would only disrupt the others with elections.
         if !self.removed && !self.must_not_stand() {
             self.raw.tick();
         }
@@ -261,9 +264,10 @@ impl<M: StateMachine> Host<M> {
         self.tick_transfer();
     }
 
-    /// So many ticks may pass unseen: until then nothing happens that isn't an input. At least one.
+    /// Returns how many ticks the host can sleep through unless an input arrives. At least one.
     ///
-    /// A tick that may end a leadership is never among several: what the others said meanwhile has to be read before it counts.
+    /// A tick that could trigger an election or a step-down is never batched with others, so that queued messages are
+    /// processed before it.
     pub(crate) fn idle_ticks(&self) -> u64 {
         if self.reads.are_waiting() || self.transferring.is_some() || self.must_not_stand() {
             return 1;
@@ -278,8 +282,10 @@ impl<M: StateMachine> Host<M> {
         left.clamp(1, ALIVE_TICKS)
     }
 
-    /// Whether Raft would panic if it began an election now: while a leader's snapshot is on its way to the disk it looks for entries that
-    /// are gone, and the only voter wins at once, which it may only with all of its log on disk.
+    /// Returns `true` if starting an election now would make the `raft` crate panic.
+    ///
+    /// While a received snapshot is being written, it would look for compacted entries. A sole voter would win
+    /// immediately, which requires its whole log to be durable.
     fn must_not_stand(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let alone = self.raw.raft.prs().is_singleton();
@@ -287,7 +293,7 @@ impl<M: StateMachine> Host<M> {
     }
 
     fn receive(&mut self, message: Message, stored: Option<oneshot::Sender<bool>>) {
-        // With its vote and its disk the others of the old life would go on.
+        // This host's vote or log could give the old members a quorum.
         if self.fenced {
             return;
         }
@@ -298,7 +304,7 @@ impl<M: StateMachine> Host<M> {
             return;
         }
         match self.raw.step(message) {
-            // A message of a member that has just been removed, or of a leader that this master doesn't know yet.
+            // The sender has just been removed, or is a leader that this master does not know yet.
             Ok(()) | Err(raft::Error::StepPeerNotFound) => {}
             Err(error) => tracing::debug!(%error, "Raft rejected a message"),
         }
@@ -307,11 +313,12 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// What would make Raft panic: it takes what a member says about this log for true.
+    /// Returns `true` for a message that must be dropped. The `raft` crate trusts a peer's claims about this log, and
+    /// panics if they are false.
     fn refuses(&self, message: &Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgTimeoutNow if self.must_not_stand() => return true,
-            // Only its own master asks a leader to hand over.
+            // Leadership transfers are only requested locally.
             MessageType::MsgTransferLeader => return true,
             MessageType::MsgSnapshot => {
                 let snapshot = message.get_snapshot();
@@ -342,16 +349,18 @@ impl<M: StateMachine> Host<M> {
         too_far
     }
 
-    /// Raft draws from the thread's randomness; what counts here is a function of the seed and of when this election's wait began.
+    /// Replaces the election timeout, which the `raft` crate draws from the thread's RNG, with a deterministic function
+    /// of the seed, the term and the start of the wait.
     fn draw_election_timeout(&mut self) {
         let began = self.ticks.wrapping_sub(self.raw.raft.election_elapsed as u64);
         let drawn = mix(self.seed ^ mix(began ^ self.raw.raft.term.rotate_left(32))) % ELECTION_TICKS;
-        // Not before the others have stopped to trust the old leader too: they would not answer.
+        // Wait longer than the other members' leader lease, during which they ignore vote requests.
         let timeout = usize::try_from(ELECTION_TICKS + 1 + drawn).expect("a small number");
         self.raw.raft.set_randomized_election_timeout(timeout);
     }
 
-    /// Takes out what Raft has ready: applies what is committed, answers who waits, and says what to send and to write.
+    /// Processes Raft's pending output: applies committed entries, replies to callers, and returns the messages to send
+    /// and the batches to write.
     pub(crate) fn turn(&mut self) -> Result<Output, StopReason> {
         #[cfg(any(test, feature = "planted"))]
         self.count_learners();
@@ -369,13 +378,13 @@ impl<M: StateMachine> Host<M> {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Where its own term's first entry stands, if it leads in that term and has applied it.
+    /// Returns the index of this term's first entry, if this host is the leader and has applied it.
     fn established(&self) -> Option<Revision> {
         let (term, index) = self.established?;
         (self.is_leader() && term == self.raw.raft.term).then(|| Revision::new(index))
     }
 
-    /// Ends its part in the cluster: a member no more, it neither leads nor asks for votes.
+    /// Marks this host as removed, so that it neither leads nor campaigns.
     fn leave(&mut self) {
         self.removed = true;
         if self.is_leader() {
@@ -409,7 +418,7 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// Where a member is reached, as far as it is known.
+    /// Returns a member's last known address.
     pub(crate) fn address(&self, id: RaftId) -> Option<&str> {
         reached_at(&self.heard_from, &self.members, id)
     }

@@ -9,12 +9,13 @@ use super::{Answer, Host, tell};
 use crate::error::ProposeError;
 use crate::machine::{Applied, StateMachine};
 
-/// The largest command, in bytes.
+/// The maximum size of a command, in bytes.
 pub(crate) const LARGEST: usize = 16 << 20;
-/// The most that may be under way.
+/// The maximum number of proposals in flight.
 const MOST: usize = 8_192;
 
-/// Who waits for which entry: by its index, with the term that it was proposed in. Another term at that index means that the entry is gone.
+/// Pending proposals by log index, each with the term in which it was proposed. A different term at that index means
+/// that the entry was overwritten.
 pub(super) struct Proposals<R>(BTreeMap<u64, (u64, Answer<Applied<R>, ProposeError>)>);
 
 impl<R> Default for Proposals<R> {
@@ -24,7 +25,7 @@ impl<R> Default for Proposals<R> {
 }
 
 impl<R> Proposals<R> {
-    /// The entry at this index was applied.
+    /// Replies to the proposal at an applied index.
     pub(super) fn applied(&mut self, index: u64, term: u64, reply: R) {
         match self.0.remove(&index) {
             Some((proposed, answer)) if proposed == term => {
@@ -35,7 +36,7 @@ impl<R> Proposals<R> {
         }
     }
 
-    /// A snapshot took the place of everything up to here: what was in it isn't known one by one.
+    /// Fails the proposals up to `index` with an unknown outcome, because a snapshot does not list its entries.
     pub(super) fn covered(&mut self, index: u64) {
         let later = self.0.split_off(&(index + 1));
         for (_, (_, answer)) in std::mem::replace(&mut self.0, later) {
@@ -43,8 +44,8 @@ impl<R> Proposals<R> {
         }
     }
 
-    /// Another leader's entries, from this index on, took the place of those before. Only here: a third master may have the old ones yet,
-    /// and have them committed if it leads next.
+    /// Fails the proposals that another leader's entries have overwritten, starting at `from`. The outcome is unknown:
+    /// a third master may still have the old entries, and commit them if it is elected.
     pub(super) fn replaced(&mut self, from: u64, term_at: impl Fn(u64) -> Option<u64>) {
         let gone: Vec<u64> = self
             .0
@@ -66,9 +67,9 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// Where the command stands in the log, and in which term.
+    /// Appends a command to the log, and returns its index and term.
     fn try_propose(&mut self, command: Bytes) -> Result<(u64, u64), ProposeError> {
-        // Raft 0.7 would forward it, and nobody could tell what became of it.
+        // Raft 0.7 would forward the proposal, and its outcome could not be tracked.
         if !self.is_leader() || self.raw.raft.lead_transferee.is_some() {
             return Err(ProposeError::NotLeader { leader: self.leader().filter(|leader| *leader != self.id) });
         }

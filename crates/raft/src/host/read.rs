@@ -9,29 +9,27 @@ use super::{Answer, Host, tell};
 use crate::error::ReadError;
 use crate::machine::StateMachine;
 
-/// How many ticks a read may take.
 const PATIENCE: u64 = 40;
-/// After so many ticks without an answer it is asked again.
+/// A read that has had no response for this many ticks is issued again.
 const AGAIN: u64 = 6;
-/// The most reads that may wait.
 const MOST: usize = 65_536;
 
 type Waiting = Answer<Revision, ReadError>;
 
-/// Reads that were asked of Raft together.
+/// Reads that share one `ReadIndex` request.
 struct Asked {
     number: u64,
     at: u64,
-    /// Each with when it was first asked.
+    /// The reads, each with the tick at which it arrived.
     reads: Vec<(u64, Waiting)>,
 }
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// Not asked of Raft yet.
+    /// Reads that have not been issued to Raft yet.
     fresh: Vec<(u64, Waiting)>,
     asked: Vec<Asked>,
-    /// Answered: to be served once this index is applied.
+    /// Confirmed reads, to be served once their index is applied.
     known: Vec<(u64, Vec<(u64, Waiting)>)>,
     next: u64,
     waiting: usize,
@@ -48,12 +46,11 @@ impl Reads {
         self.fresh.push((self.now, answer));
     }
 
-    /// Whether somebody waits for an answer.
     pub(super) const fn are_waiting(&self) -> bool {
         self.waiting > 0
     }
 
-    /// Those that were asked together, under a number of their own.
+    /// Moves the queued reads into a new batch, and returns its number.
     fn issue(&mut self) -> Option<u64> {
         if self.fresh.is_empty() {
             return None;
@@ -106,7 +103,7 @@ impl<M: StateMachine> Host<M> {
         self.reads.tick(self.ticks);
     }
 
-    /// Asks Raft, if it would answer.
+    /// Issues the queued reads, if Raft can accept them.
     pub(super) fn issue_reads(&mut self) {
         let takes = if self.is_leader() { self.raw.raft.commit_to_current_term() } else { self.leader().is_some() };
         if !takes || self.removed {
@@ -123,8 +120,10 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// Names a read for all members and all starts. The leader keeps reads by it, and counts whoever answers it: under the same name as
-    /// another's read, or as one before a restart, a late answer would confirm what it never saw.
+    /// Returns a request context that is unique across members and restarts.
+    ///
+    /// The leader counts heartbeat responses by context. If one were reused, a late response could confirm a read that
+    /// was issued after it.
     fn read_context(&self, number: u64) -> Vec<u8> {
         [self.id.get(), self.seed, number].iter().flat_map(|part| part.to_le_bytes()).collect()
     }

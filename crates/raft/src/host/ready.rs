@@ -11,13 +11,13 @@ use crate::machine::StateMachine;
 use crate::store::{self, Batch, HardState};
 use crate::wire::entry_to_store;
 
-/// Something that has to wait until a write is durable.
+/// Actions that must wait until a write is durable.
 pub(super) struct InFlight {
     write: u64,
-    /// The ready that the write was made of.
+    /// The number of the `Ready` that produced the write.
     ready: Option<u64>,
     messages: Vec<Message>,
-    /// Who sent the snapshot that is in the write.
+    /// Notifies the sender of the snapshot in this write.
     stored: Option<oneshot::Sender<bool>>,
 }
 
@@ -44,7 +44,8 @@ impl<M: StateMachine> Host<M> {
         Ok(())
     }
 
-    /// Raft takes something for applied only once it is durable here; a leader's snapshot is applied before that.
+    /// Advances Raft's applied index, but not beyond the durable one. A received snapshot is applied before it is
+    /// durable.
     fn tell_applied(&mut self) {
         let log = &self.raw.raft.raft_log;
         let applied = self.applied.min(log.persisted);
@@ -70,7 +71,7 @@ impl<M: StateMachine> Host<M> {
             self.raw.mut_store().set_hard(HardState { commit, ..hard });
             self.hard_is_dirty = true;
         }
-        // How far is committed may be forgotten: that alone is no reason to wait for the disk.
+        // The commit index need not be durable, so it alone causes no write.
         if self.hard_is_dirty && (ready.must_sync() || !batch.is_empty()) {
             batch.hard = Some(self.raw.store().hard());
             #[cfg(any(test, feature = "planted"))]
@@ -100,17 +101,17 @@ impl<M: StateMachine> Host<M> {
         self.in_flight.push_back(InFlight { write: self.write, ready: Some(ready), messages, stored: None });
     }
 
-    /// Hands a batch to the disk, behind all before.
+    /// Queues a batch for the disk, after all earlier ones.
     pub(super) fn write(&mut self, batch: Batch) {
         self.write += 1;
         self.out.batches.push((self.write, batch));
     }
 
-    /// A snapshot was handed to Raft: its sender is told once it is durable, or at once if Raft wanted none of it.
+    /// Notifies a snapshot's sender once the snapshot is durable, or immediately if Raft ignored it.
     pub(super) fn await_snapshot(&mut self, index: u64, stored: oneshot::Sender<bool>) {
         let pending = self.raw.snap().is_some_and(|snapshot| snapshot.get_metadata().index == index);
         if pending {
-            // Stands before the write that it waits for: the next one.
+            // The snapshot will be in the next write.
             self.in_flight.push_back(InFlight {
                 write: self.write + 1,
                 ready: None,
@@ -139,7 +140,7 @@ impl<M: StateMachine> Host<M> {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
             debug_assert_eq!(index, self.applied + 1, "entries must be applied in order");
-            // By its type first: a change of members that ends a joint configuration has no data.
+            // Check the type first: the change that leaves a joint configuration also has no data.
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => self.proposals.covered(index),
                 EntryType::EntryNormal => {
@@ -162,7 +163,7 @@ impl<M: StateMachine> Host<M> {
             self.raw.apply_conf_change(&change).map_err(|error| StopReason::Defect { what: error.to_string() })?;
         self.members_changed(entry, &change);
         self.applied = entry.index;
-        // What Raft can't work out anew must not depend on a replay: members and who votes are in each snapshot.
+        // Take a snapshot, so that restoring the membership never depends on replaying the log.
         self.take_snapshot(crate::wire::conf_from_raft(&conf));
         Ok(())
     }

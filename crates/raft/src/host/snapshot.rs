@@ -13,7 +13,7 @@ impl<M: StateMachine> Host<M> {
     pub(super) fn snapshot_if_due(&mut self) {
         let since = self.applied - self.raw.store().snapshot_index();
         let wanted = self.raw.store().take_wanted() && since > 0;
-        // Counted from the last: what isn't applied yet can't be forgotten, however large it is.
+        // Use growth since the last compaction, not total size, because unapplied entries cannot be compacted.
         let large = since > 0 && self.raw.store().growth() > self.keeping.bytes / 2;
         if wanted || large || since >= self.keeping.snapshot_every.max(1) {
             let conf = self.raw.raft.prs().conf().to_conf_state();
@@ -21,7 +21,7 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    /// Takes a snapshot of what is applied, and forgets entries that no follower is likely to need.
+    /// Takes a snapshot of the applied state, and compacts the entries that followers are unlikely to need.
     pub(super) fn take_snapshot(&mut self, conf: ConfState) {
         #[cfg(any(test, feature = "planted"))]
         let conf = if self.has(super::injected_bugs::Planted::SnapshotWithoutConf) {

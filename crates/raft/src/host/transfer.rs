@@ -6,7 +6,7 @@ use super::{Answer, Host, tell};
 use crate::error::TransferError;
 use crate::machine::StateMachine;
 
-/// How many ticks the other has.
+/// The number of ticks that the target has to take over.
 const PATIENCE: u64 = 20;
 
 pub(super) struct Transferring {

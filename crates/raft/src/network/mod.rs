@@ -8,11 +8,11 @@ use tonic::transport::Channel;
 pub(crate) use self::peers::Peers;
 pub use self::service::RaftService;
 
-/// How a peer is reached.
+/// Opens connections to peers.
 pub trait Dial: Send + Sync + 'static {
-    /// A channel to this `host:port`. It connects when it is used, and again when that is needed.
+    /// Returns a channel to `host:port`, which connects lazily and reconnects as needed.
     fn channel(&self, address: &str) -> Channel;
 }
 
-/// The longest message, in bytes: the largest command, with room for what is around it.
+/// The maximum message size in bytes: the largest command plus overhead.
 pub(crate) const LONGEST: usize = 24 << 20;

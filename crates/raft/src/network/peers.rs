@@ -19,13 +19,10 @@ use super::{Dial, LONGEST};
 use crate::host::Input;
 use crate::wire::to_wire;
 
-/// Messages that may wait for a peer. Raft repeats what is lost.
+/// The capacity of each peer's queue. Raft retransmits dropped messages.
 const QUEUE: usize = 1_024;
-/// Between two attempts to reach a peer.
 const PAUSE: Duration = Duration::from_millis(100);
-/// What a snapshot's chunk holds at most, in bytes.
 const CHUNK: usize = 256 << 10;
-/// How long a snapshot may be under way.
 const SNAPSHOT: Duration = Duration::from_secs(60);
 
 struct Peer {
@@ -33,7 +30,7 @@ struct Peer {
     queue: mpsc::Sender<Envelope>,
 }
 
-/// All peers that were ever written to. Their tasks end with it.
+/// The connections to peers. Dropping this cancels their tasks.
 pub(crate) struct Peers<R> {
     me: RaftId,
     cluster: ClusterId,
@@ -55,7 +52,7 @@ impl<R: Send + 'static> Peers<R> {
         Self { me, cluster, address, dial, peers: BTreeMap::new(), inputs, tasks: JoinSet::new() }
     }
 
-    /// Sends a message to a peer at this address, or says that it can't.
+    /// Queues a message for a peer. Fails if the peer's queue is full.
     pub(crate) fn send(&mut self, to: RaftId, address: &str, message: Message) -> Result<(), Unreachable> {
         while self.tasks.try_join_next().is_some() {}
         if message.get_msg_type() == MessageType::MsgSnapshot {
@@ -94,16 +91,16 @@ impl<R: Send + 'static> Peers<R> {
         self.tasks.spawn(async move {
             let installed = tokio::time::timeout(SNAPSHOT, install(channel, header, data)).await;
             let stored = matches!(installed, Ok(Ok(true)));
-            // A host that has ended needs no word of it.
+            // The host may have stopped.
             let _ = inputs.send(Input::SnapshotSent { to, stored }).await;
         });
     }
 }
 
-/// The peer's queue is full, or nobody knows where it is.
+/// The peer's queue is full or closed.
 pub(crate) struct Unreachable;
 
-/// Keeps a stream to one peer, for as long as somebody may write to it.
+/// Maintains a stream to one peer until its queue is closed.
 async fn deliver<R>(
     to: RaftId,
     address: String,
@@ -112,7 +109,7 @@ async fn deliver<R>(
     inputs: mpsc::Sender<Input<R>>,
 ) {
     let mut client = RaftClient::new(channel).max_encoding_message_size(LONGEST);
-    // Whether it has been said that the peer isn't reached: once, until it is again.
+    // Log a connection failure only once per outage.
     let mut told = false;
     while let Some(first) = waiting.recv().await {
         let (stream, outgoing) = mpsc::channel(1);
@@ -121,7 +118,7 @@ async fn deliver<R>(
         let ended = tokio::select! {
             biased;
             notice = listen(&address, call, &mut told) => notice,
-            // Nobody writes any more.
+            // The queue was closed.
             () = sending => return,
         };
         let input = match ended {
@@ -132,17 +129,17 @@ async fn deliver<R>(
             return;
         }
         tokio::time::sleep(PAUSE).await;
-        // What has waited is old news: Raft sends anew what is needed.
+        // Queued messages are stale by now. Raft retransmits what the peer still needs.
         while waiting.try_recv().is_ok() {}
     }
 }
 
-/// Moves envelopes to the stream until nobody writes any more.
+/// Forwards envelopes to the stream until the queue is closed.
 async fn pump(first: Envelope, waiting: &mut mpsc::Receiver<Envelope>, stream: &mpsc::Sender<Envelope>) {
     let mut next = Some(first);
     while let Some(envelope) = next {
         if stream.send(envelope).await.is_err() {
-            // The call has ended; `listen` knows more.
+            // The call has ended, and `listen` will return the reason.
             std::future::pending::<()>().await;
         }
         next = waiting.recv().await;
@@ -155,7 +152,7 @@ enum Notice {
 
 type Notices = tonic::Response<tonic::Streaming<squall_proto::internal::Notice>>;
 
-/// Waits for the stream's end.
+/// Waits for the stream to end, and returns the peer's notice if it sent one.
 async fn listen(
     address: &str,
     call: impl Future<Output = Result<Notices, tonic::Status>>,
@@ -179,7 +176,7 @@ async fn listen(
     }
 }
 
-/// What lies behind an error: what is before it says only that something failed.
+/// Returns the root cause of an error. The outer errors are too generic to be useful.
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut inner = error;
     while let Some(source) = inner.source() {

@@ -16,10 +16,9 @@ use crate::host::Input;
 use crate::status::Status as HostStatus;
 use crate::wire::from_wire;
 
-/// The largest snapshot that is taken, in bytes.
 const LARGEST: u64 = 1 << 30;
 
-/// The masters' own service, for one host.
+/// The gRPC service through which a host receives Raft messages.
 pub struct RaftService<R> {
     pub(crate) me: RaftId,
     pub(crate) cluster: ClusterId,
@@ -34,18 +33,19 @@ impl<R> Clone for RaftService<R> {
 }
 
 impl<R: Send + 'static> RaftService<R> {
-    /// The service, ready to be served beside others.
+    /// Wraps the service for a tonic server.
     pub fn into_server(self) -> RaftServer<Self> {
         RaftServer::new(self).max_decoding_message_size(LONGEST)
     }
 
-    /// Who sent it, if it is meant for this master of this cluster.
+    /// Checks that an envelope is addressed to this cluster and master, and returns its sender.
     fn admit(&self, envelope: &Envelope) -> Result<Sender, Status> {
         let from = RaftId::new(envelope.from).ok_or_else(|| Status::invalid_argument("missing Raft id"))?;
         if envelope.cluster_id != self.cluster.get() {
             return Err(Status::failed_precondition("cluster id mismatch"));
         }
-        // Also one that means who was here before: after a rebirth of the cluster the members of its old life are told so.
+        // Check this before the recipient: after disaster recovery, old members address this master by its old id, and
+        // must still learn that they were removed.
         if self.status.borrow().members.was_removed(from) {
             return Ok(Sender::Removed);
         }
@@ -93,7 +93,7 @@ impl<R: Send + 'static> Raft for RaftService<R> {
 
     async fn messages(&self, request: Request<Streaming<Envelope>>) -> Result<Response<Notices>, Status> {
         let (service, incoming) = (self.clone(), request.into_inner());
-        // The answer's stream is what drives the call, so it ends with the connection.
+        // The response stream drives the call, so the call ends with the connection.
         let notices = futures_util::stream::unfold(Some((service, incoming, true)), |state| async move {
             let (service, mut incoming, mut is_first) = state?;
             loop {
@@ -106,7 +106,7 @@ impl<R: Send + 'static> Raft for RaftService<R> {
                     Ok(Sender::Removed) => return Some((Ok(Notice { removed: envelope.from }), None)),
                     Err(refused) => return Some((Err(refused), None)),
                 };
-                // Whoever is at the other end doesn't move while it is there.
+                // The sender's address cannot change during a connection.
                 let address = std::mem::take(&mut is_first).then(|| envelope.address.clone());
                 if let Err(refused) = service.hand_on(from, envelope, address, None).await {
                     return Some((Err(refused), None));
@@ -133,7 +133,7 @@ impl<R: Send + 'static> Raft for RaftService<R> {
         let (stored, durable) = oneshot::channel();
         let address = Some(envelope.address.clone());
         self.hand_on(from, envelope, address, Some((data, stored))).await?;
-        // Dropped unanswered where Raft wants nothing of it.
+        // The channel is dropped if the host refuses the snapshot.
         let stored = durable.await.unwrap_or(false);
         let reason = if stored { "" } else { "snapshot rejected" }.to_owned();
         Ok(Response::new(SnapshotResult { stored, reason }))
@@ -148,11 +148,11 @@ async fn collect(header: &SnapshotHeader, chunks: &mut Streaming<SnapshotChunk>)
     coming.end()
 }
 
-/// A snapshot that comes in pieces.
+/// Reassembles a snapshot from its chunks.
 struct IncomingSnapshot {
     size: usize,
     checksum: u64,
-    /// Grows with what comes: a header is no reason to set memory aside.
+    /// Grows as chunks arrive, because the size in the header is untrusted.
     data: BytesMut,
 }
 

@@ -4,43 +4,43 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The version that is written. Older ones are read for as long as masters are upgraded from them.
+/// The format version that is written. Older versions stay readable as long as upgrades from them are supported.
 pub(super) const FORMAT: u8 = 1;
 const SUM: usize = 8;
 
-/// What is wrong with bytes.
+/// A kind of corruption in stored data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
-    /// Bytes are missing.
+    /// The record is truncated.
     #[error("truncated record")]
     Short,
-    /// The checksum is another.
+    /// The checksum does not match.
     #[error("checksum mismatch")]
     Checksum,
-    /// A newer release wrote it.
+    /// A newer release wrote the record.
     #[error("unsupported format {0}; this release reads up to {FORMAT}")]
     Newer(u8),
-    /// The checksum is right and the content isn't.
+    /// The checksum matches, but the content is invalid.
     #[error("invalid content")]
     Content,
     /// Entries are missing.
     #[error("entries are missing")]
     Gap,
-    /// A part that must be there isn't.
+    /// A required record is missing.
     #[error("a required record is missing")]
     Missing,
-    /// More is committed than there is, or less than is in the snapshot.
+    /// The commit index is beyond the end of the log, or before the snapshot.
     #[error("the commit index is {commit}, but the log ends at {last}")]
     Commit {
-        /// What is said to be committed.
+        /// The stored commit index.
         commit: u64,
-        /// The last entry.
+        /// The index of the last entry.
         last: u64,
     },
-    /// An entry is of a term that this master has not seen.
+    /// An entry's term is later than the stored current term.
     #[error("an entry's term is later than the current term")]
     Term,
-    /// The database itself found damage.
+    /// The database detected corruption.
     #[error("the database is corrupt")]
     Database,
 }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
     use crate::store::{Entry, HardState, Identity, Image, Snapshot};
 
-    /// Bytes with a version and a checksum that fit: what is behind both is reached.
+    /// Adds a valid version and checksum, so that the decoder reaches the body.
     fn record(body: &[u8]) -> Vec<u8> {
         sealed([&[FORMAT], body].concat())
     }
@@ -124,7 +124,7 @@ mod tests {
 
         #[test]
         fn a_length_that_lies_sets_no_memory_aside(before in 0_usize..40) {
-            // A varint of 2⁶³ at each place of a record that is whole otherwise.
+            // Insert a varint of 2⁶³ at each position of an otherwise valid record.
             let whole = encode(&Snapshot { index: 7, term: 3, conf: crate::store::ConfState { voters: vec![1, 2, 3], ..Default::default() }, image: vec![9; 20] });
             let body = &whole[1..whole.len() - SUM];
             let at = before.min(body.len());

@@ -7,47 +7,47 @@ use squall_types::{Code, codes};
 
 use super::codec::Flaw;
 
-/// Why a master can't vote from its disk.
+/// An error that makes a master's Raft storage unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// What it holds can't be trusted.
+    /// The stored data is corrupt.
     #[error("{what} on disk is corrupt")]
     Damaged {
-        /// Which part.
+        /// The corrupt part.
         what: &'static str,
-        /// What is wrong with it.
+        /// The kind of corruption.
         #[source]
         flaw: Flaw,
     },
-    /// It was another master's.
+    /// The data belongs to another master.
     #[error("the data directory belongs to master {found}, not {expected}")]
     OtherMaster {
-        /// Whose it is.
+        /// The master named on disk.
         found: MasterName,
-        /// Who asks.
+        /// This master's name.
         expected: MasterName,
     },
-    /// A newer release wrote it.
+    /// A newer release wrote the data.
     #[error("the data directory was written by a newer release in format {found}; this release reads up to {known}")]
     Newer {
-        /// Its format.
+        /// The format version on disk.
         found: u64,
-        /// The newest that is known.
+        /// The newest version that this release reads.
         known: u64,
     },
-    /// It is full.
+    /// The disk is full.
     #[error("the disk is full")]
     Full(#[source] io::Error),
-    /// It can't be written.
+    /// The data directory is not writable.
     #[error("the data directory is not writable")]
     ReadOnly(#[source] io::Error),
-    /// Another process has it open.
+    /// Another process has the database open.
     #[error("the data directory is in use by another process")]
     InUse,
-    /// It fails.
+    /// Another I/O error occurred.
     #[error("disk I/O failed")]
     Io(#[source] io::Error),
-    /// The database refuses.
+    /// The database returned an error.
     #[error("cannot use the Raft log database")]
     Database(#[source] Box<redb::Error>),
 }
@@ -56,7 +56,7 @@ const REPLACE: &str = "do not copy another master's files: empty the data direct
      `squall masters replace NAME`; if no majority of masters is intact, see docs/operations.md";
 
 impl StorageError {
-    /// What an operator looks up.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::Damaged { flaw: Flaw::Newer(_), .. } | Self::Newer { .. } => codes::STORE_NEWER,
@@ -69,7 +69,7 @@ impl StorageError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Damaged { flaw: Flaw::Newer(_), .. } | Self::Newer { .. } => {

@@ -17,68 +17,68 @@ pub use self::writer::{Pause, Writer};
 pub(crate) use self::writer::{Queue, Written};
 use crate::members::{Member, Members};
 
-/// Whose disk this is. Written once, before anything else.
+/// Identifies the owner of a disk. Written before anything else.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The master's name in its configuration.
     pub name: MasterName,
-    /// This disk's life.
+    /// The Raft id, which is unique to this disk.
     pub id: RaftId,
-    /// Its cluster; none while it waits to be let into one.
+    /// The cluster, or `None` while the master waits to join one.
     pub cluster: Option<ClusterId>,
 }
 
-/// What Raft must not forget between two starts.
+/// The Raft state that must survive a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HardState {
-    /// The newest term that it has seen.
+    /// The latest term seen.
     pub term: u64,
-    /// Whom it voted for in that term; 0: nobody.
+    /// The candidate voted for in that term, or 0 for none.
     pub vote: u64,
-    /// What it knows to be committed. May lag behind.
+    /// The commit index. May be out of date.
     pub commit: u64,
 }
 
-/// An entry of the log.
+/// A log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its place.
+    /// The log index.
     pub index: u64,
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: u64,
-    /// `EntryType`'s number.
+    /// The numeric value of `EntryType`.
     pub kind: u8,
-    /// The command, or the change of members.
+    /// The command or membership change.
     pub data: Vec<u8>,
-    /// Who a change of members is about.
+    /// The encoded member, for a change that adds a learner.
     pub context: Vec<u8>,
 }
 
-/// Who votes and who listens, as Raft keeps it.
+/// Raft's configuration of voters and learners.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ConfState {
-    /// Voters.
+    /// The voters' ids.
     pub voters: Vec<u64>,
-    /// Learners.
+    /// The learners' ids.
     pub learners: Vec<u64>,
-    /// Voters of the configuration that is being left.
+    /// The voters of the outgoing half of a joint configuration.
     pub voters_outgoing: Vec<u64>,
-    /// Who becomes a learner once that one is left.
+    /// The voters that become learners when the joint configuration ends.
     pub learners_next: Vec<u64>,
-    /// Whether that one is left by itself.
+    /// Whether the joint configuration ends automatically.
     pub auto_leave: bool,
 }
 
-/// The state machine at one index, and the members then.
+/// The state machine and the membership at one log index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The last entry in it.
+    /// The index of the last entry included.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// Who votes.
+    /// The configuration at that index.
     pub conf: ConfState,
-    /// Members and state: what a snapshot's receiver gets.
+    /// The encoded membership and state, as sent to followers.
     pub image: Vec<u8>,
 }
 
@@ -89,49 +89,49 @@ pub(crate) struct Image {
     pub state: Vec<u8>,
 }
 
-/// The log as it was found.
+/// A log as read from disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// Term, vote, commit.
+    /// The term, vote and commit index.
     pub hard: HardState,
     /// The newest snapshot.
     pub snapshot: Snapshot,
-    /// The term of the entry before the first that is kept.
+    /// The term of the entry before the first retained one.
     pub term_before: u64,
-    /// Entries, rising by one; they reach back before the snapshot.
+    /// Consecutive entries, which may start before the snapshot's index.
     pub entries: Vec<Entry>,
 }
 
-/// What a disk holds.
+/// The contents of a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Contents {
-    /// Whose it is; none: it is new.
+    /// The disk's owner, or `None` for a new disk.
     pub identity: Option<Identity>,
-    /// The log; none: it has joined and was sent nothing yet.
+    /// The log, or `None` if the master has received nothing yet.
     pub log: Option<Log>,
-    /// Term and vote of a master that has joined and has no log yet.
+    /// The term and vote, which a master can have before it has a log.
     pub hard: HardState,
 }
 
-/// What is to be made durable together.
+/// Changes that are written atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Batch {
-    /// Whose disk it is.
+    /// The disk's owner.
     pub identity: Option<Identity>,
-    /// Term, vote, commit.
+    /// The term, vote and commit index.
     pub hard: Option<HardState>,
-    /// Entries that take the place of all from the first one's index on.
+    /// Entries to append. They replace any existing entries from the first new index on.
     pub entries: Vec<Entry>,
     /// A newer snapshot.
     pub snapshot: Option<Snapshot>,
-    /// Entries below this index are not needed any more, and the term of the one before it.
+    /// The first index to retain, and the term of the entry before it.
     pub first: Option<(u64, u64)>,
-    /// Whether all entries are to be forgotten: the snapshot takes their place, and the log doesn't reach it.
+    /// Whether to delete all existing entries, because the snapshot replaces the log.
     pub clear: bool,
 }
 
 impl ConfState {
-    /// Whether it can be one: members change one at a time, so none is ever on the way from one configuration to another.
+    /// Returns `true` if the configuration is valid. Members change one at a time, so a joint configuration is invalid.
     pub(crate) fn fits(&self) -> bool {
         let all: Vec<u64> = self.voters.iter().chain(&self.learners).copied().collect();
         let each_once = all.iter().collect::<std::collections::BTreeSet<_>>().len() == all.len();
@@ -141,34 +141,35 @@ impl ConfState {
 }
 
 impl Batch {
-    /// Whether there is nothing to write.
+    /// Returns `true` if there is nothing to write.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// A disk. A batch is durable, whole, when `write` returns; batches are written in order.
+/// Durable storage for Raft. Batches are written in order, and each is atomic and durable when `write` returns.
 pub trait Disk: Send + 'static {
     /// Writes a batch.
     ///
     /// # Errors
-    /// If it can't be made durable. The host stops then.
+    /// Fails if the batch cannot be made durable. The host then stops.
     fn write(&mut self, batch: &Batch) -> Result<(), StorageError>;
 }
 
-/// Where the first state of a cluster stands in its log.
+/// The log index of a cluster's initial state.
 pub(crate) const SEED: Revision = Revision::new(1);
 
-/// The first state of a cluster: what each of its first masters writes, the same on all. Not index 0: whoever joins later must get a
-/// snapshot, so that all start from the same state.
+/// Returns the batch that bootstraps a cluster. Every founding master writes the same state.
+///
+/// Its index is not 0, so a master that joins later must receive a snapshot, and all start from the same state.
 pub fn seed(identity: Identity, voters: Vec<Member>, state: Vec<u8>) -> Batch {
     let members = Members::of_voters(voters);
     let voters = members.iter().map(|(member, _)| member.id.get()).collect();
     begin(identity, members, voters, state, (SEED.get(), 1))
 }
 
-/// The first state of a cluster's next life: it takes the place of whatever log there was. `members` are voters; `at` is where the state
-/// stands in the log.
+/// Returns the batch that replaces the log in a disaster recovery. `members` must all be voters, and `at` is the log
+/// index of `state`.
 pub fn rebirth(identity: Identity, members: Members, state: Vec<u8>, at: Revision, term: Term) -> Batch {
     let voters = members.voters().map(|member| member.id.get()).collect();
     Batch { clear: true, ..begin(identity, members, voters, state, (at.get(), term.get())) }
@@ -187,7 +188,7 @@ fn begin(identity: Identity, members: Members, voters: Vec<u64>, state: Vec<u8>,
 }
 
 impl Contents {
-    /// What a new disk holds once a batch of [`seed`], or an identity alone, is on it.
+    /// Returns the contents of a new disk after writing a [`seed`] batch, or one with only an identity.
     pub fn of(batch: Batch) -> Self {
         let hard = batch.hard.unwrap_or_default();
         let term_before = batch.first.map_or(0, |(_, term)| term);
@@ -196,18 +197,17 @@ impl Contents {
     }
 }
 
-/// A snapshot's content in bytes.
 pub(crate) fn encode_image(image: &Image) -> Vec<u8> {
     codec::encode(image)
 }
 
-/// A snapshot's content from bytes, of which nothing is known.
+/// Decodes a snapshot's content from untrusted bytes.
 pub(crate) fn decode_image(bytes: &[u8]) -> Result<Image, StorageError> {
     codec::decode(bytes).map_err(|flaw| StorageError::Damaged { what: "the snapshot", flaw })
 }
 
 impl Log {
-    /// What Raft would panic at, found before it is started.
+    /// Checks the invariants whose violation would make the `raft` crate panic.
     pub(crate) fn validate(&self) -> Result<(), StorageError> {
         let damaged = |flaw| Err(StorageError::Damaged { what: "the Raft log", flaw });
         let rising =

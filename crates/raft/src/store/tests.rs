@@ -25,7 +25,7 @@ fn write_some(disk: &mut RedbDisk) {
     }
 }
 
-/// A file that was closed properly, and what it holds.
+/// Returns a cleanly closed file and its contents.
 fn whole() -> (TempDir, PathBuf, Contents) {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("log.redb");

@@ -8,23 +8,23 @@ use tokio::sync::mpsc as channel;
 
 use super::{Batch, Disk, StorageError};
 
-/// A disk, and who waits for it.
+/// A disk, and the way in which its writes are run.
 pub enum Writer {
-    /// A thread of its own waits, so that a slow disk delays no tick.
+    /// Writes on a dedicated thread, so that a slow disk delays no tick.
     Thread(Box<dyn Disk>),
-    /// A task of the host's own runtime waits, before each write for as long as it is told: what a simulation on one thread wants.
+    /// Writes on a task of the host's runtime, after a simulated delay. For single-threaded simulations.
     Task(Box<dyn Disk>, Pause),
 }
 
-/// How long the next write takes.
+/// Returns the simulated latency of the next write.
 pub type Pause = Box<dyn FnMut() -> Duration + Send>;
 
-/// Batches up to this number are durable; or none will be any more.
+/// The number of the last durable batch, or a fatal error.
 pub(crate) type Written = Result<u64, StorageError>;
 
 type Numbered = (u64, Batch);
 
-/// Where batches go, in order. What is in it is bounded by what Raft lets be uncommitted.
+/// The ordered queue of batches to write. Raft's limit on uncommitted entries bounds its size.
 pub(crate) enum Queue {
     Thread(mpsc::Sender<Numbered>),
     Task(channel::UnboundedSender<Numbered>),
@@ -32,7 +32,7 @@ pub(crate) enum Queue {
 
 impl Writer {
     pub(crate) fn start(self, answers: channel::UnboundedSender<Written>) -> io::Result<Queue> {
-        // Thread and task end by themselves once the host has dropped its sender and all is written.
+        // The writer exits once the host has dropped the queue and all batches are written.
         match self {
             Self::Task(disk, pause) => {
                 let (sender, batches) = channel::unbounded_channel();
@@ -51,7 +51,8 @@ impl Writer {
 }
 
 impl Queue {
-    /// Whoever waits for the number is told by the channel, also if it fails. A writer that is gone has said why.
+    /// Queues a batch. The result arrives on the writer's result channel, where a failed writer has already sent its
+    /// error.
     pub(crate) fn write(&mut self, number: u64, batch: Batch) {
         match self {
             Self::Thread(batches) => drop(batches.send((number, batch))),
@@ -82,7 +83,8 @@ async fn write_in_time(
     }
 }
 
-/// Writes a batch, and in the same transaction what has come meanwhile, as far as it can be joined. Whether to go on.
+/// Writes a batch and those queued behind it, merging them where possible (group commit). Returns `false` if the writer
+/// must stop.
 fn write_together(
     disk: &mut dyn Disk,
     (mut last, mut batch): Numbered,
@@ -110,7 +112,7 @@ fn written(disk: &mut dyn Disk, number: u64, batch: &Batch, answers: &channel::U
     answers.send(written).is_ok() && go_on
 }
 
-/// Whether two batches only append, the second right behind the first, so that they can be one.
+/// Returns `true` if both batches only append and the second directly follows the first.
 fn joins(batch: &Batch, next: &Batch) -> bool {
     let plain =
         |batch: &Batch| batch.snapshot.is_none() && batch.first.is_none() && !batch.clear && batch.identity.is_none();
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
     use crate::store::{Entry, HardState};
 
-    /// What was written, sync by sync.
+    /// A disk that records each synced batch.
     #[derive(Clone, Default)]
     struct Syncs(Arc<Mutex<Vec<Batch>>>);
 
@@ -148,7 +150,7 @@ mod tests {
         }
     }
 
-    /// What becomes of batches that wait together: the indexes of each sync's entries, and the numbers that are told.
+    /// Writes queued batches. Returns the entry indexes of each sync, and the acknowledged batch numbers.
     fn written(batches: Vec<Batch>) -> (Vec<Vec<u64>>, Vec<u64>) {
         let (mut disk, (answers, mut told)) = (Syncs::default(), channel::unbounded_channel());
         let mut waiting = (1..).zip(batches);

@@ -72,7 +72,7 @@ pub fn name(number: u64) -> MasterName {
     format!("m{number}").parse().unwrap()
 }
 
-/// A runtime that ends with its node, wherever that is dropped.
+/// A runtime that can be dropped from async code.
 struct Process(Option<Runtime>);
 
 impl Drop for Process {
@@ -86,13 +86,13 @@ pub struct Node {
     pub journal: Journal,
     pub raft: Raft<usize>,
     pub ended: JoinHandle<Option<Arc<StopReason>>>,
-    /// Its process, in small: what runs on it ends with it, connections too.
+    /// Stands in for the node's process: dropping it ends all tasks and connections.
     runtime: Process,
     pub file: PathBuf,
 }
 
 impl Node {
-    /// Starts on what the file holds, listening at the member's address.
+    /// Starts a host from `file`, listening on the member's address.
     pub async fn start(member: &Member, file: &Path, snapshot_every: u64, tail: u64) -> Self {
         let (disk, contents) = open(file, &member.name).await;
         let journal = Journal::default();
@@ -129,13 +129,13 @@ impl Node {
         }
     }
 
-    /// Ends it as a crash would: nothing is handed over, and nobody is told.
+    /// Simulates a crash, without a leadership transfer or a notice to peers.
     pub fn crash(self) -> (Member, PathBuf) {
         drop(self.runtime);
         (self.member, self.file)
     }
 
-    /// Waits for its end, and says why it ended.
+    /// Waits for the host to stop, and returns its error if it failed.
     pub async fn stop(self) -> Option<Arc<StopReason>> {
         self.ended.await.unwrap()
     }
@@ -144,7 +144,7 @@ impl Node {
         self.raft.status().borrow().clone()
     }
 
-    /// Waits until what this node knows of itself is so.
+    /// Waits until the node's status meets a condition.
     pub async fn until(&self, what: &str, is: impl FnMut(&Status) -> bool) {
         let mut status = self.raft.status();
         let waited = tokio::time::timeout(PATIENCE, status.wait_for(is)).await;
@@ -152,7 +152,7 @@ impl Node {
     }
 }
 
-/// The disk of a host that was just ended may take a moment to be free again.
+/// Opens a disk, retrying while a stopped host still holds it.
 pub async fn open(file: &Path, name: &MasterName) -> (RedbDisk, Contents) {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
@@ -164,7 +164,7 @@ pub async fn open(file: &Path, name: &MasterName) -> (RedbDisk, Contents) {
     }
 }
 
-/// A port that was just in use may take a moment to be free again.
+/// Binds an address, retrying while a stopped host still holds it.
 async fn listen_again(address: SocketAddr) -> TcpListener {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
@@ -176,7 +176,7 @@ async fn listen_again(address: SocketAddr) -> TcpListener {
     }
 }
 
-/// A member with a port of its own.
+/// Returns a member with a free port.
 pub async fn member(number: u64) -> Member {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -189,7 +189,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Masters that have just been seeded.
+    /// Starts a newly bootstrapped cluster.
     pub async fn form(size: u64, snapshot_every: u64, tail: u64) -> Self {
         let folder = TempDir::new().unwrap();
         let mut members = Vec::new();
@@ -209,7 +209,7 @@ impl Cluster {
         Self { nodes, folder }
     }
 
-    /// The node that leads, once one does and can answer reads.
+    /// Waits for a leader that can serve reads.
     pub async fn leader(&self) -> &Node {
         let led =
             self.nodes.iter().map(|node| Box::pin(node.until("somebody leads", |status| status.leader.is_some())));
@@ -224,14 +224,14 @@ impl Cluster {
         }
     }
 
-    /// Has one that follows end as by a crash, and takes it out.
+    /// Crashes a follower and removes it from `nodes`.
     pub async fn crash_a_follower(&mut self) -> (Member, PathBuf) {
         let leader = self.leader().await.member.id;
         let at = self.nodes.iter().position(|node| node.member.id != leader).unwrap();
         self.nodes.remove(at).crash()
     }
 
-    /// Has commands applied by whoever leads.
+    /// Applies commands through the current leader.
     pub async fn apply(&self, commands: std::ops::Range<u64>) {
         for command in commands {
             self.propose(command.to_string()).await;
@@ -249,7 +249,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all have applied all that is committed, and are equal then.
+    /// Waits until every node has applied all committed commands, and checks that they agree.
     pub async fn agree(&self) -> Vec<Vec<u8>> {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         for node in &self.nodes {

@@ -10,7 +10,7 @@ use crate::machine::Fatal;
 use crate::store::{Batch, ConfState, Entry, HardState, Identity, Image, Snapshot, encode_image, seed};
 use crate::wire::from_wire;
 
-/// Takes everything.
+/// A state machine that accepts every command and snapshot.
 struct Anything;
 
 impl StateMachine for Anything {
@@ -52,7 +52,7 @@ fn start_keeping(contents: Contents, keeping: Keeping) -> Result<Host<Anything>,
     Host::new(member(1).id, ClusterId::new(7).unwrap(), contents, Anything, keeping, 3)
 }
 
-/// Steps in what happens, and has all writes durable at once. A host that stops does so with a reason.
+/// Processes an input, completing every write immediately. Returns the messages sent.
 fn step(host: &mut Host<Anything>, input: Input<()>) -> Result<Vec<Message>, StopReason> {
     host.step(input);
     let mut messages = Vec::new();
@@ -70,7 +70,7 @@ fn conf() -> impl Strategy<Value = ConfState> {
     let ids = || vec(0_u64..5, 0..4);
     (ids(), ids(), ids(), ids(), any::<bool>()).prop_map(
         |(voters, learners, voters_outgoing, learners_next, auto_leave)| {
-            // Most often as it is without changes under way.
+            // Mostly generate configurations that are not joint.
             let plain = voters.len() > 1;
             let voters_outgoing = if plain { Vec::new() } else { voters_outgoing };
             let learners_next = if plain { Vec::new() } else { learners_next };
@@ -184,6 +184,6 @@ fn a_log_of_large_commands_is_cut_before_it_takes_much_memory() {
         answered.try_recv().unwrap().unwrap();
         assert!(host.raw.store().bytes() <= keeping.bytes);
     }
-    // And some of it is kept, for followers that are a little behind.
+    // Part of the log is retained for followers that lag slightly.
     assert!(host.raw.store().bytes() > keeping.bytes / 4);
 }

@@ -25,7 +25,7 @@ impl Rng {
     }
 }
 
-/// What was applied, in one number; and each step of it, for the simulation to compare.
+/// A state machine that hashes its commands, and records the hash at each index for comparison.
 #[derive(Clone, Default)]
 struct Book {
     sum: u64,
@@ -54,7 +54,7 @@ impl StateMachine for Book {
     }
 
     fn members_changed(&mut self, index: Revision, members: &Members) {
-        // Who votes is part of what all must agree on.
+        // All hosts must also agree on the voters.
         let told = format!("{:?}", members.iter().map(|(it, standing)| (it.id, standing)).collect::<Vec<_>>());
         let sum = xxh3_64_with_seed(told.as_bytes(), 0);
         self.steps.lock().unwrap().push((u64::MAX / 2 + index.get(), sum));
@@ -112,7 +112,7 @@ struct Books {
     states: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, RaftId>,
     acked: BTreeMap<u64, u64>,
-    /// What happened at all, so that a run in which nothing did is no proof.
+    /// The kinds of fault that occurred, to check the simulation's coverage.
     faults: BTreeSet<&'static str>,
 }
 
@@ -258,7 +258,7 @@ impl Sim {
             });
             let to_host = self.nodes.iter_mut().find(|node| node.id == to).and_then(|node| node.host.as_mut());
             match to_host.filter(|_| !lost) {
-                // As the service does: who was taken out isn't heard, and told so.
+                // Like the real service, reject a removed sender and notify it.
                 Some(host) if host.members.was_removed(from) => {
                     if let Some(host) =
                         self.nodes.iter_mut().find(|node| node.id == from).and_then(|it| it.host.as_mut())
@@ -292,7 +292,7 @@ impl Sim {
         self.snapshots = open;
     }
 
-    /// What must hold, whatever happens.
+    /// Checks the safety invariants.
     fn look(&mut self) -> Result<(), Violation> {
         for node in &mut self.nodes {
             let Some(host) = &node.host else { continue };
@@ -415,7 +415,7 @@ impl Sim {
         self.books.faults.insert(what);
     }
 
-    /// What a leader commits now, it commits with disks that don't count.
+    /// Cuts the leader off from the other voters, so that only learners acknowledge its entries.
     fn leave_the_leader_its_learners(&mut self) {
         let hosts = || self.nodes.iter().filter_map(|node| node.host.as_ref());
         let Some(leader) = hosts().find(|host| host.is_leader()) else { return };
@@ -424,7 +424,7 @@ impl Sim {
         self.cut = others.flat_map(|voter| [(leader.id, voter), (voter, leader.id)]).collect();
     }
 
-    /// Who has voted restarts before another candidate of the same term reaches it, and knows what it stored.
+    /// Restarts a voter just before a second candidate of the same term reaches it, to check that its vote was durable.
     fn disturb_election(&mut self) {
         let has_voted = |packet: &Packet| {
             let Packet { message, .. } = packet;
@@ -479,7 +479,7 @@ impl Sim {
         });
     }
 
-    /// With nothing in their way any more, all members come to the same.
+    /// Heals all faults, and checks that the members converge.
     fn converge(&mut self) -> Result<(), Violation> {
         self.cut.clear();
         self.loss = 0;
@@ -540,7 +540,7 @@ fn whatever_happens_hosts_agree_and_lose_nothing() {
 
 #[test]
 fn a_leader_that_is_told_that_it_was_taken_out_leads_no_more() {
-    // Found by this seed if it stops to tick and goes on to call itself the leader of an old term.
+    // This seed fails if a removed leader stops ticking but still claims to lead its old term.
     assert_eq!(run(828, None).err(), None);
 }
 

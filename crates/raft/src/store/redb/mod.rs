@@ -14,9 +14,9 @@ use squall_types::cluster::MasterName;
 use super::codec::{self, Flaw};
 use super::{Batch, Contents, Disk, Entry, HardState, Identity, Log, Snapshot, StorageError};
 
-/// Small records, most of them written with each batch.
+/// Small, frequently written records.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// In a table of its own: what shares a page with megabytes costs them with each write.
+/// Snapshots have their own table, because a write to a shared page would copy the whole snapshot.
 const SNAPSHOTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshots");
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const IDENTITY: &str = "identity";
@@ -24,19 +24,19 @@ const HARD: &str = "hard";
 const SNAPSHOT: &str = "snapshot";
 const TERM_BEFORE: &str = "term_before";
 
-/// A master's log in a file.
+/// A master's Raft storage in one file.
 ///
-/// The database panics at some damage, whenever it meets it: when it is opened, written to or let go. Each is caught here; what is on disk is
-/// what the last whole transaction left.
+/// redb panics on some kinds of corruption when it opens, writes or closes a database. These panics are caught, and the
+/// file keeps its last complete transaction.
 pub struct RedbDisk {
-    /// There until it is dropped.
+    /// `None` only during drop.
     database: Option<Database>,
 }
 
 impl Drop for RedbDisk {
     fn drop(&mut self) {
         let database = self.database.take();
-        // Whatever it has to say of damage now, nothing is lost by it that was there.
+        // Corruption found while closing loses no data, so ignore it.
         let _ = caught(|| {
             drop(database);
             Ok(())
@@ -44,16 +44,16 @@ impl Drop for RedbDisk {
     }
 }
 
-/// What comes of it, or that the file is damaged.
+/// Runs `work`, and reports a panic as a corrupt file.
 fn caught<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
     without_panic(work).unwrap_or(Err(StorageError::Damaged { what: "the log file", flaw: Flaw::Database }))
 }
 
 impl RedbDisk {
-    /// Opens the file, makes it where there is none, and reads what it holds. Nothing of it is trusted: checksums, then what Raft demands.
+    /// Opens or creates the file and reads its contents. Verifies all checksums and Raft's invariants.
     ///
     /// # Errors
-    /// If it is damaged, another master's, written by a newer release, in use, or if the disk refuses.
+    /// Fails if the file is corrupt, in use, from another master or from a newer release, or on an I/O error.
     pub fn open(path: &Path, name: &MasterName) -> Result<(Self, Contents), StorageError> {
         refuse_what_redb_panics_at(path)?;
         let (disk, contents) = caught(|| Self::open_and_read(path))?;
@@ -91,7 +91,7 @@ impl RedbDisk {
         let hard: Option<HardState> = get(&meta, HARD, "the vote")?;
         let snapshot: Option<Snapshot> = match transaction.open_table(SNAPSHOTS) {
             Ok(snapshots) => get(&snapshots, SNAPSHOT, "the snapshot")?,
-            // Written by a release that kept it among the small records.
+            // Older releases stored the snapshot in the `meta` table.
             Err(TableError::TableDoesNotExist(_)) => get(&meta, SNAPSHOT, "the snapshot")?,
             Err(error) => return Err(StorageError::of_redb(error)),
         };
@@ -127,7 +127,7 @@ impl Disk for RedbDisk {
 
 impl RedbDisk {
     fn commit(&self, batch: &Batch) -> Result<(), StorageError> {
-        // One fsync each: quick repair, which takes two, would spare a start after a crash the milliseconds in which the file is read whole.
+        // Quick repair is off. It would cost a second fsync per commit to save milliseconds of recovery after a crash.
         let transaction = self.database().begin_write().map_err(StorageError::of_redb)?;
         {
             let mut meta = transaction.open_table(META).map_err(StorageError::of_redb)?;
@@ -136,7 +136,8 @@ impl RedbDisk {
             if let Some(snapshot) = &batch.snapshot {
                 let mut snapshots = transaction.open_table(SNAPSHOTS).map_err(StorageError::of_redb)?;
                 put(&mut snapshots, SNAPSHOT, Some(snapshot))?;
-                // A release that looks for it here is told that it is too old, instead of finding no log.
+                // An older release looks for the snapshot here. Make it report a newer format instead of finding no
+                // log.
                 meta.insert(SNAPSHOT, &*codec::of_a_newer_release()).map_err(StorageError::of_redb)?;
             }
             put(&mut meta, TERM_BEFORE, batch.first.map(|(_, term)| term).as_ref())?;
@@ -159,11 +160,11 @@ impl RedbDisk {
 }
 
 thread_local! {
-    /// Whether a panic on this thread is an answer, which nobody has to be shown.
+    /// Whether panics on this thread are expected, and must not be printed.
     static EXPECTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// What the work came to; none, if it panicked. Other threads' panics are shown as ever.
+/// Runs `work`, and returns `None` if it panics. Panics on other threads are still printed.
 fn without_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
@@ -180,7 +181,7 @@ fn without_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
     done.ok()
 }
 
-/// The first bytes of a redb file that is whole.
+/// The first bytes of a valid redb file.
 const MAGIC: [u8; 4] = *b"redb";
 
 fn refuse_what_redb_panics_at(path: &Path) -> Result<(), StorageError> {

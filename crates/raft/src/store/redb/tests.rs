@@ -14,7 +14,7 @@ use super::*;
 use crate::members::Member;
 use crate::store::seed;
 
-/// What a database does to its file.
+/// A file operation of the database.
 #[derive(Clone, Debug)]
 enum Op {
     Write(u64, Vec<u8>),
@@ -22,7 +22,7 @@ enum Op {
     Sync,
 }
 
-/// A file in memory that keeps a record of what is done to it.
+/// An in-memory file that records its operations.
 #[derive(Clone, Debug, Default)]
 struct Recorder(Arc<Mutex<(Vec<u8>, Vec<Op>)>>);
 
@@ -81,7 +81,7 @@ fn name() -> MasterName {
     "m1".parse().unwrap()
 }
 
-/// A log's first state, entries, a snapshot that cuts them, and entries that take the place of others.
+/// Returns a seed, appends, a snapshot with compaction, and entries that overwrite earlier ones.
 fn batches() -> Vec<Batch> {
     let identity = Identity { name: name(), id: RaftId::new(1).unwrap(), cluster: ClusterId::new(7) };
     let member = Member { id: identity.id, name: name(), address: "m1:7400".to_owned() };
@@ -99,7 +99,7 @@ fn batches() -> Vec<Batch> {
     batches
 }
 
-/// What was done to the file, what it held after each batch, and how much had been done by then.
+/// Returns the file operations, and the contents and operation count after each batch.
 fn recorded() -> (Vec<Op>, Vec<Contents>, Vec<usize>) {
     let recorder = Recorder::default();
     let database = Database::builder().create_with_backend(recorder.clone()).unwrap();
@@ -122,7 +122,7 @@ fn next(state: &mut u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// The file after a cut: all that was synced, some of what wasn't, and a part of what was under way.
+/// Returns the file after a power cut: all synced writes, some unsynced ones, and part of the write in progress.
 fn after_a_cut(ops: &[Op], cut: usize, random: &mut u64) -> Vec<u8> {
     let synced = ops[..cut].iter().rposition(|op| matches!(op, Op::Sync)).unwrap_or(0);
     let mut bytes = Vec::new();
@@ -142,7 +142,7 @@ fn after_a_cut(ops: &[Op], cut: usize, random: &mut u64) -> Vec<u8> {
 fn opened(path: &Path, bytes: &[u8]) -> Result<Contents, StorageError> {
     std::fs::write(path, bytes).unwrap();
     let (mut disk, contents) = RedbDisk::open(path, &name())?;
-    // What can be read may yet be damaged where only a write looks.
+    // A readable file may still have corruption that only a write detects.
     match disk.write(&Batch { hard: Some(contents.hard), ..Batch::default() }) {
         Ok(()) | Err(StorageError::Damaged { .. } | StorageError::Database(_)) => Ok(contents),
         Err(error) => panic!("{error:?}"),
@@ -161,13 +161,13 @@ fn after_a_power_cut_at_any_moment_all_is_there_that_was_acknowledged() {
         let acknowledged = done.iter().rposition(|at| *at <= cut).unwrap();
         let found = opened(&path, &after_a_cut(&ops, cut, &mut random));
         let found = found.unwrap_or_else(|error| panic!("cut at {cut} of {}: {error:?}", ops.len()));
-        // What was under way may have come through as well.
+        // The batch in progress may have survived too.
         let may_be = &held[acknowledged..held.len().min(acknowledged + 2)];
         assert!(may_be.contains(&found), "cut at {cut}, after {acknowledged} batches");
     }
 }
 
-/// Whether all parts of a log are such as were written once, whichever belong together.
+/// Returns `true` if each part of the log was written at some point, though not necessarily together.
 fn is_made_of(found: &Contents, held: &[Contents]) -> bool {
     let Some(log) = &found.log else { return held.iter().any(|it| it.identity == found.identity) };
     let logs = || held.iter().filter_map(|it| it.log.as_ref());
@@ -185,7 +185,7 @@ fn a_file_that_lost_what_was_synced_is_refused_or_holds_nothing_that_was_not_wri
     let mut random = 11;
     for round in 0..200 {
         let mut bytes = Vec::new();
-        // A disk that lies: any write may be missing, or torn.
+        // Simulate a disk that ignores fsync: any write may be lost or torn.
         for op in &ops {
             match (next(&mut random) % 40, op) {
                 (0, _) => {}
@@ -243,7 +243,7 @@ fn a_change_costs_the_same_whatever_the_snapshot_holds() {
         let recorder = Recorder::default();
         let mut disk = RedbDisk { database: Some(Database::builder().create_with_backend(recorder.clone()).unwrap()) };
         for mut batch in batches() {
-            // The first state is small, and grows.
+            // Enlarge only the later snapshot, not the seed.
             if let Some(snapshot) = batch.snapshot.as_mut().filter(|_| batch.identity.is_none()) {
                 snapshot.image = vec![7; state];
             }
