@@ -8,35 +8,37 @@ use squall_types::TaskId;
 use squall_types::cluster::{AssignmentVersion, ExecutorId, Platform, SlotId, TopologyVersion, WorkerName};
 use squall_types::topology::Checked;
 
-/// One decision about one topology's placement. Immutable: a change is a new one that names this as its parent.
+/// An immutable placement of one topology's executors. A change creates a new assignment with this one as its parent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Its place in the topology's chain of assignments.
+    /// The position in the topology's chain of assignments.
     pub version: AssignmentVersion,
-    /// The one it was derived from; [`AssignmentVersion::ZERO`] for the first.
+    /// The assignment that this one replaces, or [`AssignmentVersion::ZERO`] for the first.
     pub parent: AssignmentVersion,
-    /// The version of the topology that it places.
+    /// The topology version that this assignment places.
     pub topology: TopologyVersion,
-    /// Executors with a place.
+    /// The slot of each placed executor.
     pub places: BTreeMap<ExecutorId, SlotId>,
-    /// Executors without, each with its reason.
+    /// The unplaced executors, each with the reason.
     pub unplaced: BTreeMap<ExecutorId, Unplaced>,
 }
 
 impl Assignment {
-    /// Whether it speaks of an executor, with a place or without.
+    /// Returns `true` if the assignment lists `executor`, placed or unplaced.
     pub fn has(&self, executor: &ExecutorId) -> bool {
         self.places.contains_key(executor) || self.unplaced.contains_key(executor)
     }
 
-    /// Where an executor is. Where one would be that it doesn't speak of, by other numbers of executors: with the first of its tasks.
+    /// Returns the slot that runs the first task of `executor`. This also works for an executor that is not listed
+    /// because the parallelism has changed.
     pub fn home_of(&self, executor: &ExecutorId) -> Option<&SlotId> {
         let upto = ExecutorId { first: executor.first, last: TaskId::new(TaskId::MAX) };
         let (before, slot) = self.places.range(..=upto).next_back()?;
         (before.last >= executor.first).then_some(slot)
     }
 
-    /// By component: the executors that it speaks of. A rebalance changes them before they are assigned.
+    /// Returns the number of listed executors for each component. After a rebalance, this differs from the topology's
+    /// parallelism until the new executors are assigned.
     pub fn parallelism(&self, topology: &Checked) -> Vec<u32> {
         let mut executors = vec![0; topology.components().len()];
         for id in self.places.keys().chain(self.unplaced.keys()) {
@@ -47,9 +49,11 @@ impl Assignment {
         executors
     }
 
-    /// What holds at first where others than these executors are wanted and some of these are lost: the lost ones come up where the goal has
-    /// the first of their tasks, the others stay until the goal can be moved to. Executors between which rows stay in a slot come up together,
-    /// for lanes elsewhere count on that.
+    /// Returns an interim assignment that restarts lost executors before a migration to `goal`.
+    ///
+    /// Surviving executors stay in their slots. Each lost executor restarts in the slot where `goal` puts its first
+    /// task. Lost executors that are joined by local edges restart in the same slot, because lanes in other slots rely
+    /// on that.
     pub fn regained<'a>(
         &'a self,
         topology: &Checked,
@@ -57,7 +61,7 @@ impl Assignment {
         lives: impl Fn(&ExecutorId) -> Option<&'a SlotId>,
     ) -> Self {
         let all = || self.places.keys().chain(self.unplaced.keys());
-        // Where the goal is for the same executors, it has them together itself.
+        // If the goal has the same executors, it already co-locates them.
         let heads = if all().all(|it| goal.has(it)) { BTreeMap::new() } else { self.heads(topology) };
         let (mut places, mut unplaced) = (BTreeMap::new(), BTreeMap::new());
         for executor in all() {
@@ -73,7 +77,7 @@ impl Assignment {
         Self { places, unplaced, ..goal.clone() }
     }
 
-    /// Of each executor the first of those that belong into one slot with it.
+    /// Maps each executor to the first executor of the unit that must share its slot.
     fn heads(&self, topology: &Checked) -> BTreeMap<ExecutorId, ExecutorId> {
         let parallelism = self.parallelism(topology);
         let topology = topology.with_parallelism(&parallelism);
@@ -94,37 +98,37 @@ impl Assignment {
 /// The reason an executor cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Unplaced {
-    /// There is no worker that may take work: none has come, or all are dead, draining or cut off.
+    /// No worker accepts work: none has registered, or all are dead, draining or unreachable.
     NoWorkers,
-    /// No worker that may take work has all these tags.
+    /// No available worker has all of these tags.
     NoWorkerWithTags(Vec<String>),
-    /// All slots that it could go to are taken, by other topologies or by processes of an earlier cluster epoch.
+    /// Every eligible slot is held by another topology or by a process from an earlier cluster epoch.
     NoFreeSlot {
-        /// Slots of workers that fit otherwise.
+        /// The number of slots on workers that meet the other constraints.
         slots: u32,
     },
-    /// Nowhere is enough memory left, and it is a limit: to this topology, or to one that runs there.
+    /// No eligible worker has enough free memory, and this topology or one on the worker makes memory a hard limit.
     NoMemory {
-        /// What it needs.
+        /// The memory required.
         needed_mib: u64,
-        /// The most that any fitting worker has left.
+        /// The most free memory on any eligible worker.
         most_mib: u64,
     },
-    /// Nowhere is enough CPU left, and it is a limit: to this topology, or to one that runs there.
+    /// No eligible worker has enough free CPU, and this topology or one on the worker makes CPU a hard limit.
     NoCpu {
-        /// What it needs, in hundredths of a core.
+        /// The CPU required, in hundredths of a core.
         needed_percent: u32,
-        /// The most that any fitting worker has left.
+        /// The most free CPU on any eligible worker.
         most_percent: u32,
     },
-    /// Every worker that fits runs a topology that this one keeps away from.
+    /// Anti-affinity excludes every eligible worker.
     AntiAffinity {
-        /// One such worker.
+        /// One of the excluded workers.
         worker: WorkerName,
     },
-    /// Its topology may open no more slots, and those that it has can't take it.
+    /// The topology is at its slot limit, and none of its slots can take the executor.
     Ceiling {
-        /// The most slots that it may use.
+        /// The topology's slot limit.
         max_slots: u32,
     },
 }
@@ -148,7 +152,7 @@ fn missing_tags(f: &mut fmt::Formatter<'_>, tags: &[String]) -> fmt::Result {
     }
 }
 
-/// What stands in the way, and what to do about it.
+/// Formats the reason and a suggested fix.
 impl fmt::Display for Unplaced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -9,31 +9,31 @@ use crate::Line;
 /// The user, origin and request ID of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
-    /// Makes a retry the same request.
+    /// The ID that deduplicates retries.
     pub request: RequestId,
-    /// The leader's wall time when it took the call in.
+    /// The leader's wall-clock time when it received the request.
     pub at: UnixMillis,
-    /// Who; none: nobody was asked who they are.
+    /// The requesting user, or `None` if the request was not authenticated.
     pub actor: Option<UserName>,
-    /// Where from.
+    /// The origin of the request.
     pub origin: Option<Line>,
 }
 
-/// The version that is written.
+/// The current encoding version.
 const FORMAT: u8 = 1;
-/// The most bytes that are read.
+/// The maximum encoded size that `decode` accepts, in bytes.
 const LONGEST: usize = 1_024;
 
 impl Author {
-    /// From this level of the cluster on, changes of the members say whose they are.
+    /// The first feature level at which membership changes record their author.
     pub const LEVEL: FeatureLevel = FeatureLevel::new(3);
 
-    /// As bytes.
+    /// Encodes the author.
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_extend(self, vec![FORMAT]).expect("an author is plain data, which postcard can always write")
     }
 
-    /// The author that these bytes are; none, if they are none. No bytes panic it.
+    /// Decodes an author, or returns `None` if the bytes are invalid. Never panics.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (format, body) = bytes.split_first().filter(|_| bytes.len() <= LONGEST)?;
         (*format == FORMAT).then(|| postcard::from_bytes(body).ok()).flatten()

@@ -19,72 +19,72 @@ const STATE: [u8; 4] = *b"SQST";
 const FORMAT: u8 = 1;
 const HEADER: usize = 21;
 
-/// The most bytes in an encoded command.
+/// The maximum size of an encoded command, in bytes.
 pub const LONGEST_COMMAND: usize = 16 << 20;
-/// The most bytes in an encoded state.
+/// The maximum size of an encoded state, in bytes.
 pub const LONGEST_STATE: usize = 1 << 30;
 
 /// An error decoding a command or state. A master stops if this happens in its log or a snapshot, because skipping the
 /// data would make its state diverge.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// They don't start as such bytes do.
+    /// The data does not start with the expected magic number.
     #[error("the data is not an encoded {what}")]
     Foreign {
         /// `command` or `state`.
         what: &'static str,
     },
-    /// There are too few or too many.
+    /// The data is too short or too long.
     #[error("invalid {what} length: {bytes} bytes, expected {HEADER} to {most}")]
     Length {
         /// `command` or `state`.
         what: &'static str,
-        /// How many there are.
+        /// The actual length.
         bytes: usize,
-        /// The most.
+        /// The maximum length.
         most: usize,
     },
-    /// They were written in a newer format.
+    /// The data uses a newer format.
     #[error("the {what} is written in format {format}; this build reads up to {FORMAT}")]
     NewerFormat {
         /// `command` or `state`.
         what: &'static str,
-        /// Its format.
+        /// The data's format version.
         format: u8,
     },
-    /// They were written at a newer feature level.
+    /// The data requires a newer feature level.
     #[error("the {what} requires feature level {level}; this build supports up to {supported}")]
     NewerLevel {
         /// `command` or `state`.
         what: &'static str,
-        /// What it needs.
+        /// The required feature level.
         level: FeatureLevel,
-        /// What this build has.
+        /// The highest level that this build supports.
         supported: FeatureLevel,
     },
-    /// They are not what was written.
+    /// The checksum does not match.
     #[error("the {what} is corrupt: its checksum is {found:016x}, expected {expected:016x}")]
     Damaged {
         /// `command` or `state`.
         what: &'static str,
-        /// The sum of what is there.
+        /// The checksum computed from the data.
         found: u64,
-        /// The sum of what was written.
+        /// The checksum stored in the header.
         expected: u64,
     },
-    /// They are what was written, but make no sense.
+    /// The checksum matches, but the body cannot be decoded.
     #[error("the {what} has a valid checksum but cannot be decoded")]
     Malformed {
         /// `command` or `state`.
         what: &'static str,
-        /// What the decoder says.
+        /// The decoder's error.
         #[source]
         source: postcard::Error,
     },
 }
 
 impl DecodeError {
-    /// The error's code.
+    /// Returns the error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NewerFormat { .. } | Self::NewerLevel { .. } => codes::WRITTEN_BY_NEWER,
@@ -94,7 +94,7 @@ impl DecodeError {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice on how to resolve the error.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NewerFormat { .. } | Self::NewerLevel { .. } => {
@@ -106,13 +106,13 @@ impl DecodeError {
         }
     }
 
-    /// Whether the same bytes may be read later: never.
+    /// Returns [`Retry::No`], because decoding the same bytes fails again.
     pub const fn retry(&self) -> Retry {
         Retry::No
     }
 }
 
-/// What is written with a header of its own.
+/// The name, magic number and size limit of one kind of encoded value.
 struct Kind {
     what: &'static str,
     magic: [u8; 4],
@@ -123,7 +123,7 @@ const COMMANDS: Kind = Kind { what: "command", magic: COMMAND, longest: LONGEST_
 const STATES: Kind = Kind { what: "state", magic: STATE, longest: LONGEST_STATE };
 
 impl Kind {
-    /// `later` stands behind the value, if there is anything.
+    /// Encodes the header, `value` and any trailing sections.
     fn encode<T: Serialize, L: Serialize>(&self, level: FeatureLevel, value: &T, later: Option<&L>) -> Vec<u8> {
         let mut bytes = self.magic.to_vec();
         bytes.push(FORMAT);
@@ -147,7 +147,7 @@ impl Kind {
         }
     }
 
-    /// The body of what is to be read.
+    /// Validates the header and checksum, and returns the body.
     fn open<'b>(&self, bytes: &'b [u8], supported: Supported) -> Result<&'b [u8], DecodeError> {
         let what = self.what;
         if !bytes.starts_with(&self.magic) {
@@ -183,7 +183,7 @@ impl Kind {
         DecodeError::Malformed { what: self.what, source }
     }
 
-    /// What a body begins with, and the rest of it.
+    /// Decodes a value from the start of `body`, and returns it with the remaining bytes.
     fn first<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(T, &'b [u8]), DecodeError> {
         postcard::take_from_bytes(body).map_err(|source| self.malformed(source))
     }
@@ -195,10 +195,10 @@ impl Kind {
 }
 
 impl Envelope {
-    /// The command as bytes.
+    /// Encodes the command.
     ///
     /// # Errors
-    /// If they are more than [`LONGEST_COMMAND`]: no master could read them.
+    /// Fails if the result exceeds [`LONGEST_COMMAND`], because no master could decode it.
     pub fn encode(&self) -> Result<Vec<u8>, Refusal> {
         let bytes = COMMANDS.encode(self.command.level(), self, None::<&()>);
         if bytes.len() <= LONGEST_COMMAND {
@@ -208,28 +208,28 @@ impl Envelope {
         }
     }
 
-    /// The command that these bytes are. No bytes panic it, and it allocates in proportion to their number.
+    /// Decodes a command. Never panics, and allocates in proportion to the input size.
     ///
     /// # Errors
-    /// If they are none that a build with this support can read.
+    /// Fails if the bytes are invalid, or require a newer format or a higher level than `supported`.
     pub fn decode(bytes: &[u8], supported: Supported) -> Result<Self, DecodeError> {
         COMMANDS.decode(bytes, supported)
     }
 }
 
 impl State {
-    /// The whole state as bytes: the same on every master at the same revision.
+    /// Encodes the whole state. All masters produce the same bytes at the same revision.
     pub fn encode(&self) -> Vec<u8> {
         STATES.encode(self.level(), self, self.later().as_ref())
     }
 
-    /// The state that these bytes are. No bytes panic it.
+    /// Decodes a state. Never panics.
     ///
     /// # Errors
-    /// If they are none that a build with this support can read.
+    /// Fails if the bytes are invalid, or require a newer format or a higher level than `supported`.
     pub fn decode(bytes: &[u8], supported: Supported) -> Result<Self, DecodeError> {
         let (mut state, rest): (Self, _) = STATES.first(STATES.open(bytes, supported)?)?;
-        // The checksum doesn't cover the header, which says the level too.
+        // The checksum does not cover the level in the header, so check the level in the body too.
         STATES.understands(state.level(), supported)?;
         if rest.is_empty() {
             return Ok(state);
@@ -250,7 +250,7 @@ impl State {
         }
     }
 
-    /// A hash of the whole state: equal where states are equal.
+    /// Returns a hash of the whole state, for comparing replicas.
     pub fn digest(&self) -> u64 {
         xxh3_64(&self.encode())
     }

@@ -20,142 +20,144 @@ use crate::{Assignment, CellScope, Line, TokenId};
 /// A command with the request metadata needed to apply it deterministically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// Makes a retry the same request.
+    /// The ID that deduplicates retries.
     pub request: RequestId,
-    /// The leader's wall time when it took the command in. The state's time is the latest of these.
+    /// The leader's wall-clock time when it received the command. The cluster time is the latest such timestamp.
     pub at: UnixMillis,
-    /// Who wants it; none: the cluster itself.
+    /// The requesting user, or `None` for an internal command.
     pub actor: Option<UserName>,
-    /// Where it came from; none: the cluster itself.
+    /// The origin of the request, or `None` for an internal command.
     pub origin: Option<Line>,
-    /// If set, the command is refused unless what it changes was last changed at this revision; [`Revision::ZERO`] says that it must
-    /// not be there.
+    /// A precondition: the command is refused unless its subject was last modified at this revision. [`Revision::ZERO`]
+    /// requires that the subject does not exist.
     pub expected: Option<Revision>,
-    /// What is to be done.
+    /// The command to apply.
     pub command: Command,
 }
 
-/// A change of the replicated state.
+/// A change to the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// A new topology, or a new version of one.
+    /// Submits a new topology, or a new version of an existing one.
     Submit(Box<Submit>),
     /// Lets the spouts of a topology emit.
     Activate(TopologyName),
     /// Stops the spouts of a topology.
     Deactivate(TopologyName),
-    /// Changes how a topology is spread.
+    /// Changes a topology's parallelism or placement.
     Rebalance(Rebalance),
-    /// Stops a topology's spouts now, and the topology once the wait is over. A second kill may bring the end nearer.
+    /// Stops a topology's spouts now, and the whole topology after a wait. A second kill can only shorten the wait.
     Kill {
         /// The topology.
         name: TopologyName,
-        /// How long what is under way may take; none: the topology's message timeout.
+        /// The time allowed for tuples in flight to finish. Defaults to the topology's message timeout.
         wait: Option<Duration>,
     },
-    /// Forgets a killed topology whose wait is over. Proposed by the leader.
+    /// Removes a killed topology whose wait has elapsed. Proposed by the leader.
     FinishKill(TopologyName),
-    /// Goes back to an earlier version, as a new version with its content.
+    /// Rolls back by creating a new version with an earlier version's content.
     Rollback {
         /// The topology.
         name: TopologyName,
-        /// The version to go back to; none: the one before the current.
+        /// The version to restore. Defaults to the previous version.
         to: Option<TopologyVersion>,
     },
-    /// A planner's decision. Proposed by the leader.
+    /// Applies a plan's assignments. Proposed by the leader.
     Assign(Assign),
-    /// A worker is there, or says of itself what it didn't before.
+    /// Registers a worker, or updates its registration.
     RegisterWorker {
-        /// Its name.
+        /// The worker's name.
         name: WorkerName,
-        /// What it says.
+        /// The properties that the worker reports.
         registration: Registration,
     },
-    /// Gives a worker no new work; planners move off what it has.
+    /// Stops assigning work to a worker. The planner then moves its executors elsewhere.
     Drain(WorkerName),
-    /// Gives a drained worker work again.
+    /// Lets a drained worker accept work again.
     Undrain(WorkerName),
-    /// Forgets a worker that is gone for good.
+    /// Removes a worker that is permanently gone.
     ForgetWorker(WorkerName),
-    /// What became of workers, for the record: liveness itself is no replicated state. Proposed by the leader.
+    /// Emits events for changes in worker liveness, which is not itself replicated. Proposed by the leader.
     RecordWorkers(Vec<WorkerRecord>),
-    /// A master says what it is. Each does at its start; it must be a member.
+    /// Records a master's name, address and feature level. Each master reports at startup, and must be a member.
     ReportMember {
-        /// Its Raft ID, which changes when its disk is replaced.
+        /// The master's Raft ID, which changes when its disk is replaced.
         raft_id: RaftId,
-        /// Its name.
+        /// The master's name.
         name: MasterName,
-        /// Where it listens.
+        /// The master's listen address.
         address: Line,
-        /// The commands that it understands.
+        /// The highest feature level that the master supports.
         level: FeatureLevel,
     },
-    /// Masters have a package on their disks.
+    /// Records that masters have stored a package on disk.
     StoreBlob {
         /// The package.
         id: BlobId,
-        /// Its length in bytes.
+        /// The package's size in bytes.
         size: u64,
-        /// Those masters.
+        /// The masters that hold the package.
         held_by: BTreeSet<RaftId>,
     },
-    /// Forgets packages that nothing has referred to for [`UNUSED_BLOBS_KEPT`](crate::UNUSED_BLOBS_KEPT). All or none. Proposed by the leader.
+    /// Atomically removes packages that have been unreferenced for [`UNUSED_BLOBS_KEPT`](crate::UNUSED_BLOBS_KEPT).
+    /// Proposed by the leader.
     CollectBlobs(BTreeSet<BlobId>),
-    /// A new token.
+    /// Creates an access token.
     CreateToken(NewToken),
-    /// Ends a token.
+    /// Revokes an access token.
     RevokeToken(TokenId),
-    /// From here on commands up to this level are proposed. All members must have reported it. Proposed by the leader.
+    /// Raises the cluster's feature level. Every member must have reported support for it. Proposed by the leader.
     RaiseLevel(FeatureLevel),
-    /// A new life of the cluster begins.
+    /// Starts a new cluster epoch.
     BeginEpoch(RecoveryKind),
-    /// Something that changes no replicated state, for the record.
+    /// Emits an audit event without changing any other state.
     Audit(Audit),
-    /// Holds new work off a worker that comes and goes. A penalty, no ban: it yields before an executor stays unplaced. Proposed by the leader.
+    /// Quarantines a flapping worker. The planner uses it for new work only if an executor would otherwise be unplaced.
+    /// Proposed by the leader.
     Quarantine {
         /// The worker.
         worker: WorkerName,
-        /// Until when; none: it ends now.
+        /// The end of the quarantine, or `None` to lift it now.
         until: Option<UnixMillis>,
-        /// How often it has been quarantined in a row.
+        /// The number of consecutive quarantines.
         strikes: u32,
     },
-    /// A master says that packages are not on its disk any more. Proposed by the leader.
+    /// Records that packages are missing from a master's disk. Proposed by the leader.
     LoseBlobs {
         /// The master.
         master: RaftId,
         /// The packages.
         ids: BTreeSet<BlobId>,
     },
-    /// A planner's decision that moves executors which run: what comes is to be started, and takes no tuple yet. Proposed by the leader.
+    /// Starts a live migration. The target executors start, but receive no tuples yet. Proposed by the leader.
     Prepare(Assign),
-    /// The next step of a change of where a topology's executors are. Proposed by the leader.
+    /// Advances a live migration by one step. Proposed by the leader.
     Advance {
         /// The topology.
         name: TopologyName,
-        /// The assignment that the step follows.
+        /// The assignment version that must be current.
         parent: AssignmentVersion,
         /// The step.
         to: Advance,
     },
-    /// Starts a new version of a topology beside the one that runs. What there is no topology of yet is submitted.
+    /// Starts a blue-green upgrade, or submits the topology if it does not exist.
     Upgrade(Box<Upgrade>),
-    /// The next step of an upgrade. Proposed by the leader.
+    /// Advances a blue-green upgrade by one step. Proposed by the leader.
     StepUpgrade {
         /// The topology.
         name: TopologyName,
-        /// Where in the log the step before was taken.
+        /// The revision of the previous step.
         since: Revision,
         /// The step.
         to: UpgradeStep,
     },
-    /// Slots run these lives of a topology's version. Proposed by the leader.
+    /// Records the slot incarnations that run a topology version. Proposed by the leader.
     RecordLives {
         /// The topology.
         name: TopologyName,
-        /// Its version.
+        /// The topology version.
         version: TopologyVersion,
-        /// The lives, by slot.
+        /// The incarnation of each slot.
         lives: BTreeMap<SlotId, SlotIncarnation>,
     },
     /// Replaces the value of one of a topology's cells. Proposed by the leader for a worker.
@@ -167,177 +169,179 @@ pub enum Command {
 /// A compare-and-swap of one cell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwapCell {
-    /// The topology, and the worker that asks.
+    /// The topology and the requesting worker.
     pub scope: CellScope,
     /// The cell's key.
     pub key: String,
-    /// The version that the cell must have. [`Revision::ZERO`] expects that it does not exist.
+    /// The version that the cell must have. [`Revision::ZERO`] requires that it does not exist.
     pub expected: Revision,
     /// The new value.
     pub value: Arc<[u8]>,
 }
 
-/// A new version of a topology, and where it is to run beside the one that runs.
+/// The target version and placement of a blue-green upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
     /// The topology.
     pub name: TopologyName,
-    /// What it becomes.
+    /// The content of the new version.
     pub to: Target,
-    /// Where the new version's executors go. Derived from the topology's latest assignment; none, where there is no topology of the name.
+    /// The new version's placement, with the topology's latest assignment as its parent. `None` if the topology does
+    /// not exist.
     pub assignment: Option<Assignment>,
-    /// How long the old version waits, once the new one runs, to go on should that fail.
+    /// How long the old version stays on standby after the switch, ready to resume if the new one fails.
     pub keeps: Duration,
 }
 
-/// What a topology is upgraded to.
+/// The content that a topology is upgraded to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// What is submitted.
+    /// A newly submitted version.
     Submitted(Submit),
-    /// An earlier version's content; none: that of the one before the current.
+    /// An earlier version's content. `None` selects the previous version.
     Earlier(Option<TopologyVersion>),
 }
 
 /// A step of a blue-green upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum UpgradeStep {
-    /// The new version is ready: the old one's spouts stop, their trees finish, and they are closed.
+    /// The new version is ready. The old version stops its spouts, finishes its tuple trees and closes the spouts.
     Drain,
-    /// The old version rests: its keyed state goes over.
+    /// The old version is paused and transfers its keyed state.
     Hand,
-    /// The new version has it: its spouts are opened. The old one waits.
+    /// The new version has received the state and opens its spouts. The old version goes on standby.
     Switch,
-    /// The new version does well: the old one ends. Or, once an upgrade that was switched to is undone: the new one has ended, and the old one goes
-    /// on.
+    /// Stops the standby old version once the new one is healthy. After a rollback that followed the switch, records
+    /// that the new version has stopped, so the old one resumes.
     Finish,
-    /// The old version is to go on.
+    /// Rolls back to the old version.
     Undo(RollbackReason),
 }
 
 /// The reason an upgrade was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RollbackReason {
-    /// A slot hasn't done in time what it had to.
+    /// A slot did not complete its step in time.
     Late {
         /// The slot.
         slot: SlotId,
-        /// What it said last.
+        /// The slot's last message.
         said: Line,
     },
-    /// A process of the new version doesn't stay up.
+    /// A process of the new version keeps failing.
     Failing {
-        /// Its slot.
+        /// The process's slot.
         slot: SlotId,
-        /// What it said last.
+        /// The slot's last message.
         said: Line,
     },
-    /// A slot was lost before all keyed state had gone over.
+    /// A slot was lost before the keyed state transfer finished.
     Lost(SlotId),
-    /// The new version can't read what the old one kept by key.
+    /// The new version cannot read the old version's keyed state.
     Unreadable {
-        /// The slot that can't.
+        /// The slot that failed to restore the state.
         slot: SlotId,
-        /// Why.
+        /// The restore error.
         said: Line,
     },
-    /// An operator wanted it.
+    /// An operator requested the rollback.
     ByHand,
-    /// The topology is killed.
+    /// The topology was killed.
     Killed,
-    /// The new version processes tuples worse than the old one did, as described.
+    /// The new version processes tuples worse than the old one did. The text describes how.
     Degraded(Line),
 }
 
 /// A step of a live executor migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Advance {
-    /// All is prepared: tuples go to where executors are to be, and what has left hands over. From here on only forward.
+    /// The targets are ready: tuples are routed to them, and the sources transfer their state. This cannot be undone.
     Switch,
-    /// All has been handed over.
+    /// All state has been transferred.
     Finish,
-    /// It isn't prepared, and isn't to be: nothing has changed.
+    /// Cancels a migration before the switch, leaving the placement unchanged.
     Undo,
 }
 
-/// A topology to be run.
+/// A topology submission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submit {
-    /// What it is to be called; wins over the description's name.
+    /// The topology's name, which overrides the name in the description.
     pub name: TopologyName,
-    /// The topology as JSON, as its program describes it.
+    /// The JSON description produced by the topology's program.
     pub description: Arc<str>,
-    /// Its program; none: it can't run on workers.
+    /// The topology's program. Without one, the topology cannot run on workers.
     pub package: Option<BlobId>,
-    /// Settings that win over the description's: `KEY` or `COMPONENT.KEY`. Values are JSON; what isn't is text.
+    /// Overrides for the description's settings, keyed by `KEY` or `COMPONENT.KEY`. A value that is not valid JSON is
+    /// treated as a string.
     pub config: BTreeMap<String, String>,
-    /// How it is to be placed.
+    /// The placement options.
     pub options: Options,
-    /// Whether its spouts are to stay stopped.
+    /// Whether to keep the spouts stopped.
     pub inactive: bool,
-    /// Whether a topology of this name is given a new version. Otherwise the name must be free.
+    /// Whether to update an existing topology of this name. If `false`, the name must be unused.
     pub update: bool,
 }
 
-/// How a topology is to be placed.
+/// A topology's placement options.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// The most slots that it may use; none: as many as it has executors.
+    /// The maximum number of slots, or `None` for up to one per executor.
     pub max_slots: Option<u32>,
-    /// Topologies on whose workers it is not to run.
+    /// The topologies that must not share a worker with this one.
     pub anti_affinity: BTreeSet<TopologyName>,
-    /// Whether memory asked for is a limit on placement.
+    /// Whether memory requests are a hard limit for placement.
     pub hard_memory: bool,
-    /// Whether CPU asked for is a limit on placement.
+    /// Whether CPU requests are a hard limit for placement.
     pub hard_cpu: bool,
 }
 
-/// A change of how a topology is spread.
+/// A change to a topology's parallelism or placement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebalance {
     /// The topology.
     pub name: TopologyName,
-    /// New numbers of executors, by component. Those not named keep theirs.
+    /// The new executor count of each listed component. Other components are unchanged.
     pub parallelism: BTreeMap<ComponentId, u32>,
-    /// The most slots from now on; none: as before, zero: as many as it has executors.
+    /// The new slot limit. `None` keeps the current limit, and zero removes it.
     pub max_slots: Option<u32>,
-    /// Whether executors are to be moved until workers are evenly filled.
+    /// Whether to move executors to spread them evenly over the workers.
     pub evenly: bool,
 }
 
-/// One plan's decisions: all are taken, or none.
+/// The assignments of one plan, applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assign {
-    /// The state's revision that was planned against: even spreads that were asked for until then are seen to. Zero, if this is only a first part of
-    /// the plan.
+    /// The revision that the plan was computed from. The plan fulfils all requests for an even spread up to that
+    /// revision. Zero if the command applies only part of a plan, which leaves those requests pending.
     pub planned_at: Revision,
-    /// The new assignment of each topology that gets one.
+    /// The new assignments, by topology.
     pub assignments: BTreeMap<TopologyName, Assignment>,
 }
 
 /// The properties that a worker reports when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// The daemon's incarnation. A lower one than is known is a daemon of the past.
+    /// The daemon's incarnation. One lower than the registered incarnation is stale.
     pub incarnation: WorkerIncarnation,
-    /// Where its daemon listens.
+    /// The daemon's listen address.
     pub address: Line,
-    /// The rack or zone that it stands in; empty: it doesn't say.
+    /// The worker's rack or zone, or empty if unspecified.
     pub zone: Line,
-    /// What it is tagged with.
+    /// The worker's tags.
     pub tags: BTreeSet<Line>,
-    /// Its places.
+    /// The number of slots.
     pub slots: u16,
-    /// What its places have together.
+    /// The total capacity of all slots.
     pub capacity: Capacity,
 }
 
 /// CPU and memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Capacity {
-    /// Hundredths of a core.
+    /// CPU in hundredths of a core.
     pub cpu_percent: u32,
-    /// Mebibytes.
+    /// Memory in MiB.
     pub memory_mib: u64,
 }
 
@@ -348,38 +352,38 @@ pub struct WorkerRecord {
     pub worker: WorkerName,
     /// The daemon's incarnation.
     pub incarnation: WorkerIncarnation,
-    /// What became of it.
+    /// The liveness change.
     pub fate: LivenessChange,
 }
 
 /// A change in a worker's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LivenessChange {
-    /// Neither it nor its slots answer.
+    /// Neither the daemon nor its slots respond.
     Dead {
-        /// How long it had been silent, in milliseconds.
+        /// The time without a response, in milliseconds.
         silent_ms: u64,
     },
-    /// It is silent, and a slot of its answers, or nobody has found it dead.
+    /// The worker sends no heartbeats, but it answers probes or no live worker has confirmed its death.
     CutOff,
-    /// It is heard again.
+    /// The worker sends heartbeats again.
     Back,
-    /// It left by itself.
+    /// The worker shut down gracefully.
     Left,
 }
 
 /// A token to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
-    /// Its public name.
+    /// The token's public ID.
     pub id: TokenId,
-    /// Whose it is.
+    /// The token's owner.
     pub user: UserName,
-    /// What its holder may do.
+    /// The role that the token grants.
     pub role: Role,
-    /// SHA-256 (FIPS 180-4) of the secret. The secret itself is nowhere in the cluster.
+    /// The SHA-256 (FIPS 180-4) hash of the secret. The cluster never stores the secret itself.
     pub hash: SecretHash,
-    /// When it ends; none: never.
+    /// The expiry time, or `None` if the token never expires.
     pub expires_at: Option<UnixMillis>,
 }
 
@@ -389,18 +393,18 @@ pub struct NewToken {
 pub struct SecretHash([u8; 32]);
 
 impl SecretHash {
-    /// The hash with these bytes.
+    /// Wraps a raw hash.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes.
+    /// Returns the raw hash.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 }
 
-/// Says nothing of it: logs are no place for what tokens can be looked up by.
+/// Redacts the hash to keep it out of logs, because it is the key by which tokens are looked up.
 impl std::fmt::Debug for SecretHash {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("SecretHash(…)")
@@ -410,34 +414,34 @@ impl std::fmt::Debug for SecretHash {
 /// The kind of disaster recovery that started a cluster epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RecoveryKind {
-    /// From a backup.
+    /// The cluster was restored from a backup.
     Restored,
-    /// From one survivor.
+    /// The cluster was recovered from one surviving master.
     Recovered,
 }
 
 /// An action that is recorded as an event but changes no other state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Audit {
-    /// Someone took a copy of the whole state.
+    /// A backup of the state was taken.
     BackupTaken,
-    /// Someone moved leadership.
+    /// Leadership was transferred on request.
     LeadershipTransferred {
-        /// To this master.
+        /// The new leader.
         to: RaftId,
     },
-    /// A call was turned away for lack of rights.
+    /// A call was denied for lack of permission.
     AccessDenied {
-        /// The call's name.
+        /// The name of the call.
         call: Line,
     },
-    /// The process of a slot is gone, and with it what its tasks kept by key.
+    /// A slot's process is gone, and its tasks' keyed state with it.
     StateLost {
-        /// Whose slot it was.
+        /// The topology that owned the slot.
         topology: TopologyName,
         /// The slot.
         slot: SlotId,
-        /// Components whose rows are keyed, and that had tasks there.
+        /// The keyed components that had tasks in the slot.
         components: Line,
     },
 }

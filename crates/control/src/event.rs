@@ -10,67 +10,67 @@ use squall_types::cluster::{
 
 use crate::{Advance, Audit, Line, LivenessChange, RecoveryKind, RollbackReason, TokenId, UpgradeStep};
 
-/// Something that has happened. The same on every master.
+/// A cluster event, identical on every master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Where in the log.
+    /// The revision that emitted the event.
     pub revision: Revision,
-    /// When, by the state's time.
+    /// The cluster time of the event.
     pub at: UnixMillis,
-    /// What.
+    /// The event's kind and data.
     pub what: EventKind,
-    /// Who wanted it; none: the cluster itself.
+    /// The requesting user, or `None` for an internal command.
     pub actor: Option<UserName>,
-    /// Where from; none: the cluster itself.
+    /// The origin of the request, or `None` for an internal command.
     pub origin: Option<Line>,
-    /// The request; none where Raft changed its members by itself.
+    /// The request that caused the event, or `None` for a membership change without an author.
     pub request: Option<RequestId>,
 }
 
 /// An event's kind and data. Its text is rendered on read, so the wording is not replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {
-    /// A topology was submitted, or given a new version.
+    /// A topology was submitted or updated.
     TopologySubmitted {
         /// The topology.
         name: TopologyName,
-        /// Its version now.
+        /// The new version.
         version: TopologyVersion,
-        /// The earlier version whose content it has, if it was rolled back.
+        /// For a rollback, the version whose content was restored.
         rolled_back_to: Option<TopologyVersion>,
     },
-    /// A topology's spouts may emit.
+    /// A topology was activated, so its spouts may emit.
     TopologyActivated(TopologyName),
     /// A topology's spouts were stopped.
     TopologyDeactivated(TopologyName),
-    /// A topology is to be spread otherwise.
+    /// A topology was rebalanced.
     TopologyRebalanced {
         /// The topology.
         name: TopologyName,
-        /// Whether workers are to be evenly filled.
+        /// Whether an even spread was requested.
         evenly: bool,
     },
-    /// A topology's end has begun.
+    /// A topology was killed, and its wait has started.
     TopologyKilled {
         /// The topology.
         name: TopologyName,
-        /// When it will be stopped and forgotten.
+        /// The time at which the topology is stopped and removed.
         stops_at: UnixMillis,
     },
-    /// A topology is no more.
+    /// A topology was removed.
     TopologyForgotten(TopologyName),
     /// A topology has a new assignment.
     TopologyAssigned {
         /// The topology.
         name: TopologyName,
-        /// The assignment.
+        /// The assignment version.
         version: AssignmentVersion,
-        /// Executors with a place.
+        /// The number of placed executors.
         placed: u32,
-        /// Executors without.
+        /// The number of unplaced executors.
         unplaced: u32,
     },
-    /// A worker came, or says of itself what it didn't before.
+    /// A worker registered or updated its registration.
     WorkerRegistered {
         /// The worker.
         name: WorkerName,
@@ -79,133 +79,133 @@ pub enum EventKind {
     },
     /// A worker is being drained.
     WorkerDraining(WorkerName),
-    /// A worker takes work again.
+    /// A drained worker accepts work again.
     WorkerOpened(WorkerName),
-    /// A worker was forgotten.
+    /// A worker was removed.
     WorkerForgotten(WorkerName),
-    /// What became of a worker.
+    /// A worker's liveness changed.
     WorkerFate {
         /// The worker.
         name: WorkerName,
-        /// What.
+        /// The liveness change.
         fate: LivenessChange,
     },
-    /// New work is held off a worker.
+    /// A worker was quarantined.
     WorkerQuarantined {
         /// The worker.
         name: WorkerName,
-        /// Until when.
+        /// The end of the quarantine.
         until: UnixMillis,
     },
-    /// New work is no longer held off a worker.
+    /// A worker's quarantine was lifted.
     WorkerReleased(WorkerName),
     /// A master became a member.
     MasterJoined {
-        /// Its name.
+        /// The master's name.
         name: MasterName,
-        /// Its Raft ID, which changes when its disk is replaced.
+        /// The master's Raft ID, which changes when its disk is replaced.
         raft_id: RaftId,
-        /// Whether it has a vote.
+        /// Whether the master is a voter.
         voter: bool,
     },
-    /// A master was given a vote, or lost it.
+    /// A master became a voter or a learner.
     MasterVote {
-        /// Its name.
+        /// The master's name.
         name: MasterName,
-        /// Whether it has one.
+        /// Whether the master is now a voter.
         voter: bool,
     },
-    /// A master is no member any more.
+    /// A master was removed from the membership.
     MasterLeft {
-        /// Its name.
+        /// The master's name.
         name: MasterName,
-        /// Its Raft ID, which changes when its disk is replaced.
+        /// The master's Raft ID, which changes when its disk is replaced.
         raft_id: RaftId,
     },
-    /// A master said what it is.
+    /// A master reported a new name, address or feature level.
     MasterReported {
-        /// Its name.
+        /// The master's name.
         name: MasterName,
-        /// The commands that it understands.
+        /// The highest feature level that the master supports.
         level: FeatureLevel,
     },
-    /// A package came.
+    /// A package was stored.
     BlobStored {
         /// The package.
         id: BlobId,
-        /// Its length in bytes.
+        /// The package's size in bytes.
         size: u64,
     },
-    /// A package was forgotten.
+    /// An unused package was garbage-collected.
     BlobCollected(BlobId),
-    /// A token was made.
+    /// A token was created.
     TokenCreated {
         /// The token.
         id: TokenId,
-        /// Whose it is.
+        /// The token's owner.
         user: UserName,
-        /// What its holder may do.
+        /// The role that the token grants.
         role: Role,
     },
-    /// A token was ended.
+    /// A token was revoked.
     TokenRevoked {
         /// The token.
         id: TokenId,
-        /// Whose it was.
+        /// The token's owner.
         user: UserName,
     },
-    /// Commands up to a level may be proposed.
+    /// The cluster's feature level was raised.
     LevelRaised(FeatureLevel),
     /// The cluster began a new epoch.
     EpochBegun {
-        /// Its number.
+        /// The new epoch.
         epoch: Epoch,
-        /// Why.
+        /// The kind of recovery.
         by: RecoveryKind,
     },
-    /// Something that changed no replicated state.
+    /// An audited action that changed no other state.
     Audited(Audit),
-    /// A master has a package no more.
+    /// A package is missing from a master's disk.
     BlobLost {
         /// The package.
         id: BlobId,
         /// The master.
         by: MasterName,
     },
-    /// Executors of a topology move: a step of that.
+    /// A live migration took a step.
     TopologyMoving {
         /// The topology.
         name: TopologyName,
-        /// The assignment that is the step.
+        /// The assignment version that the step created.
         version: AssignmentVersion,
-        /// Executors that come to another place, or with other tasks.
+        /// The number of executors whose slot or tasks change.
         executors: u32,
-        /// The step; none: it is being prepared.
+        /// The step, or `None` when the migration starts.
         to: Option<Advance>,
     },
-    /// A topology is given a new version beside the one that runs: a step of that.
+    /// A blue-green upgrade took a step.
     TopologyUpgrading {
         /// The topology.
         name: TopologyName,
-        /// The version that ran.
+        /// The old version.
         from: TopologyVersion,
         /// The new version.
         version: TopologyVersion,
-        /// The step; none: the new version is being started.
+        /// The step, or `None` when the upgrade starts.
         to: Option<UpgradeStep>,
-        /// For how long, in milliseconds, the new version has run, if an upgrade is undone that was switched to.
+        /// For a rollback after the switch, how long the new version ran, in milliseconds.
         ran_ms: Option<u64>,
     },
     /// The cluster time was set back, because a wrong clock had moved it ahead.
     ClockRewound {
-        /// The time before.
+        /// The cluster time before the rewind.
         from: UnixMillis,
         /// The corrected time.
         to: UnixMillis,
     },
 }
 
-/// What an event, a concern or a revision is about. Written as `topology word-count`.
+/// The object that an event, health issue or revision refers to. Displayed as, for example, `topology word-count`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
     /// The cluster as a whole.
@@ -236,24 +236,24 @@ impl fmt::Display for Subject {
 }
 
 impl Event {
-    /// What kind of thing happened, as `topology-submitted`.
+    /// Returns the event kind's name, such as `topology-submitted`.
     pub const fn kind(&self) -> &'static str {
         self.what.kind()
     }
 
-    /// What it is about.
+    /// Returns the object that the event refers to.
     pub fn subject(&self) -> Subject {
         self.what.subject()
     }
 
-    /// It in words.
+    /// Returns the event's display text.
     pub fn text(&self) -> String {
         self.what.to_string()
     }
 }
 
 impl EventKind {
-    /// The kind, as `topology-submitted`.
+    /// Returns the event kind's name, such as `topology-submitted`.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::TopologySubmitted { rolled_back_to: None, .. } => "topology-submitted",
@@ -305,7 +305,7 @@ impl EventKind {
         }
     }
 
-    /// What it is about.
+    /// Returns the object that the event refers to.
     pub fn subject(&self) -> Subject {
         match self {
             Self::TopologySubmitted { name, .. }
@@ -412,7 +412,7 @@ impl fmt::Display for EventKind {
     }
 }
 
-/// A step of an upgrade in words.
+/// Formats a step of an upgrade.
 fn upgrading(
     f: &mut fmt::Formatter<'_>,
     name: &TopologyName,
@@ -439,7 +439,7 @@ fn upgrading(
         Some(UpgradeStep::Undo(why)) => {
             write!(f, "the upgrade of {name} to version {version} was rolled back: {why}; ")?;
             match ran_ms {
-                // What that slot had is lost, if the version from before ran there.
+                // If the old version ran in the lost slot, that slot's state is gone.
                 None if matches!(why, RollbackReason::Lost(_)) => write!(f, "version {from} continues"),
                 None => write!(f, "version {from} continues, and nothing is lost"),
                 Some(ran) => write!(
@@ -454,7 +454,6 @@ fn upgrading(
     }
 }
 
-/// Why an upgrade is undone.
 impl fmt::Display for RollbackReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ends = |said: &Line| if said.as_str().is_empty() { String::new() } else { format!(" ({said})") };

@@ -4,14 +4,17 @@ use squall_types::cluster::FeatureLevel;
 
 use crate::{Audit, Command, RollbackReason, UpgradeStep};
 
-/// The commands that a build understands, and from level 3 on who changes the members ([`Author`](crate::Author)). The newest, unless it is asked to behave as an older build does.
+/// The highest feature level that a build supports. This is the newest level, unless the build is held at an older one.
+///
+/// The level determines which commands the build can decode and, from level 3, whether it understands the
+/// [`Author`](crate::Author) of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Supported(FeatureLevel);
 
 impl Supported {
-    /// The first level there was.
+    /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
-    /// This build's own level.
+    /// The highest feature level that this build supports.
     pub const NEWEST: FeatureLevel = FeatureLevel::new(7);
 
     /// The first level at which the leader can rewind the cluster time.
@@ -32,36 +35,38 @@ impl Supported {
     /// The first level at which masters retain the attachments that a description lists.
     pub const ATTACHMENTS: FeatureLevel = FeatureLevel::new(6);
 
-    /// From this level of the cluster on, executors move while they run.
+    /// The first level with live executor migration.
     pub const MOVES: FeatureLevel = FeatureLevel::new(4);
 
-    /// From this level of the cluster on, new versions are started beside those that run.
+    /// The first level with blue-green upgrades.
     pub const UPGRADES: FeatureLevel = FeatureLevel::new(5);
 
-    /// From this level of the cluster on, a component's tasks stay as they are in a rebalance, unless it is to have more executors.
+    /// The first level at which a rebalance keeps a component's task count, unless the executors would outnumber the
+    /// tasks.
     pub const TASKS_STAY: FeatureLevel = FeatureLevel::new(5);
 
-    /// From this level of the cluster on, a leader's stamp counts only as far as the request's own time vouches for it.
+    /// The first level at which a leader's timestamp is capped by the request's creation time plus
+    /// [`WINDOW`](crate::WINDOW).
     pub const TWO_CLOCKS: FeatureLevel = FeatureLevel::new(3);
 
-    /// What this build understands.
+    /// Returns support for all of this build's levels.
     pub const fn newest() -> Self {
         Self(Self::NEWEST)
     }
 
-    /// What a build of this level understands; at most what this one does.
+    /// Returns support up to `level`, clamped to the range that this build implements.
     pub fn level(level: FeatureLevel) -> Self {
         Self(level.clamp(Self::OLDEST, Self::NEWEST))
     }
 
-    /// The level.
+    /// Returns the highest supported level.
     pub const fn get(self) -> FeatureLevel {
         self.0
     }
 }
 
 impl Command {
-    /// The level that this command came with.
+    /// Returns the feature level that introduced this command.
     pub const fn level(&self) -> FeatureLevel {
         match self {
             Self::Submit(_)

@@ -5,24 +5,24 @@ use std::fmt::{self, Write as _};
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::UnixMillis;
 
-/// Where in its life a topology is.
+/// A topology's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Lifecycle {
-    /// Its spouts emit.
+    /// The spouts emit.
     Active,
-    /// Its spouts are stopped; what was under way is finished.
+    /// The spouts are stopped, and tuples in flight are still processed.
     Inactive,
-    /// Its spouts are stopped for good.
+    /// The spouts are stopped permanently.
     Killed {
-        /// When it will be stopped and forgotten.
+        /// The time at which the topology is stopped and removed.
         stops_at: UnixMillis,
     },
 }
 
-/// A lifecycle without its times, and with the place before the beginning and after the end.
+/// A [`Lifecycle`] without timestamps, and with a state for a topology that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
-    /// There is no such topology: not yet, or no more.
+    /// The topology has not been submitted, or has been removed.
     Absent,
     /// See [`Lifecycle::Active`].
     Active,
@@ -32,31 +32,31 @@ pub enum Phase {
     Killed,
 }
 
-/// What can be asked of a topology.
+/// An operation on a topology's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Step {
-    /// Submit it; its spouts emit.
+    /// Submits an active topology.
     Submit,
-    /// Submit it with its spouts stopped.
+    /// Submits a topology with its spouts stopped.
     SubmitInactive,
-    /// Give it a new version, or go back to an old one.
+    /// Deploys a new version, or rolls back to an earlier one.
     Update,
-    /// Give it a new version and stop its spouts.
+    /// Deploys a new version and stops the spouts.
     UpdateInactive,
-    /// Let its spouts emit.
+    /// Lets the spouts emit.
     Activate,
-    /// Stop its spouts.
+    /// Stops the spouts.
     Deactivate,
-    /// Change how it is spread.
+    /// Changes the parallelism or placement.
     Rebalance,
-    /// End it.
+    /// Kills the topology.
     Kill,
-    /// Forget it, once its wait is over.
+    /// Removes a killed topology after its wait.
     Finish,
 }
 
 impl Lifecycle {
-    /// The lifecycle without its times.
+    /// Returns the state without its timestamp.
     pub const fn phase(self) -> Phase {
         match self {
             Self::Active => Phase::Active,
@@ -70,7 +70,7 @@ impl Phase {
     /// All phases.
     pub const ALL: [Self; 4] = [Self::Absent, Self::Active, Self::Inactive, Self::Killed];
 
-    /// Where a step leads from here; none, if it can't be taken here.
+    /// Returns the phase that `step` leads to, or `None` if the step is not allowed in this phase.
     pub const fn after(self, step: Step) -> Option<Self> {
         match (self, step) {
             (Self::Absent, Step::Submit) | (Self::Active | Self::Inactive, Step::Activate) => Some(Self::Active),
@@ -146,7 +146,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// The lifecycle as a Mermaid state diagram.
+/// Renders the lifecycle as a Mermaid state diagram.
 pub fn diagram() -> String {
     let mut text = "stateDiagram-v2\n".to_owned();
     for from in Phase::ALL {
@@ -162,7 +162,7 @@ pub fn diagram() -> String {
     text
 }
 
-/// What Mermaid calls a phase; it has one sign for both the beginning and the end.
+/// Returns a phase's Mermaid node name. Mermaid uses `[*]` for both the start and the end.
 fn node(phase: Phase) -> String {
     if phase == Phase::Absent { "[*]".to_owned() } else { phase.to_string() }
 }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The most bytes in a [`Line`].
+/// The maximum length of a [`Line`], in bytes.
 pub const LONGEST_LINE: usize = 256;
 
-/// A text of at most [`LONGEST_LINE`] bytes without control characters: an address, a zone, a tag, where a call came from.
+/// A string of at most [`LONGEST_LINE`] bytes without control characters, such as an address, zone, tag or request
+/// origin.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Line(Arc<str>);
 
@@ -23,10 +24,10 @@ pub struct InvalidLine {
 }
 
 impl Line {
-    /// The line with this text.
+    /// Creates a line from `text`.
     ///
     /// # Errors
-    /// If it is too long or has control characters.
+    /// Fails if the text is too long or contains a control character.
     pub fn new(text: &str) -> Result<Self, InvalidLine> {
         if text.len() <= LONGEST_LINE && !text.chars().any(char::is_control) {
             Ok(Self(text.into()))
@@ -48,7 +49,7 @@ impl Line {
         Self(kept.into())
     }
 
-    /// The text.
+    /// Returns the text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

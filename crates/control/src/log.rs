@@ -8,37 +8,37 @@ use squall_types::{Code, Retry, codes};
 
 use crate::{Event, EventKind};
 
-/// How many events are kept at most.
+/// The maximum number of retained events.
 pub const EVENTS_KEPT: usize = 8_192;
 
-/// Events from that revision on are no longer all kept.
+/// The error returned when some of the requested events are no longer retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("some events since revision {from} have been discarded; the oldest available revision is {oldest} (COMPACTED)")]
 pub struct Compacted {
-    /// The first revision that was wanted.
+    /// The first requested revision.
     pub from: Revision,
-    /// The first revision from which on all events are kept.
+    /// The oldest revision from which all events are retained.
     pub oldest: Revision,
 }
 
 impl Compacted {
-    /// The error's code.
+    /// Returns the error code.
     pub const fn code(&self) -> Code {
         codes::EVENTS_COMPACTED
     }
 
-    /// What to do about it.
+    /// Returns advice on how to resolve the error.
     pub const fn next_step(&self) -> &'static str {
         "read the current state, then watch from its revision"
     }
 
-    /// Whether the same may work later: no.
+    /// Returns [`Retry::No`], because the events are gone permanently.
     pub const fn retry(&self) -> Retry {
         Retry::No
     }
 }
 
-/// The latest events. Those of one revision are kept or dropped together.
+/// The most recent events. The events of one revision are retained or dropped together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EventLog {
     /// The newest revision whose events were dropped.
@@ -60,23 +60,23 @@ impl EventLog {
         }
     }
 
-    /// The first revision from which on all events are kept.
+    /// Returns the oldest revision from which all events are retained.
     pub(crate) fn oldest(&self) -> Revision {
         self.dropped.next()
     }
 
-    /// Where a life of the cluster begins, if a revision can only have been another's: it lies where the numbers jump, behind the last event
-    /// that is known of the life before. What has happened there is not known here.
+    /// Returns an epoch's first revision if `from` lies in the gap between the previous epoch's last known event and
+    /// that revision. Such a revision belongs to a history that this state does not have.
     fn another_life(&self, start: usize, from: Revision) -> Option<Revision> {
         let began = self.events.get(start)?.revision;
         let before = start.checked_sub(1).and_then(|last| self.events.get(last)).map_or(self.dropped, |it| it.revision);
-        // A life begins with its first member, and then says so.
+        // An epoch's first revision sets the membership, and its second emits `EpochBegun`.
         let second = self.events.range(start..).find(|event| event.revision != began)?;
         let begins = second.revision == began.next() && matches!(second.what, EventKind::EpochBegun { .. });
         (begins && from > before.next() && from < began).then_some(began)
     }
 
-    /// The events from a revision on, oldest first.
+    /// Returns the events at or after `from`, oldest first.
     pub(crate) fn since(&self, from: Revision) -> Result<impl Iterator<Item = &Event>, Compacted> {
         if from <= self.dropped && self.dropped > Revision::ZERO {
             return Err(Compacted { from, oldest: self.oldest() });

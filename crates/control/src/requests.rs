@@ -13,37 +13,36 @@ use squall_types::cluster::{RequestId, Revision, UnixMillis};
 
 use crate::{Refusal, Reply};
 
-/// For how long, by the state's time, a request id answers with the first reply.
+/// How long, in cluster time, a retried request gets its cached response.
 pub const WINDOW: Duration = Duration::from_secs(120);
 
-/// What a request was answered.
+/// The cached response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
-    /// When, by the state's time.
+    /// The cluster time at which the request was applied.
     at: UnixMillis,
-    /// Where in the log.
+    /// The revision at which the request was applied.
     pub(crate) revision: Revision,
-    /// What.
     pub(crate) reply: Result<Reply, Box<Refusal>>,
 }
 
-/// Answers by request. Ids sort by when they were made.
+/// Cached responses by request ID. IDs sort by creation time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Requests(BTreeMap<RequestId, Answer>);
 
-/// What to do with a request.
+/// The result of checking a request for duplicates.
 pub(crate) enum Verdict {
-    /// It is new: run it.
+    /// The request is new and can be applied.
     Run,
-    /// It was run: this was its answer.
+    /// The request was already applied, with this response.
     Repeat(Answer),
-    /// It must not be run.
+    /// The request is outside the window and must not be applied.
     Refuse(Refusal),
 }
 
 impl Requests {
-    /// What to do with a request at this time.
+    /// Checks whether a request is new, a duplicate or outside the window at `now`.
     pub(crate) fn judge(&self, request: RequestId, now: UnixMillis) -> Verdict {
         let made_at = request.made_at();
         if let Some(answer) = self.0.get(&request).filter(|answer| now <= answer.at.plus(WINDOW)) {
@@ -57,7 +56,8 @@ impl Requests {
         }
     }
 
-    /// Remembers an answer. A refusal that may not hold later leaves the id unused: it has changed nothing, and asking again is the cure.
+    /// Caches a response. A retryable refusal is not cached: it changed nothing, and the client may retry with the same
+    /// ID.
     pub(crate) fn remember(
         &mut self,
         request: RequestId,
@@ -71,7 +71,7 @@ impl Requests {
         }
     }
 
-    /// Forgets what the window has passed by.
+    /// Evicts the responses that are outside the window.
     pub(crate) fn forget(&mut self, now: UnixMillis) {
         while let Some(oldest) = self.0.first_entry() {
             let until = oldest.get().at.max(oldest.key().made_at()).plus(WINDOW);
@@ -82,8 +82,8 @@ impl Requests {
         }
     }
 
-    /// Follows a rewind of the state's time. The jump ahead evicted the responses to requests that are now young enough
-    /// to run again, so each of the `applied` requests that has no response is marked as expired.
+    /// Adjusts the cache after a rewind of the cluster time. The jump ahead evicted the responses to requests that are
+    /// now recent enough to run again, so each of the `applied` requests that has no response is marked as expired.
     pub(crate) fn rewind(
         &mut self,
         from: UnixMillis,

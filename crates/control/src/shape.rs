@@ -11,15 +11,17 @@ use squall_types::topology::{Checked, Topology};
 
 use crate::Refusal;
 
-/// What a rebalance has made of a component.
+/// A component's executor and task counts, as set by a rebalance.
 ///
-/// Written as one number: the executors, and in the upper half the tasks. Neither is more than 65,535 in a topology that is valid.
+/// Encoded as one `u32`, with the executors in the lower half and the tasks in the upper half. Neither exceeds 65,535
+/// in a valid topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "u32", into = "u32")]
 pub struct Spread {
-    /// How many executors it has.
+    /// The number of executors.
     pub executors: u32,
-    /// How many tasks they run; none: a task each, unless the topology declares another number, as builds of before level 5 had it.
+    /// The number of tasks. `None` selects the behaviour before level 5: one task per executor, unless the topology
+    /// declares a different number.
     pub tasks: Option<u32>,
 }
 
@@ -35,7 +37,7 @@ impl From<Spread> for u32 {
     }
 }
 
-/// A checked topology and its executors. Derived from what is replicated, and equal wherever that is equal.
+/// A validated topology and its executors. It is derived deterministically from the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
     checked: Checked,
@@ -56,10 +58,10 @@ impl PartialEq for Described {
 }
 
 impl Shape {
-    /// Puts a topology together.
+    /// Parses a description, applies the overrides and validates the result.
     ///
     /// # Errors
-    /// If the description can't be read, a setting is for a component that isn't there, or the whole is not valid.
+    /// Fails if the description cannot be parsed, an override names an unknown component, or the topology is invalid.
     pub(crate) fn new(
         name: &TopologyName,
         description: &str,
@@ -89,7 +91,7 @@ impl Shape {
         Ok(Self { executors: executors(&checked), checked, attachments, platform, described: Described::default() })
     }
 
-    /// The topology, checked. Its name is the one that it was submitted under, and the settings that win have won.
+    /// Returns the validated topology, with its submitted name and all overrides applied.
     pub fn checked(&self) -> &Checked {
         &self.checked
     }
@@ -116,7 +118,7 @@ impl Shape {
         self.described.0.get_or_init(|| self.describe(&self.checked))
     }
 
-    /// All executors, each with its component's index.
+    /// Returns all executors, each with its component's index.
     pub fn executors(&self) -> &BTreeMap<ExecutorId, usize> {
         &self.executors
     }
@@ -130,7 +132,8 @@ fn read(name: &TopologyName, description: &str) -> Result<Topology, Refusal> {
     })
 }
 
-/// The component that a setting is for, and its key there. Component ids may have dots, so the longest that the topology has counts.
+/// Splits a setting's key into a component and a key within it. Component IDs may contain dots, so the longest matching
+/// ID wins.
 fn place<'k>(topology: &Topology, key: &'k str) -> (Option<ComponentId>, &'k str) {
     let known = |component: &str| topology.components.iter().any(|it| it.id.as_str() == component);
     let splits = key.rmatch_indices('.').map(|(at, _)| (&key[..at], &key[at + 1..]));

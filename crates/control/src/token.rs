@@ -9,7 +9,7 @@ use squall_types::cluster::{Revision, Role, UnixMillis, UserName};
 
 use crate::SecretHash;
 
-/// A token's public name, drawn at random by who makes it. Written as 16 hexadecimal digits.
+/// A token's public ID, chosen at random by the proposer. Displayed as 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenId(u64);
@@ -20,12 +20,12 @@ pub struct TokenId(u64);
 pub struct InvalidTokenId(String);
 
 impl TokenId {
-    /// The id with this number.
+    /// Creates an ID from a number.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number.
+    /// Returns the ID as a number.
     pub const fn get(self) -> u64 {
         self.0
     }
@@ -50,28 +50,28 @@ impl FromStr for TokenId {
 /// An access token's owner and permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Whose it is.
+    /// The token's owner.
     pub user: UserName,
-    /// What its holder may do.
+    /// The role that the token grants.
     pub role: Role,
-    /// The SHA-256 of its secret.
+    /// The SHA-256 hash of the token's secret.
     pub hash: SecretHash,
-    /// When it was made.
+    /// The creation time.
     pub created_at: UnixMillis,
-    /// When it ends; none: never.
+    /// The expiry time, or `None` if the token never expires.
     pub expires_at: Option<UnixMillis>,
-    /// Where in the log it was made.
+    /// The revision that created the token.
     pub revision: Revision,
 }
 
 impl Token {
-    /// Whether it is still good.
+    /// Returns `true` if the token has not expired at `now`.
     pub fn is_good(&self, now: UnixMillis) -> bool {
         self.expires_at.is_none_or(|end| now < end)
     }
 }
 
-/// All tokens, by id and by hash.
+/// All tokens, indexed by ID and by hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<TokenId, Token>", into = "BTreeMap<TokenId, Token>")]
 pub(crate) struct Tokens {

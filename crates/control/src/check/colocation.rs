@@ -11,8 +11,9 @@ use super::{Violation, lasting_slots};
 use crate::Assignment;
 use crate::plan::{Input, Plan, Topology};
 
-/// Units that a plan parts though a worker could take them whole, and executors that come to another place than the rest of their unit, which
-/// stays, though it could come there. What was parted before may stay so. Of units of the same components one is named.
+/// Finds units that the plan splits although one worker could take them whole, and executors placed away from the rest
+/// of their unit although its slot has room. A unit that was already split may stay split. Reports at most one unit for
+/// each tree of components.
 pub(super) fn needlessly_split(input: &Input, plan: &Plan, usage: &ClusterUsage<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for (name, next) in &plan.assignments {
@@ -25,14 +26,14 @@ pub(super) fn needlessly_split(input: &Input, plan: &Plan, usage: &ClusterUsage<
     found
 }
 
-/// Components whose executors of the same number belong into one slot.
+/// A tree of components joined by local edges. Their executors with the same index should share a slot.
 struct Tree<'a> {
     usage: &'a ClusterUsage<'a>,
     name: &'a TopologyName,
     topology: &'a Topology,
     next: &'a Assignment,
     members: &'a [usize],
-    /// Whether units that were parted may be put together.
+    /// Whether the planner may move split units to rejoin them.
     rejoined: OnceCell<bool>,
 }
 
@@ -48,7 +49,7 @@ impl Tree<'_> {
             let all_move = before.iter().zip(&after).all(|(before, after)| before.is_none() || before != after);
             let first = self.executor(self.members[0], number);
             let place = match was_whole || all_move {
-                // Those of the same components need the same.
+                // All units of a tree have the same requirements, so one search is enough.
                 true if std::mem::replace(&mut searched, true) => None,
                 true => self.taker(number).map(|worker| (first, worker)),
                 false => self.mate_with_room(number),
@@ -74,7 +75,7 @@ impl Tree<'_> {
         self.members.iter().map(|&it| self.slot(it, number, after)).collect()
     }
 
-    /// A worker that could take all of a unit.
+    /// Returns a worker that could take the whole unit.
     fn taker(&self, number: usize) -> Option<&WorkerName> {
         let tags: BTreeSet<String> =
             self.members.iter().flat_map(|&it| &self.topology.components[it].tags).cloned().collect();
@@ -90,7 +91,7 @@ impl Tree<'_> {
         self.members.iter().for_each(|&it| add(&mut all, self.topology.components[it].needs));
         let may_open = lasting_slots(self.usage.input, self.next.places.values()).len() < self.topology.ceiling();
         self.usage.input.workers.keys().find(|worker| {
-            // What of the unit is there already needs no room twice.
+            // Members already on this worker are counted in its usage, so do not count them twice.
             let has = there.get(*worker).unwrap_or(&nothing);
             let cpu_percent = all.cpu_percent.saturating_sub(has.cpu_percent);
             let memory_mib = all.memory_mib.saturating_sub(has.memory_mib);
@@ -99,7 +100,7 @@ impl Tree<'_> {
         })
     }
 
-    /// A new-placed executor, and the worker of one beside it that stays where it was and leaves room.
+    /// Returns a newly placed executor, and the worker of an unmoved neighbour in its unit that has room for it.
     fn mate_with_room(&self, number: usize) -> Option<(ExecutorId, &WorkerName)> {
         let before: BTreeSet<_> = self.slots(number, false).into_iter().flatten().collect();
         if before.len() > 1 && *self.rejoined.get_or_init(|| self.topology.is_rejoined()) {

@@ -17,66 +17,67 @@ use crate::Assignment;
 use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 use usage::ClusterUsage;
 
-/// A rule that a plan breaks, and where.
+/// A rule that a plan violates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// The plan assigns a topology that isn't there.
+    /// The plan assigns a topology that does not exist.
     #[error("{0} is assigned but does not exist")]
     UnknownTopology(TopologyName),
-    /// An executor has neither a place nor a reason.
+    /// An executor is listed as neither placed nor unplaced.
     #[error("{0} {1} is missing")]
     Missing(TopologyName, ExecutorId),
-    /// An executor has a place and a reason why it has none.
+    /// An executor is listed as both placed and unplaced.
     #[error("{0} {1} is listed twice")]
     Twice(TopologyName, ExecutorId),
-    /// An executor is assigned that the topology doesn't have.
+    /// The assignment lists an executor that the topology does not have.
     #[error("{0} has no executor {1}")]
     Stray(TopologyName, ExecutorId),
-    /// The assignment doesn't follow the current one.
+    /// The assignment is not the successor of the current one.
     #[error("{0}: version {1} with parent {2} doesn't follow the current assignment")]
     Chain(TopologyName, AssignmentVersion, AssignmentVersion),
     /// The assignment is for another version of the topology.
     #[error("the assignment of {0} is not for its current version")]
     WrongVersion(TopologyName),
-    /// A slot that isn't there.
+    /// An executor is placed in a slot that does not exist.
     #[error("{0} {1} is on {2}, which doesn't exist")]
     NoSuchSlot(TopologyName, ExecutorId, SlotId),
     /// Two topologies share a slot.
     #[error("{0} and {1} share {2}")]
     SharedSlot(TopologyName, TopologyName, SlotId),
-    /// Work is on a worker that is dead or has left, or on a slot that is lost or kept by another process.
+    /// An executor is on a worker that is dead or has left, or in a slot that is lost or held by another process.
     #[error("{0} {1} is on {2}, where it can't run")]
     Gone(TopologyName, ExecutorId, SlotId),
-    /// Work comes new to a worker that takes none.
+    /// An executor moves to a worker that does not accept work.
     #[error("{0} {1} moves to {2}, which does not accept work")]
     Closed(TopologyName, ExecutorId, WorkerName),
-    /// A worker lacks a tag.
+    /// A worker lacks a required tag.
     #[error("{0} {1} is on {2}, which lacks a tag")]
     Tags(TopologyName, ExecutorId, WorkerName),
-    /// Two topologies that keep apart share a worker.
+    /// Two topologies share a worker despite anti-affinity.
     #[error("{0} and {1} share {2} despite anti-affinity")]
     AntiAffinity(TopologyName, TopologyName, WorkerName),
-    /// A topology uses more slots than it may.
+    /// A topology exceeds its slot limit.
     #[error("{0} uses {1} slots, but its limit is {2}")]
     Ceiling(TopologyName, usize, usize),
-    /// A worker has too little memory for what is there, and memory is a limit there.
+    /// A worker's executors exceed its memory under a hard limit.
     #[error("{0} has too little memory")]
     Memory(WorkerName),
-    /// A worker has too little CPU for what is there, and CPU is a limit there.
+    /// A worker's executors exceed its CPU under a hard limit.
     #[error("{0} has too little CPU")]
     Cpu(WorkerName),
-    /// An executor moves, and nothing speaks against where it is.
+    /// An executor leaves a valid placement for no reason.
     #[error("{0} {1} leaves {2} for no reason")]
     Needless(TopologyName, ExecutorId, SlotId),
-    /// An executor has no place, or stays on a worker that is being drained, and there is a place.
+    /// An executor is unplaced or stays on a draining worker, although another worker could take it.
     #[error("{0} {1} is unplaced, although {2} could take it")]
     Idle(TopologyName, ExecutorId, WorkerName),
-    /// An executor is parted from those that it shares a slot with, and there is a place for them together.
+    /// An executor is separated from its unit, although one worker could take the whole unit.
     #[error("{0} {1} is separated from its co-located executors, although {2} could take them all")]
     Torn(TopologyName, ExecutorId, WorkerName),
 }
 
-/// Every rule that the plan breaks, by what it does or by what it leaves undone: a topology that it doesn't assign is held to what it has.
+/// Returns every rule that the plan violates. A topology that the plan does not assign is checked against its current
+/// assignment, so missing changes are also found.
 pub fn check(input: &Input, plan: &Plan) -> Vec<Violation> {
     let chains =
         plan.assignments.iter().filter_map(|(name, next)| broken_chain(name, input.topologies.get(name)?, next));
@@ -90,7 +91,8 @@ pub fn check(input: &Input, plan: &Plan) -> Vec<Violation> {
     found
 }
 
-/// The rules that are broken by where executors are once these assignments hold, whatever else could have been planned.
+/// Returns the constraints that the placement violates once `assignments` apply. Unlike [`check`], does not consider
+/// whether a better plan exists.
 pub fn check_places(input: &Input, assignments: &BTreeMap<TopologyName, Assignment>) -> Vec<Violation> {
     let after = after(input, assignments);
     forbidden(input, assignments, &after, &ClusterUsage::new(input, &after, |_, _, _| true))
@@ -116,10 +118,10 @@ fn forbidden(
     found
 }
 
-/// Who is where, by topology.
+/// The assignment of each topology.
 type Places<'a> = BTreeMap<&'a TopologyName, &'a Assignment>;
 
-/// Who is where once these assignments hold.
+/// Returns each topology's assignment after `assignments` are applied.
 fn after<'a>(input: &'a Input, assignments: &'a BTreeMap<TopologyName, Assignment>) -> Places<'a> {
     let mut places: Places<'a> =
         input.topologies.iter().filter_map(|(name, it)| Some((name, it.current.as_ref()?))).collect();
@@ -127,7 +129,7 @@ fn after<'a>(input: &'a Input, assignments: &'a BTreeMap<TopologyName, Assignmen
     places
 }
 
-/// Where an executor was, or the first of its tasks if a rebalance has made it.
+/// Returns an executor's previous slot. For an executor created by a rebalance, returns the slot of its first task.
 fn was_at<'a>(current: &'a Assignment, next: &Assignment, executor: &ExecutorId) -> Option<&'a SlotId> {
     if current.topology == next.topology { current.home_of(executor) } else { current.places.get(executor) }
 }
@@ -138,7 +140,7 @@ fn broken_chain(name: &TopologyName, topology: &Topology, next: &Assignment) -> 
     (!follows).then(|| Violation::Chain(name.clone(), next.version, next.parent))
 }
 
-/// What is wrong with one topology's assignment, whatever the others have.
+/// Returns the violations within one topology's assignment, ignoring other topologies.
 fn misassigned(input: &Input, name: &TopologyName, topology: &Topology, next: &Assignment) -> Vec<Violation> {
     let mut found = Vec::new();
     if next.topology != topology.version {
@@ -167,12 +169,13 @@ fn misassigned(input: &Input, name: &TopologyName, topology: &Topology, next: &A
     found
 }
 
-/// Each executor's component.
+/// Maps each executor to its component.
 fn components(topology: &Topology) -> BTreeMap<ExecutorId, &Component> {
     topology.components.iter().flat_map(|it| it.executors.iter().map(move |id| (*id, it))).collect()
 }
 
-/// The slots that count against a ceiling: not those on workers that are being drained, for what is there is on its way out.
+/// Returns the slots that count towards the slot limit. Slots on draining workers do not count, because their executors
+/// are about to leave.
 fn lasting_slots<'a>(input: &Input, slots: impl Iterator<Item = &'a SlotId>) -> BTreeSet<&'a SlotId> {
     slots.filter(|slot| !is_drained(input, &slot.worker)).collect()
 }

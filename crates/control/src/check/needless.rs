@@ -11,9 +11,10 @@ use super::{Places, Violation, after, components, lasting_slots, was_at};
 use crate::Assignment;
 use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 
-/// Executors that leave their place, or lose it, though they could stay there beside all that stays. Every reason to move is something that
-/// speaks against the place itself, or something that stays and leaves no room; what comes new to a place is no reason. Of executors that are
-/// a unit in one slot, what speaks against one does so for all.
+/// Finds executors that move or become unplaced although they could have stayed.
+///
+/// A move is justified only if the slot itself is unsuitable, or if the executors that stay leave no room. Making room
+/// for a newly placed executor is not a reason. If a unit shares one slot, a reason for one member applies to all.
 pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
     let before: Places<'_> =
         input.topologies.iter().filter_map(|(name, it)| Some((name, it.current.as_ref()?))).collect();
@@ -28,7 +29,7 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
     let mut found = Vec::new();
     for (name, current) in &before {
         let topology = &input.topologies[*name];
-        // Who is to be spread evenly may leave any place.
+        // An even spread may move any executor.
         if topology.evenly || !plan.assignments.contains_key(*name) {
             continue;
         }
@@ -38,7 +39,7 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
         let units = units(topology, current, |id, slot| !stays(name, id, slot));
         for (executor, slot) in current.places.iter().filter(|(id, slot)| !stays(name, **id, slot)) {
             let Some(component) = component_of.get(executor) else { continue };
-            // Executors that were parted may leave to be together, where an operator has asked for other places anyway.
+            // A split unit may move to rejoin when an operator has already requested a new placement.
             if units.rejoined.contains(executor) {
                 continue;
             }
@@ -51,7 +52,7 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
     found
 }
 
-/// What of a unit leaves the slot that all of it was in: what it needs, and the tags of all.
+/// The requirements of a unit that was in one slot: the resources of its leaving members, and the tags of all members.
 struct Unit {
     needs: Resources,
     tags: BTreeSet<String>,
@@ -63,12 +64,12 @@ impl Unit {
     }
 }
 
-/// The units of a topology as they were.
+/// A topology's units before the plan.
 #[derive(Default)]
 struct Units {
-    /// By executor, for those that leave with one.
+    /// The unit of each executor, for units that were in one slot and have a leaving member.
     whole: BTreeMap<ExecutorId, Rc<Unit>>,
-    /// Those whose unit was in more than one slot, and is to be put together.
+    /// The members of split units that may be rejoined.
     rejoined: BTreeSet<ExecutorId>,
 }
 

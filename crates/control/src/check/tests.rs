@@ -4,7 +4,7 @@ use super::*;
 use crate::plan::tests::{World, world};
 use crate::plan::{Move, Reason, plan};
 
-/// Three workers with two topologies, placed.
+/// Returns three workers, two topologies and a valid plan for them.
 fn placed() -> (World, Plan) {
     let world = world().workers(3, 2).topology("a", &[("spout", 2), ("bolt", 4)]).topology("b", &[("spout", 1)]);
     let plan = plan(&world.input);
@@ -119,7 +119,7 @@ fn hard_limits_that_do_not_hold_are_found() {
     );
 }
 
-/// The same world with one executor of `a` sent to another of its slots.
+/// Returns a plan that needlessly moves one executor of `a` to another of its slots, and the expected violation.
 fn moved_for_nothing(world: &World, before: &Plan) -> (Plan, Violation) {
     let (name, executor, slot) = first(before, "a");
     let mut assignment = before.assignments[&name].clone();
@@ -234,7 +234,7 @@ fn an_executor_that_waits_though_there_is_a_place_is_found() {
     assert!(!found.is_empty() && found.iter().all(|it| matches!(it, Violation::Idle(..))), "{found:?}");
 }
 
-/// Two workers with two units of a spout and a bolt, one on each, and the plan that put them there.
+/// Returns two workers, two spout-and-bolt units, and a plan that puts one unit on each worker.
 fn joined() -> (World, Plan) {
     let world = world().workers(2, 2).topology("a", &[("spout", 2), ("bolt", 2)]).joined(&["a"]);
     let made = plan(&world.input);
@@ -273,7 +273,7 @@ fn a_unit_that_was_parted_before_may_stay_so_and_what_comes_new_joins_the_rest()
     world.adopt(&made);
     assert_eq!(check(&world.input, &Plan::default()), []);
     assert!(plan(&world.input).is_empty());
-    // The bolts had no place, and come to the wrong ones though there is room beside their spouts.
+    // The unplaced bolts are placed away from their spouts, although the spouts' slots have room.
     world.edit("a", |it| it.current.as_mut().unwrap().places.retain(|id, _| id.first.get() <= 2));
     let mut apart = plan(&world.input);
     assert_eq!(check(&world.input, &apart), []);
@@ -291,7 +291,7 @@ fn what_leaves_with_its_unit_doesnt_leave_for_nothing() {
     let moved = plan(&world.input);
     assert_eq!(moved.moves.len(), 4);
     assert_eq!(check(&world.input, &moved), []);
-    // Without the tag the same moves are for nothing.
+    // Without the tag, the same moves are unnecessary.
     world.edit("a", |it| it.components[1].tags.clear());
     let found = check(&world.input, &moved);
     assert!(found.len() == 4 && found.iter().all(|it| matches!(it, Violation::Needless(..))), "{found:?}");

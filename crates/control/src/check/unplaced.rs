@@ -5,8 +5,8 @@ use squall_types::cluster::{ExecutorId, WorkerName};
 use super::usage::{ClusterUsage, Demand};
 use super::{Places, Violation, is_drained, lasting_slots};
 
-/// Components of which an executor has no place, or only one on a worker that is being drained, though a worker could take it as everything
-/// stands after the plan. One executor of each such component is named: the others wait for the same.
+/// Finds executors that are unplaced or on a draining worker after the plan, although a worker could take them. Reports
+/// one executor for each component, because the others have the same requirements.
 pub(super) fn needlessly_unplaced(after: &Places<'_>, usage: &ClusterUsage<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for (name, assignment) in after {

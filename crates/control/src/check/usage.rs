@@ -16,7 +16,7 @@ pub(super) struct Demand<'a> {
 }
 
 impl<'a> Demand<'a> {
-    /// What one executor of a component asks for.
+    /// Returns the requirements of one executor of `component`.
     pub const fn of(component: &'a Component) -> Self {
         Self { needs: component.needs, tags: &component.tags }
     }
@@ -29,7 +29,7 @@ pub(super) struct WorkerUsage<'a> {
     memory: u64,
     hard_cpu: bool,
     hard_memory: bool,
-    /// Slots in use, each with whose it is.
+    /// The owning topology of each slot in use.
     slots: BTreeMap<u16, &'a TopologyName>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct ClusterUsage<'a> {
 }
 
 impl<'a> ClusterUsage<'a> {
-    /// The executors that have these places, as far as `counts` says that they count.
+    /// Sums the usage of the placed executors for which `counts` returns `true`.
     pub fn new(
         input: &'a Input,
         places: &Places<'a>,
@@ -61,12 +61,13 @@ impl<'a> ClusterUsage<'a> {
         Self { input, usage, nobody: WorkerUsage::default() }
     }
 
-    /// What is on a worker.
+    /// Returns a worker's usage.
     pub fn on(&self, worker: &WorkerName) -> &WorkerUsage<'a> {
         self.usage.get(worker).unwrap_or(&self.nobody)
     }
 
-    /// Whether more may be on a worker besides what is there, slots and the worker's standing apart: tags, foes, limits.
+    /// Returns `true` if the worker meets the tags, anti-affinity and hard limits for an additional demand. Ignores
+    /// slots and the worker's status.
     pub fn fits(&self, name: &TopologyName, topology: &Topology, wants: Demand<'_>, worker: &WorkerName) -> bool {
         let (Some(has), room) = (self.input.workers.get(worker), self.on(worker)) else { return false };
         let left = |capacity: u64, used: u64, needed: u32| used.saturating_add(u64::from(needed)) <= capacity;
@@ -78,7 +79,8 @@ impl<'a> ClusterUsage<'a> {
             && self.conflict_of(name, room).is_none()
     }
 
-    /// Whether a worker takes more of a topology: into a slot that the topology has there, or into a free one if it may open one.
+    /// Returns `true` if the worker can take an additional demand, either in one of the topology's slots or, if
+    /// `may_open` is set, in a free slot.
     pub fn takes(
         &self,
         name: &TopologyName,
@@ -94,7 +96,7 @@ impl<'a> ClusterUsage<'a> {
             && (room.runs(name) || (may_open && (0..it.slots).any(free)))
     }
 
-    /// Workers on which more is asked for than there is, where that is a limit. What is on a worker that is being drained is on its way out.
+    /// Finds workers that exceed a hard resource limit. Ignores draining workers, whose executors are about to leave.
     pub fn overfull(&self) -> Vec<Violation> {
         let mut found = Vec::new();
         for (worker, room) in self.lasting() {
@@ -109,7 +111,7 @@ impl<'a> ClusterUsage<'a> {
         found
     }
 
-    /// Topologies that keep apart and share a worker, each pair once.
+    /// Finds topologies that share a worker despite anti-affinity. Reports each pair once for each worker.
     pub fn conflicts(&self) -> Vec<Violation> {
         let mut found = Vec::new();
         for (worker, room) in self.lasting() {
@@ -149,12 +151,12 @@ impl<'a> WorkerUsage<'a> {
         self.slots.entry(slot.number).or_insert(name);
     }
 
-    /// Whose a slot is.
+    /// Returns the topology that owns a slot.
     pub fn owner(&self, number: u16) -> Option<&'a TopologyName> {
         self.slots.get(&number).copied()
     }
 
-    /// Whether a topology has a slot here.
+    /// Returns `true` if the topology has a slot on this worker.
     pub fn runs(&self, name: &TopologyName) -> bool {
         self.slots.values().any(|owner| *owner == name)
     }

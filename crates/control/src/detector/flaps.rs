@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many comebacks within [`WINDOW`] are too many.
+/// The number of flaps within [`WINDOW`] that triggers a quarantine.
 const TOO_MANY: usize = 3;
 const WINDOW: Duration = Duration::from_secs(10 * 60);
-/// The first quarantine; each further one in a row lasts twice as long.
+/// The length of the first quarantine. Each consecutive one is twice as long.
 const FIRST: Duration = Duration::from_secs(60);
 const LONGEST: Duration = Duration::from_secs(60 * 60);
-/// After so long without a comeback it starts anew.
+/// The strike count resets after this long without a flap.
 const CALM: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// The comebacks of one worker.
+/// The recent flaps of one worker. A flap is a return from death or an unexpected restart.
 #[derive(Clone, Debug)]
 pub(super) struct Flaps {
     strikes: u32,
@@ -25,7 +25,7 @@ impl Flaps {
         Self { strikes, recent: VecDeque::new(), last: now }
     }
 
-    /// Counts a comeback. How long to hold new work off the worker, and how often that was done in a row, if it is to be done now.
+    /// Records a flap. If it triggers a quarantine, returns the duration and the number of consecutive quarantines.
     pub fn count(&mut self, now: Duration) -> Option<(Duration, u32)> {
         if now.saturating_sub(self.last) >= CALM {
             self.strikes = 0;
@@ -49,7 +49,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// What comes of so many comebacks, a second apart.
+    /// Records `times` flaps one second apart, and returns the resulting quarantines.
     fn often(flaps: &mut Flaps, from: Duration, times: u32) -> Vec<(Duration, u32)> {
         (0..times).filter_map(|number| flaps.count(from + SECOND * number)).collect()
     }

@@ -31,14 +31,14 @@ use crate::plan::WorkerStatus;
 use probes::{PendingProbe, Probes};
 use worker::{MonitoredWorker, Verdict};
 
-/// How workers are watched over.
+/// The failure detector's timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// How often a worker beats.
+    /// The interval between a worker's heartbeats.
     pub heartbeat: Duration,
-    /// How long it may be silent.
+    /// How long a worker may be silent before it can be declared dead.
     pub dead_after: Duration,
-    /// How often [`Event::Tick`] comes.
+    /// The interval between [`Event::Tick`] events.
     pub tick: Duration,
 }
 
@@ -50,133 +50,133 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// How long an answer may take, and how far apart a silent worker is asked.
+    /// Returns the probe timeout, which is also the interval between rounds of probes.
     pub const fn answer_within(&self) -> Duration {
         Duration::from_nanos(self.dead_after.as_nanos() as u64 / 6)
     }
 }
 
-/// What happens.
+/// An input to the failure detector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A worker's daemon said hello, or beat.
+    /// A worker's daemon connected or sent a heartbeat.
     Heard {
         /// The worker.
         worker: WorkerName,
         /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
-        /// Those of its slots that can be asked.
+        /// The worker's slots that can be probed.
         slots: BTreeSet<u16>,
     },
-    /// A worker is on record, and has not been heard: it gets a lease.
+    /// A worker is registered but has sent no heartbeat yet, so it gets a lease.
     Registered(WorkerName, Known),
-    /// A worker said goodbye.
+    /// A worker shut down gracefully.
     Left(WorkerName),
-    /// A worker's stream ended without a goodbye.
+    /// A worker's stream closed without a graceful shutdown.
     Closed(WorkerName),
-    /// A worker isn't known any more.
+    /// A worker was removed from the cluster.
     Forgotten(WorkerName),
-    /// What came of a probe.
+    /// A probe completed.
     Probed {
         /// The probe.
         id: ProbeId,
-        /// Whether the program answered.
+        /// Whether the target process responded.
         answered: bool,
     },
-    /// A worker says for how long its streams have had nothing from another.
+    /// A worker reports how long its data streams have received nothing from another worker.
     Witnessed {
-        /// Who says it.
+        /// The reporting worker.
         by: WorkerName,
-        /// Of whom.
+        /// The observed worker.
         worker: WorkerName,
-        /// For how long.
+        /// The time since data was last received.
         silent: Duration,
     },
-    /// Time passes.
+    /// The periodic timer fired.
     Tick,
 }
 
-/// A probe's number, never used twice by one detector.
+/// A probe's ID, unique within one detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProbeId(pub u64);
 
-/// Who is to ask.
+/// The sender of a probe.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Prober {
     /// The leader itself.
     Leader,
-    /// A worker that is heard.
+    /// A live worker.
     Worker(WorkerName),
 }
 
-/// What of a worker is to be asked. The program must answer, not its machine's kernel.
+/// The process to probe. The process itself must respond; a response from the host's kernel does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
-    /// Its daemon.
+    /// The worker's daemon.
     Daemon,
     /// The process in a slot.
     Slot(u16),
 }
 
-/// What is to be done.
+/// An action for the detector's caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Ask, and report with [`Event::Probed`].
+    /// Send a probe, and report the result with [`Event::Probed`].
     Probe {
         /// The probe.
         id: ProbeId,
-        /// Who is to ask.
+        /// The sender of the probe.
         by: Prober,
-        /// Whom.
+        /// The worker to probe.
         worker: WorkerName,
-        /// What of it.
+        /// The process to probe on that worker.
         target: Target,
-        /// How long the answer may take.
+        /// The probe timeout.
         within: Duration,
     },
-    /// A worker stands otherwise than before, or has lost other slots: plan anew.
+    /// A worker's status or set of lost slots changed, so the caller must plan again.
     Changed(WorkerName),
-    /// Put on record what became of a worker.
+    /// Record a change in a worker's liveness.
     Became {
         /// The worker.
         worker: WorkerName,
         /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
-        /// What became of it.
+        /// The liveness change.
         fate: LivenessChange,
     },
-    /// Hold new work off a worker that comes and goes.
+    /// Quarantine a flapping worker.
     Quarantine {
         /// The worker.
         worker: WorkerName,
-        /// From now on, for so long.
+        /// The length of the quarantine, starting now.
         lasting: Duration,
-        /// How often in a row.
+        /// The number of consecutive quarantines.
         strikes: u32,
     },
 }
 
-/// A worker as it was decided when the detector began.
+/// A worker's replicated state at the time when monitoring starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     /// The daemon's incarnation.
     pub incarnation: WorkerIncarnation,
-    /// How often it has been quarantined in a row.
+    /// The number of consecutive quarantines.
     pub strikes: u32,
 }
 
-/// How the detector itself has been doing.
+/// Statistics on the detector's own stalls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalls {
-    /// How often it was called late.
+    /// The number of late calls.
     pub count: u64,
-    /// How late, together.
+    /// The total delay.
     pub total: Duration,
 }
 
-/// Most workers that are asked to ask after one that is silent.
+/// The maximum number of workers that probe a silent worker in one round.
 const WITNESSES: usize = 3;
-/// Added to all times, so that what was before the election can be told.
+/// An offset added to all times, so that times before the election can be represented.
 const BEFORE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Monitors all workers for the duration of one leadership term.
@@ -190,8 +190,8 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// Begins to watch. `now` is when the first entry of this leader's term was applied: leases run from there. All times are since a moment
-    /// of the caller's choice.
+    /// Starts monitoring the `known` workers. Their leases start at `now`, the time at which the first entry of this
+    /// leader's term was applied. All times are relative to an origin that the caller chooses.
     pub fn new(settings: Settings, now: Duration, known: impl IntoIterator<Item = (WorkerName, Known)>) -> Self {
         let called = now + BEFORE;
         let monitor = |(name, known): (WorkerName, Known)| (name, MonitoredWorker::leased(called, &known));
@@ -199,7 +199,7 @@ impl Detector {
         Self { settings, monitors, probes: Probes::default(), called, stalls: Stalls::default() }
     }
 
-    /// Takes in what happened, and says what is to be done.
+    /// Handles an event and returns the actions to perform.
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         let at = self.felt(now + BEFORE);
         match event {
@@ -214,37 +214,38 @@ impl Detector {
         }
     }
 
-    /// How a worker stands, apart from what was decided about it.
+    /// Returns a worker's liveness status, ignoring drains and quarantines.
     pub fn standing(&self, worker: &WorkerName) -> Option<WorkerStatus> {
         self.monitors.get(worker).map(MonitoredWorker::standing)
     }
 
-    /// All workers that it watches over.
+    /// Returns all monitored workers.
     pub fn workers(&self) -> impl Iterator<Item = &WorkerName> {
         self.monitors.keys()
     }
 
-    /// For how long a worker has not been heard.
+    /// Returns how long a worker has been silent.
     pub fn silent(&self, now: Duration, worker: &WorkerName) -> Option<Duration> {
         let felt = (now + BEFORE).saturating_sub(self.stalls.total);
         self.monitors.get(worker).map(|monitor| monitor.silent(felt))
     }
 
-    /// Slots of a worker whose process is lost while nobody is left there to start it again.
+    /// Returns the worker's slots whose process is lost and has no daemon to restart it.
     pub fn lost(&self, worker: &WorkerName) -> BTreeSet<u16> {
         self.monitors.get(worker).map(|monitor| monitor.lost().clone()).unwrap_or_default()
     }
 
-    /// How often, and how late, it was called late.
+    /// Returns the number and total length of the detector's stalls.
     pub const fn stalls(&self) -> Stalls {
         self.stalls
     }
 
-    /// The time less that in which nobody called: what workers said in it waits to be heard.
+    /// Records a call at `now`, and returns the time excluding stalls. Heartbeats sent during a stall may still be
+    /// queued, so a stall must not count as silence.
     fn felt(&mut self, now: Duration) -> Duration {
         let gap = now.saturating_sub(self.called);
         self.called = self.called.max(now);
-        // Where there is nobody to be heard, nobody has to call.
+        // Without workers to monitor, the caller need not tick, so a gap is not a stall.
         if gap > self.settings.tick * 2 && !self.monitors.is_empty() {
             self.stalls.count += 1;
             self.stalls.total += gap - self.settings.tick;
@@ -312,7 +313,7 @@ impl Detector {
         self.monitors.remove(worker).map(|_| Effect::Changed(worker.clone())).into_iter().collect()
     }
 
-    /// A no counts only from a worker that is itself heard; a yes from anybody.
+    /// Records a probe result. A success counts from any prober, but a failure counts only from a live worker.
     fn probed(&mut self, at: Duration, id: ProbeId, answered: bool) -> Vec<Effect> {
         let Some(PendingProbe { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
         let credible = match &by {

@@ -8,7 +8,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Effect, ProbeId, Prober, Target};
 
-/// The most probes that one prober has under way: a mass death is found out more slowly, rather than drowning those who live.
+/// The maximum number of probes in flight for one prober. The limit slows the detection of a mass failure, but keeps
+/// the surviving workers from being overloaded.
 const MOST_EACH: usize = 256;
 
 /// A probe in flight.
@@ -20,7 +21,7 @@ pub(super) struct PendingProbe {
     at: Duration,
 }
 
-/// All probes that are under way.
+/// All probes in flight.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Probes {
     last: u64,
@@ -29,7 +30,7 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Has something asked, unless the prober has enough to do.
+    /// Starts a probe, or returns `None` if the prober is at its limit.
     pub fn ask(
         &mut self,
         at: Duration,
@@ -49,7 +50,7 @@ impl Probes {
         Some(Effect::Probe { id, by: by.clone(), worker: worker.clone(), target, within })
     }
 
-    /// The probe that was answered, if the answer is still waited for.
+    /// Removes and returns a probe, if it is still pending.
     pub fn take(&mut self, id: ProbeId) -> Option<PendingProbe> {
         let asked = self.asked.remove(&id)?;
         if let Some(load) = self.loads.get_mut(&asked.by) {
@@ -61,12 +62,12 @@ impl Probes {
         Some(asked)
     }
 
-    /// Waits no more for answers about a worker.
+    /// Cancels all pending probes of a worker.
     pub fn drop_of(&mut self, worker: &WorkerName) {
         self.drop_if(|asked| asked.worker == *worker);
     }
 
-    /// Waits no more for what was asked that long ago.
+    /// Cancels the probes that are older than `after`.
     pub fn expire(&mut self, now: Duration, after: Duration) {
         self.drop_if(|asked| now.saturating_sub(asked.at) > after);
     }
@@ -79,7 +80,8 @@ impl Probes {
     }
 }
 
-/// Some of those who live, others in each round, so that no single one's view decides for long.
+/// Chooses live workers to probe `worker`. The choice changes each round, so that no single worker's view decides for
+/// long.
 pub(super) fn witnesses(
     live: &[WorkerName],
     worker: &WorkerName,

@@ -8,23 +8,23 @@ fn name(text: &str) -> WorkerName {
     text.parse().unwrap()
 }
 
-/// One worker's machine, as it really is.
+/// The actual state of one worker's machine.
 #[derive(Clone, Copy, Debug)]
 struct Machine {
     daemon: bool,
     slots: bool,
-    /// Whether it and the masters reach each other.
+    /// Whether the machine and the masters can reach each other.
     masters: bool,
     incarnation: u64,
 }
 
-/// Machines, and a detector that watches over them in steps of a tenth of a second.
+/// Simulated machines and a detector, advanced in steps of 100 ms.
 struct World {
     detector: Detector,
     machines: BTreeMap<WorkerName, Machine>,
     now: Duration,
     effects: Vec<(Duration, Effect)>,
-    /// When each worker was heard, or something of it answered, last.
+    /// The time of each worker's last heartbeat or probe response.
     signs: BTreeMap<WorkerName, Duration>,
     pending: Vec<Event>,
 }
@@ -32,7 +32,7 @@ struct World {
 const STEP: Duration = Duration::from_millis(100);
 
 impl World {
-    /// Workers `w0`, `w1`, … with two slots each, all of them heard.
+    /// Creates workers `w0`, `w1`, … with two slots each, all of which have sent a heartbeat.
     fn new(count: usize) -> Self {
         let mut world = Self::elected(count);
         world.run(Duration::from_millis(600));
@@ -40,7 +40,7 @@ impl World {
         world
     }
 
-    /// The moment after an election: nobody has been heard.
+    /// Creates the state just after an election, before any heartbeat.
     fn elected(count: usize) -> Self {
         let names: Vec<_> = (0..count).map(|number| name(&format!("w{number}"))).collect();
         let known =
@@ -89,7 +89,7 @@ impl World {
         let asked = self.machines[worker];
         let reached = match by {
             Prober::Leader => asked.masters,
-            // Who can't be told, or can't tell, gives no answer at all.
+            // A prober that is down or partitioned from the masters reports no result.
             Prober::Worker(prober) if !(self.machines[prober].daemon && self.machines[prober].masters) => return,
             Prober::Worker(_) => true,
         };
@@ -100,7 +100,7 @@ impl World {
         self.pending.push(Event::Probed { id, answered: reached && alive });
     }
 
-    /// Time passes: daemons that reach the masters beat, and what was asked is answered.
+    /// Advances time, delivering probe results and the heartbeats of connected daemons.
     fn run(&mut self, time: Duration) {
         let until = self.now + time;
         while self.now < until {
@@ -136,7 +136,7 @@ impl World {
         self.detector.standing(&name(worker)).unwrap()
     }
 
-    /// What became of workers, in order.
+    /// Returns the liveness changes so far, in order.
     fn fates(&self) -> Vec<(String, LivenessChange)> {
         let fate = |(_, effect): &(Duration, Effect)| match effect {
             Effect::Became { worker, fate, .. } => Some((worker.to_string(), *fate)),
@@ -428,7 +428,7 @@ fn a_mass_death_asks_no_prober_for_more_than_it_can_do() {
     assert_eq!(world.dead().len(), 399);
 }
 
-/// What befalls a machine.
+/// A fault or recovery to inject.
 #[derive(Clone, Debug)]
 enum Fault {
     Kill,
@@ -471,7 +471,7 @@ fn strike(world: &mut World, worker: &str, blow: &Fault) {
 }
 
 proptest! {
-    /// [`World::take`] holds each death against the last sign of life that the detector was given.
+    /// [`World::take`] checks each death against the last heartbeat or probe response that the detector received.
     #[test]
     fn whoever_gave_a_sign_is_not_declared_dead(
         blows in proptest::collection::vec((0_usize..4, blow(), 1_u64..40), 1..30),

@@ -12,15 +12,15 @@ use crate::plan::WorkerStatus;
 /// The detector's view of whether a worker is alive.
 #[derive(Clone, Debug)]
 enum Liveness {
-    /// Nothing is wrong, as yet.
+    /// The worker is not suspected.
     Quiet,
-    /// Silent, and being asked.
+    /// The worker has missed heartbeats and is being probed.
     Suspect(ProbeResults),
-    /// Silent for the whole time, but something of it answers, or nobody is left who could find it dead.
+    /// The worker was silent for the whole timeout, but it answers probes or no live worker can confirm its death.
     CutOff(ProbeResults),
-    /// Silent, and nothing of it answers.
+    /// Neither the daemon nor its slots respond.
     Dead,
-    /// It said goodbye.
+    /// The worker shut down gracefully.
     Left,
 }
 
@@ -30,11 +30,11 @@ struct ProbeResults {
     began: Duration,
     next: Duration,
     rounds: u64,
-    /// When each target answered last.
+    /// The time of each target's last response.
     answers: BTreeMap<Target, Duration>,
-    /// Targets that a live worker found silent since they answered last.
+    /// The targets that failed a live worker's probe since their last response.
     denied: BTreeSet<Target>,
-    /// When a live worker had something from its streams last.
+    /// The last time that a live worker received stream data from this worker.
     streamed: Option<Duration>,
 }
 
@@ -51,8 +51,8 @@ impl ProbeResults {
         self.last_sign().is_some_and(|sign| now.saturating_sub(sign) < within)
     }
 
-    /// Whether it was asked after for the whole time, and nobody who could have was able to say no: as with the last worker of all. That is no
-    /// death; it is looked into further, and dead as soon as a live worker says so.
+    /// Returns `true` if probing has lasted the whole timeout without a verdict, as happens to the last worker in a
+    /// cluster. Such a worker is not dead: probing continues until a live worker confirms the death.
     fn is_in_vain(&self, now: Duration, settings: &Settings) -> bool {
         now.saturating_sub(self.began) >= settings.dead_after
     }
@@ -63,7 +63,7 @@ impl ProbeResults {
     }
 }
 
-/// What became of a worker.
+/// The liveness change that a tick detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Nothing,
@@ -76,11 +76,12 @@ pub(super) enum Verdict {
 pub(super) struct MonitoredWorker {
     incarnation: WorkerIncarnation,
     slots: BTreeSet<u16>,
-    /// When it was heard last; before that, when its lease began.
+    /// The time of the last heartbeat or, before the first one, the start of the lease.
     heard: Duration,
-    /// Whether it hasn't been heard since the election.
+    /// Whether the worker has sent no heartbeat since the election.
     leased: bool,
-    /// The latest moment at which a live worker had something from it, of those before its lease.
+    /// The latest time at which a live worker received data from this worker. Only recorded during the lease, which it
+    /// shortens if it precedes the lease's start.
     witnessed: Option<Duration>,
     closed: Option<Duration>,
     liveness: Liveness,
@@ -132,7 +133,7 @@ impl MonitoredWorker {
         now.saturating_sub(since)
     }
 
-    /// It is heard. A quarantine, if it came back once too often.
+    /// Records a heartbeat. Returns a quarantine if the worker has flapped too often.
     pub fn heard(
         &mut self,
         now: Duration,
@@ -149,7 +150,7 @@ impl MonitoredWorker {
         if died || restarted { self.flaps.count(now) } else { None }
     }
 
-    /// It says goodbye. Whether that is news.
+    /// Records a graceful shutdown. Returns `false` if it was already recorded.
     pub fn leave(&mut self) -> bool {
         self.lost.clear();
         !matches!(std::mem::replace(&mut self.liveness, Liveness::Left), Liveness::Left)
@@ -172,7 +173,7 @@ impl MonitoredWorker {
         }
     }
 
-    /// A live worker had something from it last at this moment.
+    /// Records that a live worker last received data from this worker at `moment`.
     pub fn witnessed(&mut self, moment: Duration) {
         if self.leased {
             self.witnessed = self.witnessed.max(Some(moment));
@@ -214,7 +215,7 @@ impl MonitoredWorker {
         }
     }
 
-    /// The number of the round of probes that is due, if one is.
+    /// Starts a round of probes if one is due, and returns its number.
     pub fn round(&mut self, now: Duration, settings: &Settings) -> Option<u64> {
         let (Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry)) = &mut self.liveness else { return None };
         if now < inquiry.next {
@@ -225,20 +226,21 @@ impl MonitoredWorker {
         Some(inquiry.rounds)
     }
 
-    /// All of it that can be asked.
+    /// Returns the processes to probe: the daemon and each slot.
     pub fn targets(&self) -> Vec<Target> {
         [Target::Daemon].into_iter().chain(self.slots.iter().copied().map(Target::Slot)).collect()
     }
 }
 
-/// Nothing answered for the whole time, a live worker found the daemon silent too, and there was time to answer.
+/// Returns `true` if nothing responded for the whole timeout, a live worker's probe of the daemon failed, and the
+/// probes have had time to complete.
 fn is_dead(inquiry: &ProbeResults, now: Duration, settings: &Settings) -> bool {
     !inquiry.shows_life(now, settings.dead_after)
         && inquiry.denied.contains(&Target::Daemon)
         && now.saturating_sub(inquiry.began) > settings.answer_within()
 }
 
-/// Slots whose process is gone. While the daemon answers, it starts them again by itself.
+/// Returns the slots whose process is gone. Returns none while the daemon responds, because it restarts them itself.
 fn lost(inquiry: &ProbeResults, slots: &BTreeSet<u16>, now: Duration, settings: &Settings) -> BTreeSet<u16> {
     let within = settings.dead_after;
     if !inquiry.silent_target(Target::Daemon, now, within) {

@@ -12,29 +12,29 @@ use super::{Input, Options, Topology, Worker, WorkerStatus};
 pub(super) struct WorkerCapacity<'a> {
     pub name: &'a WorkerName,
     pub worker: &'a Worker,
-    /// The number of its zone.
+    /// The index of the worker's zone.
     pub zone: usize,
-    /// Slots in use, each with its topology's number.
+    /// The slots in use, each with its topology's index.
     slots: Vec<(u16, usize)>,
     cpu: u64,
     memory: u64,
-    /// Whether somebody there holds CPU, or memory, to be a limit: then it is one for everybody.
+    /// Whether any topology on the worker makes the resource a hard limit, which then applies to all of them.
     hard_cpu: bool,
     hard_memory: bool,
 }
 
 impl WorkerCapacity<'_> {
-    /// Whose the slot is.
+    /// Returns the index of the topology that owns a slot.
     pub fn owner(&self, number: u16) -> Option<usize> {
         self.slots.iter().find(|(it, _)| *it == number).map(|(_, owner)| *owner)
     }
 
-    /// The lowest slot that is free.
+    /// Returns the lowest free slot.
     pub fn free_slot(&self) -> Option<u16> {
         (0..self.worker.slots).find(|number| self.owner(*number).is_none() && self.worker.can_run(*number))
     }
 
-    /// Whether the topology has a slot here.
+    /// Returns `true` if the topology has a slot on this worker.
     pub fn runs(&self, topology: usize) -> bool {
         self.slots.iter().any(|(_, owner)| *owner == topology)
     }
@@ -47,7 +47,8 @@ impl WorkerCapacity<'_> {
         self.worker.memory_mib.saturating_sub(self.memory)
     }
 
-    /// Where CPU is a limit, even what needs none doesn't come to a worker that has given away more than it has.
+    /// Returns `true` if the CPU request fits. Under a hard limit, an overcommitted worker rejects even a request of
+    /// zero.
     pub fn has_cpu(&self, needs: Resources, options: &Options) -> bool {
         !(self.hard_cpu || options.hard_cpu) || self.cpu + u64::from(needs.cpu_percent) <= self.worker.cpu_percent
     }
@@ -57,7 +58,7 @@ impl WorkerCapacity<'_> {
             || self.memory + u64::from(needs.memory_mib) <= self.worker.memory_mib
     }
 
-    /// How full it would be with this, in thousandths of what it has: of CPU or memory, whichever is scarcer.
+    /// Returns the worker's load with `needs` added, in thousandths of its CPU or memory, whichever is higher.
     pub fn load_with(&self, needs: Resources) -> u64 {
         let share = |used: u64, capacity: u64| used.saturating_mul(1_000) / capacity.max(1);
         let cpu = share(self.cpu + u64::from(needs.cpu_percent), self.worker.cpu_percent);
@@ -79,12 +80,12 @@ impl WorkerCapacity<'_> {
 pub(super) struct CapacityTable<'a> {
     pub workers: Vec<WorkerCapacity<'a>>,
     pub topologies: Vec<(&'a TopologyName, &'a Topology)>,
-    /// How many zones there are.
+    /// The number of zones.
     pub zones: usize,
     by_name: BTreeMap<&'a WorkerName, usize>,
-    /// Whom each topology shares no worker with, whichever of the two asks for it.
+    /// For each topology, the topologies that it must not share a worker with. The relation is symmetric.
     conflicts: Vec<BTreeSet<usize>>,
-    /// Workers that may take work and have slots.
+    /// The number of workers that accept work and have slots.
     pub takers: usize,
 }
 
@@ -118,18 +119,18 @@ impl<'a> CapacityTable<'a> {
         }
     }
 
-    /// The number of a worker.
+    /// Returns a worker's index.
     pub fn worker_index(&self, worker: &WorkerName) -> Option<usize> {
         self.by_name.get(worker).copied()
     }
 
-    /// Gives an executor its place.
+    /// Allocates a slot and resources to a topology.
     pub fn put(&mut self, (room, number): (usize, u16), topology: usize, needs: Resources) {
         let options = &self.topologies[topology].1.options;
         self.workers[room].put(number, topology, needs, options);
     }
 
-    /// The topology there that keeps this one away, or that this one keeps away from.
+    /// Returns a topology on the worker that has anti-affinity with `topology`, in either direction.
     pub fn conflict(&self, room: &WorkerCapacity<'a>, topology: usize) -> Option<&'a TopologyName> {
         let conflicts = &self.conflicts[topology];
         if conflicts.is_empty() {
@@ -143,12 +144,12 @@ impl<'a> CapacityTable<'a> {
             .map(|it| self.topologies[it].0)
     }
 
-    /// Whether a piece may come to a worker, slots apart.
+    /// Returns `true` if the worker meets all constraints for `piece`, ignoring slots.
     pub fn fits(&self, room: &WorkerCapacity<'a>, topology: usize, piece: &Piece) -> bool {
         self.shut(room, topology, &piece.tags).is_none() && self.full(room, topology, piece.needs).is_none()
     }
 
-    /// What keeps executors that need these tags off a worker, however much room there is.
+    /// Returns the constraint that excludes a worker regardless of its capacity: status, tags or anti-affinity.
     pub fn shut(&self, room: &WorkerCapacity<'a>, topology: usize, tags: &BTreeSet<String>) -> Option<Obstacle> {
         if !room.worker.standing.takes() {
             Some(Obstacle::WorkerStatus)
@@ -159,7 +160,7 @@ impl<'a> CapacityTable<'a> {
         }
     }
 
-    /// What a worker has too little of, where that is a limit.
+    /// Returns the hard resource limit that `needs` would exceed on the worker.
     pub fn full(&self, room: &WorkerCapacity<'a>, topology: usize, needs: Resources) -> Option<Obstacle> {
         let options = &self.topologies[topology].1.options;
         if !room.has_memory(needs, options) {
@@ -198,7 +199,7 @@ fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
     conflicts
 }
 
-/// The order in which workers are asked: those in quarantine last.
+/// Returns the rank of a worker's status. Lower is preferred, so quarantined workers come last.
 pub(super) const fn reluctance(standing: WorkerStatus) -> u8 {
     match standing {
         WorkerStatus::Open => 0,

@@ -13,8 +13,9 @@ use super::unplaced::why_not;
 use super::{Input, Reason, Topology};
 use crate::Unplaced;
 
-/// Every place for one executor, with everything else where it is; none, if the topology has no such executor. An executor whose unit is
-/// together, or has a place together, is explained as the unit.
+/// Ranks every slot for one executor, with all other placements fixed. Returns `None` if the executor does not exist.
+///
+/// If the executor's unit shares a slot, or is unplaced and fits in one, the whole unit is explained.
 pub fn explain(input: &Input, name: &TopologyName, executor: ExecutorId) -> Option<Explanation> {
     let topology = input.topologies.get(name)?;
     let found = topology.components.iter().map(|it| it.executors.binary_search(&executor).ok());
@@ -72,13 +73,13 @@ impl Query<'_> {
         self.topology.current.as_ref()?.places.get(&self.topology.components[component].executors[self.number])
     }
 
-    /// The same input, as if the piece had no place.
+    /// Returns a copy of the input in which `piece` is unplaced.
     fn without(&self, piece: &Piece) -> Input {
         let mut without = self.input.clone();
         if let Some(current) = without.topologies.get_mut(self.name).and_then(|it| it.current.as_mut()) {
             for &member in &piece.members {
                 let executor = self.topology.components[member].executors[self.number];
-                // Known and without a place, not new: that would be another topology, which is placed otherwise.
+                // Mark the executor as unplaced. Omitting it would look like a rebalance, which is planned differently.
                 if current.places.remove(&executor).is_some() {
                     current.unplaced.insert(executor, Unplaced::NoWorkers);
                 }
@@ -87,7 +88,7 @@ impl Query<'_> {
         without
     }
 
-    /// The rest of the executor's unit.
+    /// Returns the other members of the executor's unit.
     fn mates(&self, unit: &Piece) -> Vec<UnitMember> {
         let mate = |&member: &usize| UnitMember {
             component: self.topology.components[member].id.clone(),
@@ -98,7 +99,7 @@ impl Query<'_> {
     }
 }
 
-/// Who is drained stays for as long as there is no other place.
+/// Keeps executors on draining workers in their slots, where they stay until another slot can take them.
 fn keep_draining(table: &CapacityTable<'_>, kept: &mut Retained) {
     for it in kept.leaving.iter().filter(|it| matches!(it.reason, Reason::Drained(_))) {
         let slot = it.from.as_ref().and_then(|slot| Some((table.worker_index(&slot.worker)?, slot.number)));
@@ -108,7 +109,7 @@ fn keep_draining(table: &CapacityTable<'_>, kept: &mut Retained) {
     }
 }
 
-/// The best first, but one that is beside the rest of the unit before all others.
+/// Returns the candidate slots, best first. A slot that holds the rest of the unit ranks above all others.
 fn candidates(
     table: &CapacityTable<'_>,
     placing: &Placing<'_>,
@@ -137,7 +138,7 @@ fn candidates(
     all.into_iter().map(candidate).collect()
 }
 
-/// The slot that would be opened on a worker where the topology has none.
+/// Scores the slot that would be opened on a worker where the topology has none.
 fn new(
     table: &CapacityTable<'_>,
     placing: &Placing<'_>,
@@ -153,7 +154,7 @@ fn new(
     Some((score, (number, free), true))
 }
 
-/// The first field in which two scores differ, in the order in which scores are compared.
+/// Returns the first field, in comparison order, in which two scores differ.
 fn drawback(score: &Score, best: &Score) -> Drawback {
     let small = |here: u32, best: u32| Comparison { here, best };
     if score.reluctance != best.reluctance {
@@ -187,7 +188,7 @@ fn refused(
     let why = match obstacle {
         Obstacle::WorkerStatus => Exclusion::WorkerStatus(room.worker.standing),
         Obstacle::Tags => Exclusion::Tags(piece.tags.difference(&room.worker.tags).cloned().collect()),
-        // There is one, for it is the obstacle.
+        // The conflict exists, because it is the reported obstacle.
         Obstacle::AntiAffinity => Exclusion::AntiAffinity(table.conflict(room, placing.number)?.clone()),
         Obstacle::NoFreeSlot => Exclusion::NoFreeSlot { slots: room.worker.slots },
         Obstacle::Ceiling => Exclusion::Ceiling { max_slots: placing.topology.options.max_slots },

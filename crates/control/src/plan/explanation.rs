@@ -8,33 +8,33 @@ use squall_types::cluster::{ExecutorId, SlotId, TopologyName, WorkerName};
 use super::{Reason, WorkerStatus};
 use crate::Unplaced;
 
-/// What speaks for and against every place for one executor, with everything else where it is.
+/// An evaluation of every slot and worker for one executor, with all other placements fixed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// Where it is.
+    /// The executor's current slot.
     pub at: Option<SlotId>,
-    /// Why it can't stay there; none, if it can, or has no place.
+    /// The reason the executor must leave its slot, or `None` if it can stay or is unplaced.
     pub leaves: Option<Reason>,
-    /// Slots that could take it, the best first.
+    /// The slots that could take the executor, best first.
     pub candidates: Vec<Candidate>,
-    /// What stands in the way of all of them, if there is none.
+    /// The reason no slot can take the executor, if there are no candidates.
     pub nowhere: Option<Unplaced>,
-    /// Workers that can't take it, in the order of their names.
+    /// The workers that cannot take the executor, sorted by name.
     pub refused: Vec<Refused>,
-    /// The executors whose rows are to stay in one slot with its own, if there are any. If they are together, all else is said of them all.
+    /// The executor's unit, if it has one. If the unit is together, the other fields describe the whole unit.
     pub unit: Option<Unit>,
 }
 
-/// How an executor is placed to those that it belongs into one slot with.
+/// The placement of an executor relative to the executors that should share its slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// In one slot, or to be placed in one.
+    /// The unit is in one slot, or will be placed in one.
     Together(Vec<UnitMember>),
-    /// Not all in one slot.
+    /// The unit is split across slots.
     Parted {
-        /// The others.
+        /// The other members.
         mates: Vec<UnitMember>,
-        /// What keeps all workers from taking them together; none, if one could.
+        /// The reason no worker can take the whole unit, or `None` if one could.
         nowhere: Option<Unplaced>,
     },
 }
@@ -42,11 +42,11 @@ pub enum Unit {
 /// Another executor of the same unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnitMember {
-    /// Its component.
+    /// The executor's component.
     pub component: ComponentId,
     /// The executor.
     pub executor: ExecutorId,
-    /// Where it is.
+    /// The executor's current slot.
     pub at: Option<SlotId>,
 }
 
@@ -55,91 +55,91 @@ pub struct UnitMember {
 pub struct Candidate {
     /// The slot.
     pub slot: SlotId,
-    /// Whether it would be opened for the executor.
+    /// Whether the slot would be opened for this executor.
     pub opens: bool,
-    /// What decides against it; none for the best.
+    /// The reason this slot ranks below the best one, or `None` for the best slot.
     pub behind: Option<Drawback>,
 }
 
-/// What decides between a slot and the best one: the first of the planner's preferences in which they differ.
+/// The reason a slot ranks below the best one: the first of the planner's preferences in which they differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drawback {
-    /// The rest of the executor's unit is elsewhere.
+    /// The rest of the executor's unit is in another slot.
     Apart,
-    /// Its worker is quarantined.
+    /// The worker is quarantined.
     Quarantined,
-    /// Its worker would have to give more than it has.
+    /// The worker would be overcommitted.
     Overloaded,
-    /// It has an even share of the component already.
+    /// The slot already has its share of the component's executors.
     Share,
-    /// Fewer of those that the executor takes rows from are in it.
+    /// The slot has fewer upstream executors.
     Neighbours,
-    /// Executors of the component in it.
+    /// The slot has more executors of the component.
     Component(Comparison<u32>),
-    /// Executors of the topology in it.
+    /// The slot has more executors of the topology.
     Topology(Comparison<u32>),
-    /// Slots of the topology in its zone.
+    /// The slot's zone has more slots of the topology.
     Zone(Comparison<u32>),
-    /// How full its worker would be, in thousandths of what it has.
+    /// The worker's load would be higher. The values are thousandths of its capacity.
     Load(Comparison<u64>),
-    /// Nothing does: a hash of the names tells them apart.
+    /// The slots are tied, and a hash of the names breaks the tie.
     Name,
 }
 
 /// A value at this slot and at the best slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Comparison<T> {
-    /// Here.
+    /// The value at this slot.
     pub here: T,
-    /// There.
+    /// The value at the best slot.
     pub best: T,
 }
 
-/// A worker that can't take an executor.
+/// A worker that cannot take an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// The worker.
     pub worker: WorkerName,
-    /// The first thing that stands in the way.
+    /// The first constraint that excludes the worker.
     pub why: Exclusion,
 }
 
 /// The first constraint that excludes a worker for an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exclusion {
-    /// The worker takes no work.
+    /// The worker does not accept work.
     WorkerStatus(WorkerStatus),
-    /// Tags that the worker lacks.
+    /// The worker lacks these tags.
     Tags(Vec<String>),
-    /// A topology there that the executor's own shares no worker with.
+    /// The worker runs a topology that anti-affinity excludes.
     AntiAffinity(TopologyName),
-    /// Its slots are taken, or lost.
+    /// All of the worker's slots are in use or lost.
     NoFreeSlot {
-        /// How many it has.
+        /// The worker's number of slots.
         slots: u16,
     },
-    /// The topology may open no more slots, and has none there.
+    /// The topology is at its slot limit and has no slot on this worker.
     Ceiling {
-        /// The most that it may use.
+        /// The topology's slot limit.
         max_slots: u32,
     },
-    /// Too little memory is left, and it is a limit: to the topology, or to one that runs there.
+    /// The worker has too little free memory, and this topology or one on the worker makes memory a hard limit.
     Memory {
-        /// What it needs.
+        /// The memory required.
         needed_mib: u64,
-        /// What is left.
+        /// The worker's free memory.
         left_mib: u64,
     },
-    /// Too little CPU is left, and it is a limit: to the topology, or to one that runs there.
+    /// The worker has too little free CPU, and this topology or one on the worker makes CPU a hard limit.
     Cpu {
-        /// What it needs, in hundredths of a core.
+        /// The CPU required, in hundredths of a core.
         needed_percent: u64,
-        /// What is left.
+        /// The worker's free CPU.
         left_percent: u64,
     },
 }
 
-/// In words that follow the slot's name.
+/// Formats a phrase to follow the slot's name.
 impl fmt::Display for Drawback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -170,7 +170,7 @@ impl fmt::Display for Drawback {
     }
 }
 
-/// Thousandths as people read them.
+/// Displays thousandths as a percentage.
 struct Percent(u64);
 
 impl fmt::Display for Percent {
@@ -179,7 +179,7 @@ impl fmt::Display for Percent {
     }
 }
 
-/// In words that follow the worker's name.
+/// Formats a phrase to follow the worker's name.
 impl fmt::Display for Exclusion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -204,7 +204,7 @@ impl fmt::Display for Exclusion {
 }
 
 impl Explanation {
-    /// What is so, in a line.
+    /// Returns a one-line summary of the executor's placement.
     pub fn verdict(&self) -> String {
         match (&self.at, &self.leaves, &self.nowhere) {
             (Some(at), None, _) => {
@@ -220,7 +220,7 @@ impl Explanation {
     }
 }
 
-/// In words that follow the executor's name.
+/// Formats a phrase to follow the executor's name.
 impl fmt::Display for Unit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |f: &mut fmt::Formatter<'_>, mates: &[UnitMember], places: bool| {
@@ -252,7 +252,7 @@ impl fmt::Display for Unit {
     }
 }
 
-/// A line each: what is so, the places that there are, the best first, and what keeps it off the rest.
+/// Formats the summary, the candidate slots from best to worst, and the excluded workers, one per line.
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.verdict())?;

@@ -8,84 +8,84 @@ use squall_types::topology::{Checked, Grouping, Kind, Resources};
 
 use crate::Assignment;
 
-/// Everything that a plan is made from. Equal inputs give equal plans.
+/// The planner's complete input. Equal inputs give equal plans.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Input {
-    /// All workers that are known, dead ones too.
+    /// All registered workers, including dead ones.
     pub workers: BTreeMap<WorkerName, Worker>,
-    /// All topologies that have to run, active or not.
+    /// All topologies to place, including inactive ones.
     pub topologies: BTreeMap<TopologyName, Topology>,
 }
 
 /// A worker, as the planner sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Worker {
-    /// Places for processes.
+    /// The number of slots.
     pub slots: u16,
-    /// Hundredths of a core, for all executors together.
+    /// The total CPU for executors, in hundredths of a core.
     pub cpu_percent: u64,
-    /// Mebibytes, for all executors together.
+    /// The total memory for executors, in MiB.
     pub memory_mib: u64,
-    /// What it is tagged with.
+    /// The worker's tags.
     pub tags: BTreeSet<String>,
-    /// The zone or rack that it shares its bad luck with; empty if none is told.
+    /// The worker's failure domain, such as a zone or rack, or empty if unspecified.
     pub zone: String,
-    /// Whether it keeps its work, and takes new.
+    /// The status that determines whether the worker keeps its executors and accepts new ones.
     pub standing: WorkerStatus,
-    /// Slots whose process is lost while nobody is left on the worker to start it again.
+    /// The slots whose process is lost and has no daemon to restart it.
     pub lost: BTreeSet<u16>,
-    /// Slots where a process of an earlier cluster epoch runs on: nothing else can be there before somebody ends it.
+    /// The slots held by a process from an earlier cluster epoch. They are unusable until that process is stopped.
     pub kept: BTreeSet<u16>,
 }
 
 impl Worker {
-    /// Whether a slot is there and can run a topology's process.
+    /// Returns `true` if the slot exists and can run a topology's process.
     pub fn can_run(&self, slot: u16) -> bool {
         slot < self.slots && !self.lost.contains(&slot) && !self.kept.contains(&slot)
     }
 }
 
-/// Whether a worker keeps its work, and whether it takes new.
+/// A worker's status, which determines whether it keeps its executors and accepts new ones.
 ///
-/// | | keeps | takes new |
+/// | Status | Keeps executors | Accepts new executors |
 /// |---|---|---|
 /// | open | yes | yes |
-/// | quarantined | yes | before an executor stays unplaced |
-/// | draining | until there is another place | no |
-/// | unheard, suspect, cut off | yes | no |
+/// | quarantined | yes | only if they would otherwise be unplaced |
+/// | draining | until another slot can take them | no |
+/// | not yet reported, suspect, unreachable | yes | no |
 /// | left, dead | no | no |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorkerStatus {
-    /// Well.
+    /// The worker is healthy and accepts work.
     Open,
-    /// It came and went too often of late.
+    /// The worker has recently flapped too often.
     Quarantined,
-    /// An operator wants it empty.
+    /// An operator is draining the worker.
     Draining,
-    /// Not heard since the election: counts as alive and full until its lease is over.
+    /// The worker has not reported since the election. It counts as alive and full until its lease expires.
     Unheard,
-    /// Silent for a while, and being asked.
+    /// The worker has missed heartbeats and is being probed.
     Suspect,
-    /// Its daemon is silent, but something of it still answers.
+    /// The worker sends no heartbeats, but is not confirmed dead.
     CutOff,
-    /// It left by itself.
+    /// The worker shut down gracefully.
     Left,
-    /// Silent, and nothing of it answers.
+    /// Neither the daemon nor its slots respond.
     Dead,
 }
 
 impl WorkerStatus {
-    /// Whether work may stay there.
+    /// Returns `true` if executors may stay on the worker.
     pub const fn keeps(self) -> bool {
         !matches!(self, Self::Left | Self::Dead)
     }
 
-    /// Whether new work may go there, if only for want of a better place.
+    /// Returns `true` if the worker accepts new executors, if only as a last resort.
     pub const fn takes(self) -> bool {
         matches!(self, Self::Open | Self::Quarantined)
     }
 
-    /// The standing in words that follow a worker's name.
+    /// Returns a description to follow the worker's name.
     pub const fn words(self) -> &'static str {
         match self {
             Self::Open => "accepts work",
@@ -103,62 +103,62 @@ impl WorkerStatus {
 /// A topology, as the planner sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Topology {
-    /// The version to be placed.
+    /// The version to place.
     pub version: TopologyVersion,
-    /// Its components, each after those that it takes rows from.
+    /// The components, in topological order.
     pub components: Vec<Component>,
-    /// What its owner asks of its placement.
+    /// The placement options.
     pub options: Options,
-    /// Whether its executors are to be spread evenly now, though they could stay.
+    /// Whether to spread the executors evenly, even if that changes valid placements.
     pub evenly: bool,
-    /// Who runs what now.
+    /// The current assignment.
     pub current: Option<Assignment>,
 }
 
-/// A component's executors, which all need the same.
+/// A component and the requirements that all its executors share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Component {
-    /// Its name.
+    /// The component's ID.
     pub id: ComponentId,
-    /// Whether rows begin here.
+    /// Whether the component is a spout.
     pub spout: bool,
-    /// Its executors, rising.
+    /// The executors, in ascending order.
     pub executors: Vec<ExecutorId>,
-    /// What each of them needs.
+    /// The resources that each executor requests.
     pub needs: Resources,
-    /// What a worker must be tagged with to run them.
+    /// The tags that a worker must have to run the executors.
     pub tags: BTreeSet<String>,
-    /// Whom it takes rows from.
+    /// The incoming edges.
     pub inputs: Vec<Edge>,
-    /// The component, by place among the topology's, whose rows it is to get within a slot: executors of the same number then belong
-    /// together, as long as there are as many of both.
+    /// The index of the upstream component that is joined to this one by a local edge. If both have the same number of
+    /// executors, those with the same index should share a slot.
     pub behind: Option<usize>,
 }
 
-/// Rows that go from one component to another.
+/// An edge that carries rows from one component to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Edge {
-    /// Who sends, by place among the topology's components.
+    /// The index of the upstream component.
     pub from: usize,
-    /// How much is won by having both ends in one process.
+    /// The benefit of placing both ends in one process.
     pub weight: u64,
 }
 
-/// What a topology's owner asks of its placement.
+/// A topology's placement options.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Options {
-    /// The most slots that it may use; 0 is no ceiling.
+    /// The maximum number of slots, or 0 for no limit.
     pub max_slots: u32,
-    /// Topologies that it shares no worker with.
+    /// The topologies that must not share a worker with this one.
     pub anti_affinity: BTreeSet<TopologyName>,
-    /// Whether the CPU that executors need is a limit on their workers.
+    /// Whether CPU requests are a hard limit for placement.
     pub hard_cpu: bool,
-    /// Whether the memory that executors need is a limit on their workers.
+    /// Whether memory requests are a hard limit for placement.
     pub hard_memory: bool,
 }
 
 impl Topology {
-    /// A checked topology that isn't placed yet.
+    /// Creates the planner's view of a validated topology, with no current assignment.
     pub fn new(checked: &Checked, version: TopologyVersion, options: Options) -> Self {
         let order = checked.topological_order();
         let mut places = vec![0; order.len()];
@@ -167,27 +167,27 @@ impl Topology {
         Self { version, components: order.iter().map(component).collect(), options, evenly: false, current: None }
     }
 
-    /// Its executors with their component's place.
+    /// Returns all executors, each with its component's index.
     pub fn executors(&self) -> impl Iterator<Item = (usize, ExecutorId)> {
         let each =
             |(place, it): (usize, &'_ Component)| it.executors.iter().map(move |&id| (place, id)).collect::<Vec<_>>();
         self.components.iter().enumerate().flat_map(each)
     }
 
-    /// The component that an executor belongs to.
+    /// Returns the component that an executor belongs to.
     pub fn component_of(&self, executor: ExecutorId) -> Option<&Component> {
         self.components.iter().find(|it| it.executors.binary_search(&executor).is_ok())
     }
 
-    /// The component whose rows this one gets within a slot, executor by executor.
+    /// Returns the upstream component whose executors are co-located one-to-one with those of the component at `place`.
     pub fn local_parent(&self, place: usize) -> Option<usize> {
         let component = &self.components[place];
         let as_many = |parent: &usize| self.components[*parent].executors.len() == component.executors.len();
         component.behind.filter(|parent| *parent < place).filter(as_many)
     }
 
-    /// The components in the trees that local edges make of them, parents first: executors of the same number in one tree belong into one
-    /// slot. Every component is in one tree, if only by itself.
+    /// Groups the components into trees of local edges, parents first. Executors with the same index in a tree should
+    /// share a slot. A component without local edges forms its own tree.
     pub fn trees(&self) -> Vec<Vec<usize>> {
         let mut trees: Vec<Vec<usize>> = Vec::new();
         let mut tree_of: Vec<usize> = Vec::with_capacity(self.components.len());
@@ -202,19 +202,19 @@ impl Topology {
         trees
     }
 
-    /// Whether it has other executors than those that were planned last.
+    /// Returns `true` if the executors differ from those in the current assignment.
     pub fn is_reshaped(&self) -> bool {
         let Some(current) = &self.current else { return false };
         let executors = || self.components.iter().flat_map(|it| &it.executors);
         executors().count() != current.places.len() + current.unplaced.len() || !executors().all(|it| current.has(it))
     }
 
-    /// Whether units of it that are parted are to be put together: an operator has just asked for other places than it has.
+    /// Returns `true` if split units should be rejoined, because an operator has just requested a new placement.
     pub fn is_rejoined(&self) -> bool {
         self.evenly || self.is_reshaped()
     }
 
-    /// The most slots that it may use.
+    /// Returns the slot limit, or `usize::MAX` if there is none.
     pub const fn ceiling(&self) -> usize {
         if self.options.max_slots == 0 { usize::MAX } else { self.options.max_slots as usize }
     }
@@ -241,7 +241,8 @@ fn component(checked: &Checked, index: usize, places: &[usize]) -> Component {
     }
 }
 
-/// What a shared process is worth to an edge: most where rows then stay in it, little where they go everywhere anyway.
+/// Returns the benefit of co-locating an edge's ends. It is highest if rows then stay in the process, and lowest if
+/// their destination is fixed anyway.
 const fn weight(grouping: &Grouping) -> u64 {
     match grouping {
         Grouping::LocalOrShuffle => 16,

@@ -10,11 +10,11 @@ use super::placements::{Placements, SlotIndex};
 use super::units::{Piece, Pieces};
 use super::{Reason, Topology, WorkerStatus};
 
-/// An executor without a place as yet.
+/// An executor that needs a slot.
 pub(super) struct Leaving {
-    /// Its component, by place among the topology's.
+    /// The index of the executor's component.
     pub component: usize,
-    /// Its number among the component's.
+    /// The executor's index within its component.
     pub number: usize,
     pub executor: ExecutorId,
     pub from: Option<SlotId>,
@@ -25,21 +25,22 @@ pub(super) struct Leaving {
 pub(super) struct Retained {
     pub placements: Placements,
     pub leaving: Vec<Leaving>,
-    /// By whole piece: those of which nothing stays, each by the place of its first executor in `leaving`; the others follow it there.
+    /// For each whole piece, the units with no retained member. Each is the index of its first executor in `leaving`,
+    /// where the other members follow it.
     pub units: Vec<Vec<usize>>,
-    /// By component: those whose unit stays in part, by their place in `leaving`.
+    /// For each component, the indexes in `leaving` of executors whose unit is partly retained.
     pub parts: BTreeMap<usize, Vec<usize>>,
-    /// Where the rest of such units is, by component and number: by slot among the topology's.
+    /// The slot index of each retained member of such units, by component and executor index.
     pub seated: BTreeMap<(usize, usize), usize>,
-    /// Whether units that are parted leave to be put together; empty, if there are none.
+    /// Whether split units are moved to rejoin them. Unset if no unit is split.
     pub rejoined: OnceCell<bool>,
-    /// Executors that the topology didn't have, and that are where their tasks were.
+    /// New executors that were placed in the slot where their tasks already run.
     pub homes: Vec<Leaving>,
-    /// Whether the topology has other executors than it had.
+    /// Whether the executors differ from those in the current assignment.
     reshaped: OnceCell<bool>,
 }
 
-/// Puts down what of a topology stays, and gives back the rest.
+/// Allocates a topology's valid placements in `table`, and returns them with the executors that still need a slot.
 pub(super) fn keep(table: &mut CapacityTable<'_>, topology: usize, pieces: &Pieces) -> Retained {
     let mut kept = Retained {
         placements: Placements::new(table, topology),
@@ -61,7 +62,8 @@ pub(super) fn keep(table: &mut CapacityTable<'_>, topology: usize, pieces: &Piec
 }
 
 impl Retained {
-    /// A unit that is in one slot stays there or leaves it as a whole. Of one that isn't, each executor is judged by itself.
+    /// Keeps or releases one unit. A unit in one slot stays or leaves as a whole, and the members of a split unit are
+    /// checked individually.
     fn keep(
         &mut self,
         table: &mut CapacityTable<'_>,
@@ -110,8 +112,8 @@ impl Retained {
         self.seated.extend(seated);
     }
 
-    /// Where an executor that the topology didn't have stays, as its tasks are there already with what they keep: as far as the spread is even then.
-    /// Units go by what they are together for.
+    /// Returns the slot that already runs a new executor's tasks and holds their state, if using it keeps the spread
+    /// even. Does not apply to units, for which co-location takes priority.
     fn home(&self, table: &CapacityTable<'_>, topology: usize, alone: &Piece, number: usize) -> Option<SlotIndex> {
         let it = table.topologies[topology].1;
         let (component, current) = (alone.lead(), it.current.as_ref().filter(|_| !alone.is_unit())?);
@@ -137,7 +139,7 @@ impl Retained {
         self.placements.assign_all(table, at, piece, number)
     }
 
-    /// Each executor with what speaks against its own staying, or else against that of the unit.
+    /// Marks a piece's executors as leaving. Each gets its own reason if it has one, and the unit's reason otherwise.
     fn leave(
         &mut self,
         table: &CapacityTable<'_>,
@@ -168,7 +170,7 @@ impl Retained {
     }
 }
 
-/// The slot that all of a piece is in.
+/// Returns the slot that holds all executors of a piece, if they share one.
 pub(super) fn together<'a>(topology: &'a Topology, piece: &Piece, number: usize) -> Option<&'a SlotId> {
     let current = topology.current.as_ref()?;
     let place = |&component: &usize| current.places.get(&topology.components[component].executors[number]);
@@ -176,7 +178,7 @@ pub(super) fn together<'a>(topology: &'a Topology, piece: &Piece, number: usize)
     place(first).filter(|slot| rest.iter().all(|member| place(member) == Some(*slot)))
 }
 
-/// Whether executors of a piece are in different slots.
+/// Returns `true` if the executors of a piece are in different slots.
 fn is_torn(topology: &Topology, piece: &Piece, number: usize) -> bool {
     let place =
         |&component: &usize| topology.current.as_ref()?.places.get(&topology.components[component].executors[number]);
@@ -184,7 +186,7 @@ fn is_torn(topology: &Topology, piece: &Piece, number: usize) -> bool {
     slots.next().is_some_and(|first| slots.any(|slot| slot != first))
 }
 
-/// Where one executor stays, or where it was and why it can't.
+/// Returns the slot that an executor keeps, or its previous slot and the reason it needs a new one.
 fn judge(
     table: &CapacityTable<'_>,
     topology: usize,
@@ -207,7 +209,7 @@ fn judge(
     }
 }
 
-/// The number of the worker on which a piece stays, or why it can't.
+/// Returns the worker's index if `piece` can stay in `slot`, or the reason it cannot.
 pub(super) fn stay(
     table: &CapacityTable<'_>,
     number: usize,
@@ -241,7 +243,7 @@ pub(super) fn stay(
     if !room.has_cpu(piece.needs, &topology.options) {
         return Err(Reason::Cpu(worker()));
     }
-    // Before the ceiling, for which slots that are being drained don't count.
+    // Check draining before the slot limit, because slots on draining workers do not count towards it.
     if room.worker.standing == WorkerStatus::Draining {
         return Err(Reason::Drained(worker()));
     }

@@ -12,21 +12,21 @@ use super::unplaced::why_not;
 use super::{Input, Move, Plan, Reason, Stuck, Topology};
 use crate::{Assignment, Unplaced};
 
-/// Decides who runs what. The same input gives the same plan.
+/// Assigns executors to slots. The same input gives the same plan.
 pub fn plan(input: &Input) -> Plan {
     let pieces: Vec<Pieces> = input.topologies.values().map(Pieces::of).collect();
     let mut table = CapacityTable::new(input);
-    // All that stays is put down first, so that nothing new takes its place.
+    // Allocate all retained placements first, so that new executors cannot displace them.
     let keep = |(number, pieces): (usize, &Pieces)| keep(&mut table, number, pieces);
     let kept: Vec<_> = pieces.iter().enumerate().map(keep).collect();
     let placing = |(number, (pieces, kept))| Placing::new(&table, number, pieces, kept);
     let mut placings: Vec<Placing<'_>> = pieces.iter().zip(kept).enumerate().map(placing).collect();
-    // Who could stay goes first, so that it can go back if there is nothing better.
+    // Place topologies with rejoining units first, so that those can return to their slots if nothing is better.
     for rejoins in [true, false] {
         placings.iter_mut().filter(|it| it.rejoins == rejoins).for_each(|placing| placing.run(&mut table));
     }
     let mut plan = Plan::default();
-    // Reasons are given once all is placed: another's executors may be what stands in the way.
+    // Compute reasons last, because another topology's executors may be the obstacle.
     for placing in placings {
         write_down(&table, placing, &mut plan);
     }
@@ -34,7 +34,7 @@ pub fn plan(input: &Input) -> Plan {
 }
 
 fn write_down(table: &CapacityTable<'_>, mut placing: Placing<'_>, plan: &mut Plan) {
-    // Component by component, though units were placed across them.
+    // Sort by component, because units were placed across components.
     placing.leaving.append(&mut placing.homes);
     placing.leaving.sort_by_key(|it| (it.component, it.number));
     placing.homeless.sort_by_key(|(component, executor, _)| (*component, *executor));

@@ -8,88 +8,88 @@ use squall_types::cluster::{ExecutorId, SlotId, TopologyName, WorkerName};
 
 use crate::{Assignment, Unplaced};
 
-/// What has to change, and why.
+/// The assignments to change, with the reason for each move.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Plan {
-    /// New assignments, of those topologies alone whose assignment changes.
+    /// The new assignments. Unchanged topologies are omitted.
     pub assignments: BTreeMap<TopologyName, Assignment>,
-    /// How the new assignments differ from those before, by topology and executor.
+    /// The differences from the previous assignments, by topology and executor.
     pub moves: Vec<Move>,
-    /// Executors that should leave a worker which is being drained, and can't.
+    /// The executors that cannot leave a draining worker.
     pub stuck: Vec<Stuck>,
 }
 
 impl Plan {
-    /// Whether everything stays as it is.
+    /// Returns `true` if the plan changes nothing.
     pub fn is_empty(&self) -> bool {
         self.assignments.is_empty()
     }
 }
 
-/// One executor's change of place.
+/// A change in one executor's placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Its topology.
+    /// The executor's topology.
     pub topology: TopologyName,
-    /// Its component; none, if it ends with its component.
+    /// The executor's component, or `None` if the executor is removed.
     pub component: Option<ComponentId>,
     /// The executor.
     pub executor: ExecutorId,
-    /// Where it was.
+    /// The previous slot.
     pub from: Option<SlotId>,
-    /// Where it will be; none, if it ends or has no place.
+    /// The new slot, or `None` if the executor is removed or unplaced.
     pub to: Option<SlotId>,
-    /// Why.
+    /// The reason for the change.
     pub reason: Reason,
 }
 
-/// Why an executor changes its place.
+/// The reason an executor's placement changes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// It is new: its topology is, or a rebalance or an update made it.
+    /// A submission, rebalance or update created the executor.
     New,
-    /// It is new, and runs tasks that were there before, with what they keep.
+    /// The executor is new, and is placed in the slot that already holds its tasks and their state.
     Home,
-    /// It was without a place, and now there is one.
+    /// The executor was unplaced, and a slot became available.
     Found,
-    /// It is no more, by a rebalance or an update.
+    /// A rebalance or update removed the executor.
     Ended,
-    /// Its worker died.
+    /// The worker died.
     Died(WorkerName),
-    /// Its worker left by itself.
+    /// The worker shut down gracefully.
     Left(WorkerName),
-    /// Its worker isn't known any more.
+    /// The worker is no longer registered.
     Forgotten(WorkerName),
-    /// Its worker is being drained.
+    /// The worker is being drained.
     Drained(WorkerName),
-    /// Its slot's process is lost, and nobody on the worker starts it again.
+    /// The slot's process is lost and has no daemon to restart it.
     SlotLost(SlotId),
-    /// Its slot has a process of an earlier cluster epoch, which nobody but an operator ends.
+    /// The slot is held by a process from an earlier cluster epoch, which only an operator can stop.
     SlotKept(SlotId),
-    /// Its worker has fewer slots than it had.
+    /// The worker no longer has the slot.
     SlotGone(SlotId),
-    /// Another topology has its slot.
+    /// Another topology holds the slot.
     SlotTaken(SlotId),
-    /// Its worker lost a tag that it needs.
+    /// The worker lacks a required tag.
     Tags(WorkerName),
-    /// It goes with this one, which lacks a tag there and shares a slot with it.
+    /// The executor shares a slot with this one, which requires a tag that the worker lacks.
     Colocated(ExecutorId),
-    /// A topology that its own shares no worker with is there.
+    /// The worker runs a topology that anti-affinity excludes.
     AntiAffinity {
         /// The worker.
         worker: WorkerName,
         /// The other topology.
         topology: TopologyName,
     },
-    /// Its worker has too little memory for all there, and it is a limit.
+    /// The worker's executors exceed its memory under a hard limit.
     Memory(WorkerName),
-    /// Its worker has too little CPU for all there, and it is a limit.
+    /// The worker's executors exceed its CPU under a hard limit.
     Cpu(WorkerName),
-    /// Its topology may use fewer slots than it did.
+    /// The topology's slot limit was lowered.
     Ceiling(u32),
-    /// Those that it shares a slot with were elsewhere, and its topology is placed anew in part anyway.
+    /// The executor rejoins its split unit, because the topology is being partly replanned anyway.
     Joins,
-    /// An operator asked for an even spread.
+    /// An operator requested an even spread.
     Evenly,
 }
 
@@ -124,7 +124,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// `+` a new place, `-` none any more, `>` from one to another.
+/// Formats the move with a prefix: `+` for placed, `-` for removed or unplaced, and `>` for moved.
 impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topology, executor, reason, .. } = self;
@@ -142,16 +142,16 @@ impl fmt::Display for Move {
     }
 }
 
-/// An executor that should leave a worker which is being drained, and can't.
+/// An executor that cannot leave a draining worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stuck {
-    /// Its topology.
+    /// The executor's topology.
     pub topology: TopologyName,
     /// The executor.
     pub executor: ExecutorId,
-    /// Where it stays for now.
+    /// The slot in which the executor stays for now.
     pub slot: SlotId,
-    /// What stands in the way of every other place.
+    /// The reason no other slot can take the executor.
     pub why: Unplaced,
 }
 

@@ -12,24 +12,24 @@ use super::pool::{Pool, Score, hash, seed};
 use super::units::{Piece, Pieces};
 use super::{Reason, Topology};
 
-/// One topology, while its executors are placed.
+/// The working state for placing one topology's executors.
 pub(super) struct Placing<'a> {
     pub number: usize,
     pub topology: &'a Topology,
     pub pieces: &'a Pieces,
     pub placements: Placements,
     pub leaving: Vec<Leaving>,
-    /// New executors that are where their tasks were.
+    /// New executors that were placed in the slot where their tasks already run.
     pub homes: Vec<Leaving>,
-    /// Those that have found no new place, with their component's. Where they stay for now, if they may.
+    /// The executors that found no new slot, each with its component's index and the slot in which it may stay for now.
     pub homeless: Vec<(usize, ExecutorId, Option<SlotId>)>,
     units: Vec<Vec<usize>>,
     parts: BTreeMap<usize, Vec<usize>>,
     seated: BTreeMap<(usize, usize), usize>,
-    /// Whether units that could stay where they are, if parted, are among those that are placed.
+    /// Whether the executors to place include split units that could have stayed in their slots.
     pub rejoins: bool,
     pools: Vec<Pool<'a>>,
-    /// What the topology's hashes begin with.
+    /// The seed of the topology's tie-breaking hashes.
     pub seed: u64,
 }
 
@@ -56,8 +56,8 @@ impl<'a> Placing<'a> {
         }
     }
 
-    /// Places all that are leaving. Units come first, and those that no worker can take are taken apart: then what has a place by itself has
-    /// one, as near to the others as can be.
+    /// Places all executors that need a slot, starting with whole units. A unit that no worker can take is split, and
+    /// its members are placed individually, as close together as possible.
     pub fn run(&mut self, table: &mut CapacityTable<'a>) {
         let pieces = self.pieces;
         for (whole, units) in std::mem::take(&mut self.units).into_iter().enumerate() {
@@ -69,7 +69,8 @@ impl<'a> Placing<'a> {
         self.pools = Vec::new();
     }
 
-    /// A slot's score changes only when something is put into it, so the best of the topology's own stands at the top of a heap.
+    /// Places all leaving executors of one piece. A slot's score changes only when executors are placed, so the
+    /// topology's existing slots are kept in a heap with the best on top.
     fn place_all(&mut self, table: &mut CapacityTable<'a>, piece: &'a Piece, leaving: &[usize], parted: bool) {
         if leaving.is_empty() {
             return;
@@ -93,7 +94,8 @@ impl<'a> Placing<'a> {
         }
     }
 
-    /// Where an executor goes that is parted from its unit: it stays where it is if it may, or joins those that it shares a local edge with.
+    /// Returns the preferred slot for a member of a split unit: its current slot if that is valid, or else a slot with
+    /// a neighbour on a local edge.
     fn preferred(&self, table: &CapacityTable<'a>, piece: &Piece, index: usize) -> Option<SlotIndex> {
         let leaving = &self.leaving[index];
         let stays = leaving.from.as_ref().and_then(|slot| {
@@ -103,14 +105,14 @@ impl<'a> Placing<'a> {
         stays.or_else(|| self.beside(table, piece, leaving.number))
     }
 
-    /// The slot in which a part of a unit that is torn can join the others.
+    /// Returns a slot in which a member of a split unit can join a neighbour.
     pub fn beside(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<SlotIndex> {
         let mates = self.pieces.mates(piece.lead()).filter_map(|mate| self.seated.get(&(mate, number)));
         let slot = mates.copied().find(|slot| self.own(table, piece, *slot).is_some())?;
         Some(self.placements.slots[slot].at)
     }
 
-    /// The pool of the piece's needs and tags, by number.
+    /// Returns the index of the pool for the piece's resources and tags, creating the pool if necessary.
     fn pool(&mut self, table: &CapacityTable<'a>, piece: &'a Piece) -> usize {
         let alike = |it: &Pool<'_>| it.piece.needs == piece.needs && it.piece.tags == piece.tags;
         self.pools.iter().position(alike).unwrap_or_else(|| {
@@ -138,13 +140,13 @@ impl<'a> Placing<'a> {
             own.pop();
             match self.own(table, piece, slot) {
                 Some(now) if now.0 == score => return Some(self.placements.slots[slot].at),
-                // Another slot on the same worker has grown.
+                // The score is stale, because another slot on the same worker gained executors.
                 now => own.extend(now.map(Reverse)),
             }
         }
     }
 
-    /// The score of one of the topology's own slots, if it can take a piece.
+    /// Scores one of the topology's existing slots, or returns `None` if it cannot take `piece`.
     pub fn own(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<(Score, usize)> {
         let slot = &self.placements.slots[number];
         let room = &table.workers[slot.at.0];
@@ -169,7 +171,8 @@ impl<'a> Placing<'a> {
         Some((score, number))
     }
 
-    /// A unit is taken apart before one of its executors has no place. Whoever is drained stays for as long as there is no other place.
+    /// Handles a piece that no slot can take. A unit is split so that its members can be placed individually. A single
+    /// executor stays on its draining worker if it has one, and is otherwise unplaced.
     fn give_up(&mut self, table: &mut CapacityTable<'a>, piece: &Piece, index: usize) {
         if piece.is_unit() {
             for (at, member) in piece.members.iter().enumerate() {
@@ -188,7 +191,7 @@ impl<'a> Placing<'a> {
         self.homeless.push((piece.lead(), executor, stays));
     }
 
-    /// What keeps a piece off a worker.
+    /// Returns the first constraint that excludes a worker for `piece`.
     pub fn obstacle(&self, table: &CapacityTable<'a>, piece: &Piece, room: &WorkerCapacity<'a>) -> Option<Obstacle> {
         let no_slot = || match (room.runs(self.number), room.free_slot()) {
             (true, _) => None,

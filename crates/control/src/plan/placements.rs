@@ -8,39 +8,39 @@ use super::capacity::CapacityTable;
 use super::units::Piece;
 use super::{Topology, WorkerStatus};
 
-/// A slot of the topology: its worker's number, and its own.
+/// A worker's index and a slot number on that worker.
 pub(super) type SlotIndex = (usize, u16);
 
 /// One slot of the topology.
 pub(super) struct Slot {
     pub at: SlotIndex,
-    /// Its executors of each component.
+    /// The number of executors of each component in the slot.
     pub counts: Vec<u32>,
-    /// Its executors.
+    /// The total number of executors in the slot.
     pub all: u32,
 }
 
 /// The placements of one topology's executors.
 pub(super) struct Placements {
-    /// The topology's number.
+    /// The topology's index.
     topology: usize,
     pub slots: Vec<Slot>,
     numbers: BTreeMap<SlotIndex, usize>,
-    /// Its slots on workers that aren't being drained: what is on its way out doesn't count against the ceiling.
+    /// The number of slots that count towards the slot limit, which excludes those on draining workers.
     lasting: usize,
-    /// Slots of the topology in each zone.
+    /// The number of the topology's slots in each zone.
     pub zones: Vec<u32>,
     places: Vec<(ExecutorId, usize)>,
     shares: Vec<Share>,
 }
 
-/// How an even spread deals a component's executors out.
+/// The distribution of a component's executors in an even spread.
 struct Share {
-    /// How many each slot has at least.
+    /// The minimum number of executors per slot.
     floor: u32,
-    /// How many slots have one more.
+    /// The number of slots that get one extra executor.
     extra: u32,
-    /// How many slots have one more already.
+    /// The number of slots that already have the extra executor.
     taken: u32,
 }
 
@@ -67,7 +67,7 @@ impl Placements {
         }
     }
 
-    /// Gives an executor of a component its place. The number of the slot.
+    /// Places an executor, and returns the slot's index in `slots`.
     pub fn assign(
         &mut self,
         table: &CapacityTable<'_>,
@@ -91,7 +91,7 @@ impl Placements {
         number
     }
 
-    /// The same for the executors of a piece.
+    /// Places all executors of a piece, and returns the slot's index in `slots`.
     pub fn assign_all(&mut self, table: &CapacityTable<'_>, at: SlotIndex, piece: &Piece, number: usize) -> usize {
         let mut slot = 0;
         for &component in &piece.members {
@@ -108,30 +108,30 @@ impl Placements {
         self.numbers.contains_key(&at)
     }
 
-    /// Whether the topology has a slot on this worker.
+    /// Returns `true` if the topology has a slot on this worker.
     pub fn on(&self, room: usize) -> bool {
         self.numbers.range((room, 0)..=(room, u16::MAX)).next().is_some()
     }
 
-    /// Whether another slot may be opened.
+    /// Returns `true` if the topology is below its slot limit.
     pub fn may_open(&self, topology: &Topology) -> bool {
         self.lasting < topology.ceiling()
     }
 
-    /// Whether one more of the component in this slot leaves room for an even spread.
+    /// Returns `true` if an even spread is still possible after adding an executor of `component` to this slot.
     pub fn is_even_with(&self, at: SlotIndex, component: usize) -> bool {
         let count = self.numbers.get(&at).map_or(0, |number| self.slots[*number].counts[component]);
         let share = &self.shares[component];
         count < share.floor || (count == share.floor && share.taken < share.extra)
     }
 
-    /// The most executors of a component that a slot has in an even spread.
+    /// Returns the maximum number of a component's executors per slot in an even spread.
     pub fn share(&self, component: usize) -> u32 {
         let share = &self.shares[component];
         share.floor + u32::from(share.extra > 0)
     }
 
-    /// All places.
+    /// Returns the slot of each placed executor.
     pub fn into_places(self, table: &CapacityTable<'_>) -> BTreeMap<ExecutorId, SlotId> {
         let slots: Vec<_> = self
             .slots

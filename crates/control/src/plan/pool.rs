@@ -10,8 +10,11 @@ use super::capacity::{CapacityTable, reluctance};
 use super::placements::Placements;
 use super::units::Piece;
 
-/// Lower is better. Compared field by field, in this order: willing, not overloaded, room in the component's share, neighbours, few executors, a
-/// zone of its own, little load; at last a hash, so that equals are not always taken in the order of their names.
+/// A slot's score. Lower is better.
+///
+/// Fields are compared in order, preferring: no quarantine, no overload, room in the component's share, upstream
+/// neighbours, fewer executors, a less used zone, and lower load. A hash breaks ties, so that equal workers are not
+/// always chosen in name order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Score {
     pub reluctance: u8,
@@ -25,23 +28,25 @@ pub(super) struct Score {
     pub hash: u64,
 }
 
-/// A worker on which a slot would be opened, without what depends on its zone: reluctance, overload, load, hash, number.
+/// The part of a new slot's score that does not depend on the zone: status rank, overload, load, hash and worker index.
 pub(super) type Entry = (u8, bool, u64, u64, usize);
 
-/// How good it is to open a slot on a worker for an executor with these needs.
+/// Scores a new slot on a worker for an executor that requests `needs`.
 pub(super) fn entry(table: &CapacityTable<'_>, number: usize, needs: Resources, seed: u64) -> Entry {
     let room = &table.workers[number];
     let load = room.load_with(needs);
     (reluctance(room.worker.standing), load > 1_000, load, hash(room.name.as_str(), seed), number)
 }
 
-/// The same with what the topology has in the worker's zone.
+/// Completes an entry's score with the number of slots that the topology has in the worker's zone.
 pub(super) const fn opened((reluctance, overloaded, load, hash, _): Entry, zone: u32) -> Score {
     Score { reluctance, overloaded, over_share: false, strangers: u64::MAX, own: 0, all: 0, zone, load, hash }
 }
 
-/// Workers that fit pieces with the same needs and tags. A score here changes only by what the topology opens in the worker's zone, and then for
-/// the worse: so each zone has a heap of its own, and the zones' best stand in one.
+/// The workers that fit pieces with the same resources and tags.
+///
+/// A worker's score changes only when the topology opens a slot in its zone, and then only gets worse. Each zone
+/// therefore has its own heap, and another heap ranks the best worker of each zone.
 pub(super) struct Pool<'a> {
     pub piece: &'a Piece,
     zones: Vec<BinaryHeap<Reverse<Entry>>>,
@@ -65,7 +70,7 @@ impl<'a> Pool<'a> {
         pool
     }
 
-    /// The best worker, and its score.
+    /// Returns the best worker's score and index.
     pub fn best(&mut self, placements: &Placements) -> Option<(Score, usize)> {
         while let Some(Reverse((score, zone))) = self.best.pop() {
             while self.zones[zone].peek().is_some_and(|Reverse(head)| placements.on(head.4)) {
@@ -87,7 +92,7 @@ impl<'a> Pool<'a> {
     }
 }
 
-/// What a topology's hashes begin with.
+/// Returns the seed of a topology's tie-breaking hashes.
 pub(super) fn seed(table: &CapacityTable<'_>, topology: usize) -> u64 {
     xxh3_64(table.topologies[topology].0.as_str().as_bytes())
 }

@@ -9,13 +9,13 @@ use squall_types::topology::Resources;
 
 use super::Topology;
 
-/// One executor of each of these components, all of the same number.
+/// The executors that are placed in one step: one from each member component, all with the same index.
 pub(super) struct Piece {
-    /// The components, each after the one whose rows it takes.
+    /// The member components, parents first.
     pub members: Vec<usize>,
-    /// What they need together.
+    /// The sum of the members' resource requests.
     pub needs: Resources,
-    /// What a worker must be tagged with to run all of them.
+    /// The tags that a worker must have to run all members.
     pub tags: BTreeSet<String>,
 }
 
@@ -28,24 +28,25 @@ impl Piece {
         Self { members, needs, tags }
     }
 
-    /// The component that rows from elsewhere come to: its share and its neighbours are the piece's.
+    /// Returns the root component, which receives the piece's external input. Its share and neighbours determine the
+    /// piece's score.
     pub fn lead(&self) -> usize {
         self.members[0]
     }
 
-    /// Whether it is more than one executor.
+    /// Returns `true` if the piece has more than one member.
     pub fn is_unit(&self) -> bool {
         self.members.len() > 1
     }
 }
 
-/// A topology's executors, put together and taken apart.
+/// A topology's components, both grouped into trees and individually.
 pub(super) struct Pieces {
-    /// Every component in one of them, in the order of their leads.
+    /// One piece for each tree, ordered by root component. Every component is in exactly one.
     pub whole: Vec<Piece>,
-    /// Each component by itself.
+    /// One piece for each component.
     pub alone: Vec<Piece>,
-    /// By component: the one whose rows it takes by a local edge.
+    /// Each component's parent on a local edge.
     parents: Vec<Option<usize>>,
 }
 
@@ -58,13 +59,13 @@ impl Pieces {
         Self { whole, alone, parents }
     }
 
-    /// The piece of `whole` that a component is in.
+    /// Returns the piece in `whole` that contains a component.
     pub fn whole_of(&self, component: usize) -> &Piece {
         let holds = |piece: &&Piece| piece.members.contains(&component);
         self.whole.iter().find(holds).unwrap_or(&self.alone[component])
     }
 
-    /// The components at the other end of a component's local edges, the one whose rows it takes first.
+    /// Returns a component's neighbours on local edges, parent first.
     pub fn mates(&self, component: usize) -> impl Iterator<Item = usize> + '_ {
         let children = (component + 1..self.parents.len()).filter(move |&it| self.parents[it] == Some(component));
         self.parents[component].into_iter().chain(children)

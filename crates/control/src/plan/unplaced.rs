@@ -5,7 +5,7 @@ use super::place::Placing;
 use super::units::Piece;
 use crate::Unplaced;
 
-/// What stands in the way of a piece: what the workers that come closest lack.
+/// Returns the reason `piece` cannot be placed, taken from the workers that meet the most constraints.
 pub(super) fn why_not(table: &CapacityTable<'_>, placing: &Placing<'_>, piece: &Piece) -> Unplaced {
     let met: Vec<_> =
         table.workers.iter().filter_map(|room| Some((placing.obstacle(table, piece, room)?, room))).collect();

@@ -6,7 +6,7 @@ use super::Refusal;
 use crate::Phase;
 
 impl Refusal {
-    /// The refusal's code.
+    /// Returns the error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::UnknownTopology { .. } => codes::UNKNOWN_TOPOLOGY,
@@ -45,7 +45,7 @@ impl Refusal {
         }
     }
 
-    /// What to do about it.
+    /// Returns advice on how to resolve the error.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::UnknownTopology { .. } => "check the name; `squall topologies` lists the topologies",
@@ -107,7 +107,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the same request may work later. One that may has not used its request id up.
+    /// Returns whether the same request may succeed later. A retryable refusal does not consume the request ID.
     pub const fn retry(&self) -> Retry {
         match self {
             Self::WaitNotOver { .. }

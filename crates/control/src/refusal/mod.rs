@@ -15,20 +15,20 @@ use crate::{Phase, Step, Subject, TokenId};
 /// The reason a command was rejected without taking effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// There is no such topology.
+    /// The topology does not exist.
     #[error("topology {name} not found{}", Suggestion(.nearest))]
     UnknownTopology {
-        /// The name that was given.
+        /// The requested name.
         name: TopologyName,
-        /// The one that was probably meant.
+        /// The closest existing name, as a suggestion.
         nearest: Option<TopologyName>,
     },
-    /// There is no such worker.
+    /// The worker is not registered.
     #[error("worker {name} not found{}", Suggestion(.nearest))]
     UnknownWorker {
-        /// The name that was given.
+        /// The requested name.
         name: WorkerName,
-        /// The one that was probably meant.
+        /// The closest existing name, as a suggestion.
         nearest: Option<WorkerName>,
     },
     /// The topology has no such component.
@@ -36,61 +36,61 @@ pub enum Refusal {
     UnknownComponent {
         /// The topology.
         name: TopologyName,
-        /// The component that was given.
+        /// The requested component.
         component: ComponentId,
-        /// The one that was probably meant.
+        /// The closest existing name, as a suggestion.
         nearest: Option<ComponentId>,
     },
-    /// The request is older than requests are remembered.
+    /// The request is older than the deduplication window.
     #[error(
         "request expired: it was created {} s before the cluster's current time and may already have been applied",
         seconds(.made_at, .now)
     )]
     RequestTooOld {
-        /// When the request was made, by its maker's clock.
+        /// The request's creation time, by the client's clock.
         made_at: UnixMillis,
-        /// The cluster's time.
+        /// The cluster time.
         now: UnixMillis,
     },
-    /// The request was made further in the future than requests are remembered.
+    /// The request's creation time is further ahead than the deduplication window allows.
     #[error("the request's timestamp is {} s ahead of the cluster's time", seconds(.now, .made_at))]
     RequestFromTheFuture {
-        /// When the request was made, by its maker's clock.
+        /// The request's creation time, by the client's clock.
         made_at: UnixMillis,
-        /// The cluster's time.
+        /// The cluster time.
         now: UnixMillis,
     },
-    /// What was to be changed is not as the caller has seen it.
+    /// The subject was not last modified at the expected revision.
     #[error("{subject} was last changed at revision {actual}, not {expected}")]
     NotAsExpected {
-        /// What was to be changed.
+        /// The object that the command would change.
         subject: Subject,
-        /// The revision that the caller has seen.
+        /// The revision that the caller expected.
         expected: Revision,
-        /// The revision of its last change; zero: it isn't there.
+        /// The revision of the last change, or zero if the subject does not exist.
         actual: Revision,
     },
-    /// The topology is in a phase where this can't be done.
+    /// The topology's lifecycle phase does not allow the operation.
     #[error("topology {name} is {phase}, so this operation is not allowed: {step}")]
     NotNow {
         /// The topology.
         name: TopologyName,
-        /// Where in its life it is.
+        /// The current phase.
         phase: Phase,
-        /// What was asked for.
+        /// The requested operation.
         step: Step,
     },
-    /// The topology's wait is not over.
+    /// The killed topology's wait has not elapsed.
     #[error("the kill wait of topology {name} lasts until {}; the current time is {}", stops_at.utc(), now.utc())]
     WaitNotOver {
         /// The topology.
         name: TopologyName,
-        /// When its wait is over.
+        /// The end of the wait.
         stops_at: UnixMillis,
-        /// The cluster's time.
+        /// The cluster time.
         now: UnixMillis,
     },
-    /// The topology has no such version any more, or never had.
+    /// The version never existed or is no longer retained.
     #[error(
         "topology {name} has no {} to roll back to; the oldest retained version is {oldest} and the current \
          version is {current}", Earlier(*.version)
@@ -98,17 +98,17 @@ pub enum Refusal {
     UnknownVersion {
         /// The topology.
         name: TopologyName,
-        /// The version that was asked for; none: the one before the current.
+        /// The requested version. Defaults to the one before the current version.
         version: TopologyVersion,
-        /// The oldest that is kept.
+        /// The oldest retained version.
         oldest: TopologyVersion,
-        /// The current one.
+        /// The current version.
         current: TopologyVersion,
     },
-    /// The topology's name is taken.
+    /// A topology with this name already exists.
     #[error("topology {0} already exists")]
     NameTaken(TopologyName),
-    /// A new version has another number of key groups.
+    /// The new version has a different number of key groups.
     #[error(
         "topology {name} has {current} key groups, but the new version has {asked}; the number of key groups \
          cannot change"
@@ -116,19 +116,19 @@ pub enum Refusal {
     KeyGroupsChanged {
         /// The topology.
         name: TopologyName,
-        /// Key groups it has.
+        /// The current number of key groups.
         current: u16,
-        /// Key groups of the new version.
+        /// The new version's number of key groups.
         asked: u16,
     },
-    /// The description is no topology in JSON.
+    /// The description cannot be parsed as a topology.
     #[error("cannot parse the description of topology {name} at line {line}, column {column}")]
     Unreadable {
         /// The topology.
         name: TopologyName,
-        /// Counted from 1.
+        /// The line of the error, starting at 1.
         line: u32,
-        /// Counted from 1.
+        /// The column of the error, starting at 1.
         column: u32,
     },
     /// The topology is not valid.
@@ -138,39 +138,39 @@ pub enum Refusal {
         name: TopologyName,
         /// The code of the first problem.
         problem: Code,
-        /// How many more problems there are.
+        /// The number of further problems.
         others: u32,
     },
     /// The cluster has no such package.
     #[error("package {} not found", .0.short())]
     UnknownBlob(BlobId),
-    /// The package is in use, or was until just now.
+    /// The package is in use, or was used too recently.
     #[error("cannot delete package {} yet: {blocker}", .id.short())]
     BlobInUse {
         /// The package.
         id: BlobId,
-        /// What keeps it.
+        /// The reason.
         blocker: BlobUse,
     },
-    /// The assignment was derived from one that is not the current.
+    /// The assignment's parent is not the current assignment.
     #[error("the assignment of topology {name} is based on version {parent}, but the current version is {current}")]
     StaleAssignment {
         /// The topology.
         name: TopologyName,
-        /// What it was derived from.
+        /// The assignment's parent.
         parent: AssignmentVersion,
-        /// The current one.
+        /// The current assignment version.
         current: AssignmentVersion,
     },
-    /// The assignment does not fit what it assigns.
+    /// The assignment is invalid for the current state.
     #[error("invalid assignment for topology {name}: {misfit}")]
     Misfit {
         /// The topology.
         name: TopologyName,
-        /// What does not fit.
+        /// The reason.
         misfit: Misfit,
     },
-    /// The worker's daemon is one of the past.
+    /// The request comes from an older incarnation of the worker's daemon.
     #[error("worker {name} sent incarnation {given}, but {known} is registered")]
     StaleWorker {
         /// The worker.
@@ -191,57 +191,57 @@ pub enum Refusal {
     /// There is no such master.
     #[error("no master has Raft ID {0}")]
     UnknownMaster(RaftId),
-    /// Not all masters understand the feature level, or the cluster has it already.
+    /// Not all masters support the feature level, or the cluster has already reached it.
     #[error("cannot raise the cluster's feature level from {current} to {asked}: {blocker}")]
     Level {
-        /// The level that was asked for.
+        /// The requested level.
         asked: FeatureLevel,
-        /// The level that the cluster has.
+        /// The cluster's current level.
         current: FeatureLevel,
-        /// What stands in the way.
+        /// The reason.
         blocker: LevelBlocker,
     },
     /// There is no such token.
     #[error("token {0} not found")]
     UnknownToken(TokenId),
-    /// There is a token with this id or this secret.
+    /// A token with this ID or secret already exists.
     #[error("a token with the same ID or secret as {0} already exists")]
     TokenTaken(TokenId),
-    /// There is too much of something.
+    /// A limit would be exceeded.
     #[error("too many {what}: the limit is {most}")]
     TooMuch {
-        /// Of what.
+        /// The limited quantity.
         what: Limit,
-        /// The most that there may be.
+        /// The maximum allowed.
         most: u64,
     },
-    /// The command's place in the log is not after the last.
+    /// The command's revision is not after the last applied revision.
     #[error("the command has log revision {given}, but revision {current} is already applied")]
     NotNewer {
-        /// Where the command stands.
+        /// The command's revision.
         given: Revision,
-        /// Where the state is.
+        /// The last applied revision.
         current: Revision,
     },
-    /// The topology's executors are moving, or the change that moves them isn't at this step.
+    /// A migration is in progress, or the requested migration step is out of order.
     #[error("executors of topology {name} are migrating (current assignment: {current})")]
     Moving {
         /// The topology.
         name: TopologyName,
-        /// Its assignment.
+        /// The current assignment version.
         current: AssignmentVersion,
     },
-    /// The topology is being upgraded, or its upgrade isn't at this step.
+    /// An upgrade is in progress, or the requested upgrade step is out of order.
     #[error("topology {name} is being upgraded from version {from} to {to}")]
     Upgrading {
         /// The topology.
         name: TopologyName,
-        /// The version that ran.
+        /// The old version.
         from: TopologyVersion,
         /// The new version.
         to: TopologyVersion,
     },
-    /// The new version can't be started beside the old one: not all of its executors have a place.
+    /// The upgrade cannot start, because not all executors of the new version fit alongside the old one.
     #[error(
         "not enough capacity to run both versions of topology {name}: {unplaced} executor(s) of the new version \
      cannot be placed"
@@ -249,10 +249,10 @@ pub enum Refusal {
     NoRoomBeside {
         /// The topology.
         name: TopologyName,
-        /// Executors without a place.
+        /// The number of unplaced executors.
         unplaced: u32,
     },
-    /// What the new version was placed by has changed meanwhile.
+    /// The state changed after the placement was planned.
     #[error("the cluster changed while the new version of topology {name} was being placed")]
     Overtaken {
         /// The topology.
@@ -268,14 +268,14 @@ pub enum Refusal {
         name: TopologyName,
         /// The component.
         component: ComponentId,
-        /// The version of the state that is kept.
+        /// The version of the stored state.
         kept: u32,
-        /// The oldest that the new version reads.
+        /// The oldest state version that the new topology version can read.
         reads_from: u32,
-        /// The newest that the new version reads.
+        /// The newest state version that the new topology version can read.
         reads_to: u32,
     },
-    /// A component is keyed otherwise in the new version, so its state would be filed under other keys.
+    /// A component is keyed differently in the new version, so its state would be unreachable.
     #[error(
         "component {component:?} of topology {name} is keyed differently in the new version, so its keyed state \
          would be unreachable"
@@ -286,18 +286,18 @@ pub enum Refusal {
         /// The component.
         component: ComponentId,
     },
-    /// The command came with a feature level that the cluster doesn't have yet.
+    /// The command requires a feature level that the cluster has not reached.
     #[error(
         "this operation requires feature level {needed}, but the cluster is at level {current}: not all masters \
      support it yet"
     )]
     NotYetKnown {
-        /// The level that the command came with.
+        /// The required feature level.
         needed: FeatureLevel,
-        /// The level that the cluster has.
+        /// The cluster's current level.
         current: FeatureLevel,
     },
-    /// A table of a component has other entries in the new version.
+    /// A component's table has a different entry type in the new version.
     #[error(
         "component {component:?} of topology {name} stores {kept} in table {table:?}, but the new version expects {reads}"
     )]
@@ -308,9 +308,9 @@ pub enum Refusal {
         component: ComponentId,
         /// The table.
         table: String,
-        /// What its entries are.
+        /// The stored entry type.
         kept: String,
-        /// What the new version takes them for.
+        /// The entry type that the new version expects.
         reads: String,
     },
     /// The description's list of attachments is invalid.
@@ -332,29 +332,29 @@ pub enum Refusal {
 /// The reason an assignment is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Misfit {
-    /// It is for another version of the topology.
+    /// The assignment is for a different topology version.
     #[error("it is for topology version {given}, but the current version is {current}")]
     Version {
-        /// The version that it places.
+        /// The topology version in the assignment.
         given: TopologyVersion,
         /// The current version.
         current: TopologyVersion,
     },
-    /// Its own version is not the one after its parent's.
+    /// The assignment's version does not directly follow its parent's.
     #[error("it has version {given}, but version {next} must follow its parent")]
     Gap {
-        /// Its version.
+        /// The assignment's version.
         given: AssignmentVersion,
-        /// The one that it should have.
+        /// The expected version.
         next: AssignmentVersion,
     },
-    /// It says nothing of an executor.
+    /// An executor is listed as neither placed nor unplaced.
     #[error("executor {0} is listed as neither placed nor unplaced")]
     Missing(ExecutorId),
-    /// It speaks of an executor that the topology doesn't have.
+    /// The assignment lists an executor that the topology does not have.
     #[error("the topology has no executor {0}")]
     Unknown(ExecutorId),
-    /// It both places an executor and says that it is unplaced.
+    /// An executor is listed as both placed and unplaced.
     #[error("executor {0} is both placed and unplaced")]
     Twice(ExecutorId),
     /// A worker is not registered.
@@ -365,7 +365,7 @@ pub enum Misfit {
     NoSlot {
         /// The slot.
         slot: SlotId,
-        /// How many its worker has.
+        /// The worker's number of slots.
         slots: u16,
     },
     /// A slot holds another topology.
@@ -373,7 +373,7 @@ pub enum Misfit {
     SlotTaken {
         /// The slot.
         slot: SlotId,
-        /// Whose it is.
+        /// The topology that owns the slot.
         topology: TopologyName,
     },
 }
@@ -386,10 +386,10 @@ pub enum BlobUse {
     Referred {
         /// The topology.
         topology: TopologyName,
-        /// Its version.
+        /// The version that refers to the package.
         version: TopologyVersion,
     },
-    /// Something referred to it within the last hour.
+    /// The package became unused less than an hour ago, at this time.
     #[error("it has been unused only since {}", .0.utc())]
     Recent(UnixMillis),
 }
@@ -397,12 +397,12 @@ pub enum BlobUse {
 /// The reason the feature level cannot be raised.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum LevelBlocker {
-    /// A member does not understand it.
+    /// A member does not support the level.
     #[error("master {name} has reported level {reported}")]
     Member {
         /// The member.
         name: MasterName,
-        /// The level that it has reported; zero: none yet.
+        /// The member's reported level, or zero if it has not reported.
         reported: FeatureLevel,
     },
     /// The level is not above the current one.
@@ -425,13 +425,13 @@ pub enum Limit {
     /// Bytes of a topology's settings.
     #[error("bytes in a topology's settings")]
     Config,
-    /// Topologies.
+    /// Topologies in the cluster.
     #[error("topologies in the cluster")]
     Topologies,
-    /// Topologies that one keeps away from.
+    /// Topologies in an anti-affinity list.
     #[error("topologies in an anti-affinity list")]
     AntiAffinity,
-    /// Workers.
+    /// Workers in the cluster.
     #[error("workers in the cluster")]
     Workers,
     /// A worker's tags.
@@ -440,10 +440,10 @@ pub enum Limit {
     /// Slots of a worker.
     #[error("slots on a worker")]
     Slots,
-    /// Packages.
+    /// Packages in the cluster.
     #[error("packages in the cluster")]
     Blobs,
-    /// Tokens.
+    /// Tokens in the cluster.
     #[error("tokens in the cluster")]
     Tokens,
     /// Bytes of a cell's key.
@@ -463,7 +463,7 @@ pub enum Limit {
     AllCellBytes,
 }
 
-/// The name that was probably meant.
+/// Displays a "did you mean" suffix, if there is a suggestion.
 struct Suggestion<'a, T>(&'a Option<T>);
 
 impl<T: std::fmt::Display> std::fmt::Display for Suggestion<'_, T> {
@@ -472,7 +472,7 @@ impl<T: std::fmt::Display> std::fmt::Display for Suggestion<'_, T> {
     }
 }
 
-/// A version that was asked for; or, with none named, any before the current.
+/// Displays a requested version, or "earlier version" for version zero.
 struct Earlier(TopologyVersion);
 
 impl std::fmt::Display for Earlier {
@@ -481,7 +481,7 @@ impl std::fmt::Display for Earlier {
     }
 }
 
-/// How many more there are, if any.
+/// Displays an "and N more" suffix, unless the count is zero.
 struct Others(u32);
 
 impl std::fmt::Display for Others {

@@ -8,35 +8,35 @@ use crate::command::{Command, Envelope};
 use crate::requests::{Verdict, WINDOW};
 use crate::{Event, EventKind, Refusal, Subject, Supported};
 
-/// What applying a command came to.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Where the change stands in the log; of a repeated request, where it was run first.
+    /// The command's revision. For a duplicate request, the revision at which it was first applied.
     pub revision: Revision,
-    /// The answer.
+    /// The reply or refusal.
     pub reply: Result<Reply, Refusal>,
-    /// What has happened. Nothing, if the command changed nothing.
+    /// The emitted events. Empty if the command changed nothing.
     pub events: Vec<Event>,
-    /// Whether this is the answer that the request was given before.
+    /// Whether the reply is the cached response to a duplicate request.
     pub repeated: bool,
 }
 
-/// The answer to a command that was not refused.
+/// The response to an accepted command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// It is so now.
+    /// The command succeeded.
     Done,
-    /// The topology has this version now.
+    /// The topology's new version.
     Version(TopologyVersion),
-    /// The topology will be stopped then.
+    /// The time at which the killed topology stops.
     StopsAt(UnixMillis),
-    /// The cluster is in this epoch now.
+    /// The cluster's new epoch.
     Epoch(Epoch),
 }
 
 impl State {
-    /// Applies the command at this place in the log. Deterministic: every master comes to the same state and the same outcome. Every
-    /// precondition is decided here, whatever was found when the command was proposed.
+    /// Applies a command at `revision`. Every master reaches the same state and outcome. All preconditions are checked
+    /// here, even if they were checked before the command was proposed.
     pub fn apply(&mut self, revision: Revision, envelope: &Envelope) -> Outcome {
         if revision <= self.revision {
             let refusal = Refusal::NotNewer { given: revision, current: self.revision };
@@ -57,8 +57,8 @@ impl State {
         }
     }
 
-    /// The stamp, as far as the clock that the request was made by vouches for it: a leader's clock that has run away would else take the
-    /// state's time with it, and nobody's requests would be young enough any more.
+    /// Caps the leader's timestamp at the request's creation time plus [`WINDOW`]. Otherwise a leader with a fast clock
+    /// could advance the cluster time so far that all new requests appear expired.
     pub(super) fn believed(&self, at: UnixMillis, request: RequestId) -> UnixMillis {
         if self.level < Supported::TWO_CLOCKS { at } else { at.min(request.made_at().plus(WINDOW)) }
     }
@@ -127,8 +127,8 @@ impl State {
         }
     }
 
-    /// Compares what is to be changed with what the caller has seen of it. What isn't there can only be expected not to be there; that it is
-    /// unknown is for the command to say.
+    /// Checks the envelope's expected revision. If the subject does not exist, a command that could create it must
+    /// expect revision zero. Other commands pass, and report the unknown subject themselves.
     fn as_expected(&self, envelope: &Envelope) -> Result<(), Refusal> {
         let Some((expected, subject)) = envelope.expected.zip(envelope.command.subject()) else { return Ok(()) };
         match self.changed_at(&subject) {
@@ -140,7 +140,8 @@ impl State {
 }
 
 impl Command {
-    /// What a compare-and-set on this command compares; none, where it has nothing of its own to change.
+    /// Returns the object whose revision [`Envelope::expected`] is compared with, or `None` if the command has no such
+    /// object.
     pub fn subject(&self) -> Option<Subject> {
         match self {
             Self::Submit(submit) => Some(Subject::Topology(submit.name.clone())),
@@ -176,7 +177,7 @@ impl Command {
         }
     }
 
-    /// Whether the command may be about something that isn't there yet.
+    /// Returns `true` if the command can create its subject.
     const fn makes_its_subject(&self) -> bool {
         matches!(
             self,

@@ -11,7 +11,7 @@ use crate::command::{Assign, RollbackReason};
 use crate::{Assignment, EventKind, Misfit, Refusal, Supported};
 
 impl State {
-    /// Takes all assignments of a plan, or none.
+    /// Applies all assignments of a plan atomically.
     pub(super) fn assign(&mut self, assign: &Assign) -> Done {
         let handing_over = |name: &TopologyName| self.changes.get(name).filter(|change| change.step == Step::Switch);
         self.fits(
@@ -27,8 +27,10 @@ impl State {
         Ok((Reply::Done, taken))
     }
 
-    /// Whether all assignments of a plan can be taken. The plan's topologies may have each other's slots, but for those that one still has
-    /// once the plan is taken. `dealt` says whether an assignment speaks of the executors that it may speak of.
+    /// Checks that all assignments of a plan can be applied.
+    ///
+    /// The plan's topologies may take each other's slots, except those in `still_has`, which a topology retains after
+    /// the plan. `dealt` validates the executors that an assignment lists.
     pub(super) fn fits<'s>(
         &'s self,
         assign: &'s Assign,
@@ -66,7 +68,7 @@ impl State {
     }
 
     fn take(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<EventKind> {
-        // What was lost can't be handed over.
+        // A lost slot cannot transfer its state, so roll back an upgrade that is draining or transferring.
         let lost = self.beside(name).filter(|beside| matches!(beside.stage, Stage::Drain | Stage::Hand));
         let lost = lost.and_then(|_| self.topologies.get(name)?.slots().next().cloned());
         let mut whats = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, RollbackReason::Lost(slot)));
@@ -74,13 +76,13 @@ impl State {
         let Some(deployed) = self.topologies.get_mut(name) else { return whats };
         let before = deployed.assignment.replace(Arc::new(assignment.clone()));
         self.spread(name, assign.planned_at);
-        // What was being prepared is no more; what hands over goes on.
+        // Cancel a migration that is being prepared. One that has switched continues its state transfer.
         if self.changes.get(name).is_some_and(|change| change.step == Step::Prepare) {
             self.changes.remove(name);
         }
         self.release_slots(name);
         self.claim_slots(name);
-        // Another version is other processes.
+        // A new topology version runs in new processes, so the old ones need no fencing.
         let before = before.filter(|before| before.topology == assignment.topology);
         self.begin_anew(name, &had, before.map_or_else(BTreeSet::new, |before| losers(&before, assignment)));
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
@@ -93,12 +95,12 @@ impl State {
         whats
     }
 
-    /// A topology has no slots.
+    /// Releases all slots of a topology.
     pub(super) fn release_slots(&mut self, name: &TopologyName) {
         self.slots.retain(|_, owner| owner != name);
     }
 
-    /// A topology has the slots that its executors are in, on either side of a change, and those of the version beside it.
+    /// Marks a topology as the owner of the slots in its assignment, its migration and its standby version.
     pub(super) fn claim_slots(&mut self, name: &TopologyName) {
         let now = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref());
         let other = self.changes.get(name).map(|change| &change.other);
@@ -114,7 +116,7 @@ impl State {
     }
 }
 
-/// Whether the assignment is the next one in the topology's chain, and for the version that it has.
+/// Checks that the assignment is the next in the topology's chain, and is for the current topology version.
 fn derived(deployed: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
     let (name, current) = (deployed.name.clone(), deployed.parent());
     if assignment.parent != current {
@@ -131,8 +133,8 @@ fn derived(deployed: &Deployed, assignment: &Assignment) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// Whether the assignment speaks of the executors that the one before it did. After a rebalance those run on until others take their tasks, so
-/// what is lost of them may come up elsewhere first.
+/// Returns `true` if the assignment lists the same executors as the current one. After a rebalance, the old executors
+/// run until the new ones take over their tasks, so lost ones may first be restarted elsewhere.
 fn is_dealt_as_before(deployed: &Deployed, assignment: &Assignment) -> bool {
     let executors = |it: &Assignment| {
         let mut executors: Vec<_> = it.places.keys().chain(it.unplaced.keys()).copied().collect();
@@ -145,7 +147,7 @@ fn is_dealt_as_before(deployed: &Deployed, assignment: &Assignment) -> bool {
         .is_some_and(|now| now.topology == assignment.topology && executors(now) == executors(assignment))
 }
 
-/// Whether the assignment speaks of each executor once, and of no other.
+/// Checks that the assignment lists each of the topology's executors exactly once, and no others.
 pub(super) fn executors(deployed: &Deployed, assignment: &Assignment) -> Result<(), Misfit> {
     let executors = deployed.shape.executors();
     for executor in executors.keys() {

@@ -11,36 +11,36 @@ use super::topologies::limit;
 use super::{Done, Reply, State, Version};
 use crate::{BlobUse, EventKind, Limit, Refusal, Supported};
 
-/// For how long a package is kept that nothing refers to.
+/// How long an unreferenced package is retained.
 pub const UNUSED_BLOBS_KEPT: Duration = Duration::from_secs(3_600);
 
-/// The most packages in a cluster.
+/// The maximum number of packages in a cluster.
 const MOST_BLOBS: usize = 100_000;
 
-/// A package.
+/// A package's entry in the index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
-    /// Its length in bytes.
+    /// The package's size in bytes.
     pub size: u64,
-    /// When it came.
+    /// The time at which the package was first stored.
     pub stored_at: UnixMillis,
-    /// The masters that have it on their disks.
+    /// The masters that hold the package on disk.
     pub held_by: BTreeSet<RaftId>,
-    /// What refers to it.
+    /// The topology versions that refer to the package.
     pub used_by: BTreeSet<(TopologyName, TopologyVersion)>,
-    /// Since when nothing does.
+    /// The time since which the package has been unreferenced, or `None` if it is in use.
     pub unused_since: Option<UnixMillis>,
-    /// Where in the log it came.
+    /// The revision at which the package was first stored.
     pub revision: Revision,
 }
 
 impl Blob {
-    /// Whether nothing has referred to it for long enough to forget it.
+    /// Returns `true` if the package has been unreferenced for long enough to be deleted.
     pub fn is_collectable(&self, now: UnixMillis) -> bool {
         self.collectable_at().is_some_and(|at| at <= now)
     }
 
-    /// When it may be forgotten, if nothing refers to it by then.
+    /// Returns the time from which the package may be deleted, or `None` if it is in use.
     pub fn collectable_at(&self) -> Option<UnixMillis> {
         self.unused_since.map(|since| since.plus(UNUSED_BLOBS_KEPT))
     }
@@ -53,7 +53,7 @@ impl State {
         }
         if let Some(blob) = self.blobs.get_mut(&id) {
             blob.held_by.extend(held_by);
-            // Who uploads it again is about to refer to it.
+            // A repeated upload precedes a new reference, so restart the retention period.
             blob.unused_since = blob.unused_since.map(|_| self.now);
             return Ok((Reply::Done, Vec::new()));
         }
@@ -83,7 +83,8 @@ impl State {
         Ok((Reply::Done, ids.iter().copied().map(EventKind::BlobCollected).collect()))
     }
 
-    /// What it doesn't have on record isn't lost; its place there may be that of another life of its disk.
+    /// Removes a master from the holders of packages. Ignores packages that it is not recorded as holding, because the
+    /// record may belong to the master's previous disk.
     pub(super) fn lose_blobs(&mut self, master: RaftId, ids: &BTreeSet<BlobId>) -> Done {
         let by = self.members.get(&master).ok_or(Refusal::UnknownMaster(master))?.seat.name.clone();
         let mut lost = Vec::new();

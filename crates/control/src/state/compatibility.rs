@@ -7,17 +7,17 @@ use squall_types::topology::{Checked, Component, Entry, Keying, StateFormat};
 
 use crate::Refusal;
 
-/// Whether a new version can be handed what the old one keeps by key, as far as both say.
+/// Checks that the new version can read the old version's keyed state, as far as their descriptions show.
 ///
 /// # Errors
-/// What it can't take over.
+/// Fails if the key groups, a component's keying, a state version or a table's entry type are incompatible.
 pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(), Refusal> {
     let (current, asked) = (old.topology().key_groups, new.topology().key_groups);
     if current != asked {
         return Err(Refusal::KeyGroupsChanged { name: name.clone(), current, asked });
     }
     for (index, component) in old.components().iter().enumerate() {
-        // What has no successor is dropped, and plans say so.
+        // The state of a removed component is dropped, and the plan preview reports that.
         let Some(at) = new.index_of(&component.id) else { continue };
         let (before, after) = (old.keying(index), new.keying(at));
         if matches!(before, Keying::No(_)) {
@@ -31,14 +31,14 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(
     Ok(())
 }
 
-/// Whether a component reads what the same one of the old version keeps.
+/// Checks that a component can read the state of its counterpart in the old version.
 fn reads(name: &TopologyName, old: &Component, new: &Component) -> Result<(), Refusal> {
     let (kept, StateFormat { version, reads_from }) = (old.state.version, new.state);
     if !(reads_from..=version).contains(&kept) {
         let (name, component) = (name.clone(), old.id.clone());
         return Err(Refusal::StateUnreadable { name, component, kept, reads_from, reads_to: version });
     }
-    // Whose author counts a version further has said which earlier ones it reads, whatever they look like.
+    // By raising the state version, the author declares that the old entries are readable, whatever their types.
     if kept < version {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use squall_types::cluster::{
 
 use crate::{Assignment, Lifecycle, Options, Refusal, Shape, Spread};
 
-/// How many versions of a topology are kept, the current one included.
+/// The number of retained versions of a topology, including the current one.
 pub const VERSIONS_KEPT: usize = 10;
 
 /// A topology that the cluster runs.
@@ -20,19 +20,19 @@ pub const VERSIONS_KEPT: usize = 10;
 pub struct Deployed {
     pub(super) name: TopologyName,
     pub(super) lifecycle: Lifecycle,
-    /// Where an operator changed it last.
+    /// The revision of the last change by an operator.
     pub(super) revision: Revision,
-    /// Oldest first; the current one is `current`, and newer than all of these.
+    /// The retained versions before `current`, oldest first.
     pub(super) earlier: Vec<Version>,
     pub(super) current: Version,
     pub(super) options: Options,
     pub(super) parallelism: BTreeMap<ComponentId, Spread>,
-    /// Set while executors are to be moved until workers are evenly filled: where that was asked for.
+    /// The revision of a pending request for an even spread.
     pub(super) evenly_since: Option<Revision>,
-    /// The highest version that an assignment of a topology had which was forgotten before this one came.
+    /// The highest assignment version of any topology that was removed before this one was submitted.
     pub(super) born_after: AssignmentVersion,
     pub(super) assignment: Option<Arc<Assignment>>,
-    /// Follows from the rest.
+    /// Derived from the other fields.
     #[serde(skip)]
     pub(super) shape: Arc<Shape>,
 }
@@ -40,21 +40,21 @@ pub struct Deployed {
 /// One version of a topology, as it was submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// Its number.
+    /// The version number.
     pub version: TopologyVersion,
-    /// Where in the log it was submitted.
+    /// The revision of the submission.
     pub revision: Revision,
-    /// When.
+    /// The time of the submission.
     pub submitted_at: UnixMillis,
-    /// By whom; none: the cluster itself.
+    /// The submitting user, or `None` for an internal command.
     pub submitted_by: Option<UserName>,
-    /// The topology as JSON.
+    /// The topology's JSON description.
     pub description: Arc<str>,
-    /// Its program.
+    /// The topology's program.
     pub package: Option<BlobId>,
-    /// Settings that win over the description's.
+    /// Overrides for the description's settings.
     pub config: BTreeMap<String, String>,
-    /// How it was to be placed.
+    /// The placement options as submitted.
     pub options: Options,
 }
 
@@ -103,35 +103,36 @@ impl Version {
 }
 
 impl Deployed {
-    /// Its name.
+    /// Returns the topology's name.
     pub fn name(&self) -> &TopologyName {
         &self.name
     }
 
-    /// Where in its life it is.
+    /// Returns the lifecycle state.
     pub fn lifecycle(&self) -> Lifecycle {
         self.lifecycle
     }
 
-    /// Where in the log an operator changed it last: what compare-and-set compares. New assignments leave it as it is.
+    /// Returns the revision of the last change by an operator, which compare-and-set checks. New assignments do not
+    /// change it.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The version that is to run.
+    /// Returns the version that should run.
     pub fn current(&self) -> &Version {
         &self.current
     }
 
-    /// The versions that are kept, oldest first, the current one last.
+    /// Returns the retained versions, from the oldest to the current one.
     pub fn versions(&self) -> impl DoubleEndedIterator<Item = &Version> {
         self.earlier.iter().chain([&self.current])
     }
 
-    /// The version to go back to; none: the one before the current.
+    /// Returns the version `to` for a rollback, or the previous version if `to` is `None`.
     ///
     /// # Errors
-    /// If it isn't kept.
+    /// Fails if that version is not a retained earlier version.
     pub fn earlier_version(&self, to: Option<TopologyVersion>) -> Result<&Version, Refusal> {
         let wanted = |version: &&Version| to.is_none_or(|to| version.version == to);
         self.earlier.iter().rev().find(wanted).ok_or_else(|| {
@@ -142,27 +143,28 @@ impl Deployed {
         })
     }
 
-    /// How it is to be placed, rebalances included.
+    /// Returns the placement options, including changes made by rebalances.
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// What rebalances have made of components.
+    /// Returns the executor and task counts set by rebalances.
     pub fn parallelism(&self) -> &BTreeMap<ComponentId, Spread> {
         &self.parallelism
     }
 
-    /// Set while executors are to be moved until workers are evenly filled. Ends once they have their places by a plan that was made since.
+    /// Returns the revision of a pending request for an even spread. The request is cleared when a plan computed at or
+    /// after that revision takes effect.
     pub fn evenly_since(&self) -> Option<Revision> {
         self.evenly_since
     }
 
-    /// How many tasks a component has; none, if there is no such component.
+    /// Returns a component's task count, or `None` if the component does not exist.
     pub fn tasks(&self, id: &ComponentId) -> Option<u32> {
         self.shape.checked().components().iter().find(|it| it.id == *id).map(|it| it.tasks)
     }
 
-    /// The topology as it is to run, and its executors.
+    /// Returns the effective topology and its executors.
     pub fn shape(&self) -> &Arc<Shape> {
         &self.shape
     }
@@ -172,12 +174,12 @@ impl Deployed {
         self.shape.checked().topology().checkpoints.is_some()
     }
 
-    /// Where its executors are, if that was ever decided.
+    /// Returns the current assignment, or `None` if the topology has never been assigned.
     pub fn assignment(&self) -> Option<&Arc<Assignment>> {
         self.assignment.as_ref()
     }
 
-    /// The version that the next assignment has to name as its parent.
+    /// Returns the version that the next assignment must name as its parent.
     pub fn parent(&self) -> AssignmentVersion {
         self.assignment.as_ref().map_or(self.born_after, |assignment| assignment.version)
     }
@@ -188,7 +190,8 @@ impl Deployed {
         self.born_after.get()
     }
 
-    /// Whether its assignment is for the executors it has now. Until a new one is, it is to be planned.
+    /// Returns `true` if the assignment matches the current version and executors. Otherwise the topology needs a new
+    /// plan.
     pub fn is_assigned_as_it_is(&self) -> bool {
         self.assignment.as_ref().is_some_and(|it| {
             let executors = self.shape.executors();
@@ -198,7 +201,7 @@ impl Deployed {
         })
     }
 
-    /// The slots that its assignment uses, a slot once for each executor.
+    /// Returns the slot of each placed executor. A slot appears once for each executor in it.
     pub fn slots(&self) -> impl Iterator<Item = &SlotId> {
         self.assignment.iter().flat_map(|assignment| assignment.places.values())
     }

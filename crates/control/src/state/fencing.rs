@@ -18,9 +18,9 @@ use crate::{Assignment, Supported};
 /// The assignment that last reset each slot, and the slot's last incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SlotHistory {
-    /// By which assignment each has begun anew with its topology.
+    /// The assignment that last reset each slot, by topology.
     by: BTreeMap<TopologyName, BTreeMap<SlotId, AssignmentVersion>>,
-    /// The life that each ran last.
+    /// The last incarnation of each slot.
     ran: BTreeMap<SlotId, LastIncarnation>,
 }
 
@@ -37,17 +37,17 @@ impl SlotHistory {
         self.by.is_empty() && self.ran.is_empty()
     }
 
-    /// Whether it is written as it would be.
+    /// Returns `true` if no topology has an empty entry, which the encoder never writes.
     pub(super) fn is_canonical(&self) -> bool {
         self.by.values().all(|slots| !slots.is_empty())
     }
 
-    /// The topologies that it speaks of.
+    /// Returns the topologies that the history refers to.
     pub(super) fn names(&self) -> impl Iterator<Item = &TopologyName> {
         self.by.keys().chain(self.ran.values().map(|ran| &ran.name))
     }
 
-    /// A topology is no more.
+    /// Removes a topology's history.
     pub(super) fn forget(&mut self, name: &TopologyName) {
         self.by.remove(name);
         self.ran.retain(|_, ran| ran.name != *name);
@@ -55,21 +55,23 @@ impl SlotHistory {
 }
 
 impl State {
-    /// The assignment by which a slot has begun anew with a topology; none: it has had all that it runs from the start, or was handed it.
+    /// Returns the assignment that last reset a slot. Returns `None` if the slot has had all its executors from the
+    /// start, or received them with a state transfer.
     pub fn begun(&self, name: &TopologyName, slot: &SlotId) -> Option<AssignmentVersion> {
         self.begun.by.get(name)?.get(slot).copied()
     }
 
-    /// The slots of a topology, on either side of a change.
+    /// Returns a topology's slots, including both the sources and the targets of a migration.
     pub(super) fn slots_of(&self, name: &TopologyName) -> BTreeSet<SlotId> {
         let now = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_deref());
         let other = self.changes.get(name).map(|change| &*change.other);
         now.into_iter().chain(other).flat_map(|it| it.places.values()).cloned().collect()
     }
 
-    /// A topology that had these slots has others. `lost`: those that have something no more, and didn't hand it over.
+    /// Records the slots that a new assignment resets: those not in `had`, the topology's previous slots, and those in
+    /// `lost`, which lost executors without a state transfer.
     pub(super) fn begin_anew(&mut self, name: &TopologyName, had: &BTreeSet<SlotId>, lost: BTreeSet<SlotId>) {
-        // Masters of an earlier release know nothing of it, and all have the same state.
+        // Older masters do not keep this history, and all masters must have the same state.
         if self.level < Supported::UPGRADES {
             return;
         }
@@ -77,7 +79,7 @@ impl State {
         let now = self.slots_of(name);
         let mut begun = self.begun.by.remove(name).unwrap_or_default();
         begun.retain(|slot, _| now.contains(slot));
-        // Where a topology has its first slots there was nothing.
+        // A topology's first slots cannot hold stale state.
         let come = now.difference(had).filter(|_| !had.is_empty());
         begun.extend(come.chain(lost.intersection(&now)).map(|slot| (slot.clone(), version)));
         if !begun.is_empty() {
@@ -86,13 +88,14 @@ impl State {
         self.let_go();
     }
 
-    /// The life in which a slot has run a version of a topology last; none: it never has, since it was given to it.
+    /// Returns the last incarnation that ran a topology version in a slot, or `None` if none has since the topology got
+    /// the slot.
     pub fn ran(&self, name: &TopologyName, version: TopologyVersion, slot: &SlotId) -> Option<SlotIncarnation> {
         let ran = self.begun.ran.get(slot)?;
         (ran.name == *name && ran.version == version).then_some(ran.life)
     }
 
-    /// Slots run these lives.
+    /// Records the incarnation that each slot runs.
     pub(super) fn record_lives(
         &mut self,
         name: &TopologyName,
@@ -108,14 +111,15 @@ impl State {
         Ok((Reply::Done, Vec::new()))
     }
 
-    /// What ran in slots that are another topology's now, or none's, is forgotten: what comes there later has lost nothing.
+    /// Forgets the incarnations of slots that are free or have changed owner, so that a later process there does not
+    /// appear to have lost state.
     fn let_go(&mut self) {
         let Self { begun, slots, .. } = self;
         begun.ran.retain(|slot, ran| slots.get(slot) == Some(&ran.name));
     }
 }
 
-/// The slots that have something by one assignment and no more by the next.
+/// Returns the slots that lose an executor between two assignments.
 pub(super) fn losers(before: &Assignment, next: &Assignment) -> BTreeSet<SlotId> {
     let lost = before.places.iter().filter(|(executor, slot)| next.places.get(*executor) != Some(*slot));
     lost.map(|(_, slot)| slot.clone()).collect()

@@ -11,20 +11,20 @@ use crate::{Author, Event, EventKind, LevelBlocker, Line, Refusal, Subject};
 /// A master's entry in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMember {
-    /// Its name.
+    /// The master's name.
     pub name: MasterName,
-    /// Where it listens.
+    /// The master's listen address.
     pub address: Line,
-    /// Whether it has a vote.
+    /// Whether the master is a voter.
     pub voter: bool,
 }
 
 /// A master, as the cluster knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// What Raft's membership says, with the name and the address that it reported last.
+    /// The Raft membership entry, with the name and address that the master last reported.
     pub seat: RaftMember,
-    /// The commands that it understands, as it reported; [`FeatureLevel::ZERO`] until it has.
+    /// The highest feature level that the master supports, or [`FeatureLevel::ZERO`] until it has reported.
     pub level: FeatureLevel,
 }
 
@@ -35,15 +35,17 @@ impl Member {
 }
 
 impl State {
-    /// Raft has changed its members. What members have reported before stays; who has left holds no packages any more.
+    /// Applies a Raft membership change. Remaining members keep their reported levels, and removed members no longer
+    /// count as holders of packages.
     ///
-    /// Members as they are listed already change nothing, the revision neither: a master that restores a snapshot is told of them once more,
-    /// and the others are not.
+    /// An unchanged membership has no effect, even on the revision. Only a master that restores a snapshot receives it
+    /// again, so any effect would make the replicas diverge.
     pub fn members_changed(&mut self, revision: Revision, members: &BTreeMap<RaftId, RaftMember>) -> Vec<Event> {
         self.members_changed_by(revision, members, None)
     }
 
-    /// The same, by someone: the request is answered by this from now on.
+    /// Applies a Raft membership change like [`State::members_changed`], and records its author. Retries of the
+    /// author's request then get a cached response.
     pub fn members_changed_by(
         &mut self,
         revision: Revision,
@@ -82,10 +84,10 @@ impl State {
         events
     }
 
-    /// Whether the members have not changed since a revision, as far as that can be told: events that are no longer kept may have said so.
+    /// Checks that the membership has not changed since the revision `expected`.
     ///
     /// # Errors
-    /// If they have.
+    /// Fails if it has changed, or if the events that would show a change are no longer retained.
     pub fn members_as_at(&self, expected: Revision) -> Result<(), Refusal> {
         let changes = |what: &EventKind| {
             matches!(what, EventKind::MasterJoined { .. } | EventKind::MasterVote { .. } | EventKind::MasterLeft { .. })

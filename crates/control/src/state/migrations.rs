@@ -18,14 +18,14 @@ use crate::{Assignment, EventKind, Refusal, Supported};
 /// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// How far it has come.
+    /// The current step.
     pub step: Step,
-    /// Where executors will be, or were.
+    /// The target placement before the switch, and the source placement after it.
     pub other: Arc<Assignment>,
 }
 
 impl Change {
-    /// How many executors come to another place, or with other tasks.
+    /// Returns the number of executors whose slot or tasks change.
     fn moved(&self, now: &Assignment) -> u32 {
         let (before, after) = match self.step {
             Step::Prepare => (now, &*self.other),
@@ -37,17 +37,17 @@ impl Change {
 }
 
 impl State {
-    /// The change of where a topology's executors are that is under way.
+    /// Returns a topology's migration, if one is in progress.
     pub fn change(&self, name: &TopologyName) -> Option<&Change> {
         self.changes.get(name)
     }
 
-    /// All changes that are under way.
+    /// Returns all migrations in progress.
     pub fn changes(&self) -> impl Iterator<Item = (&TopologyName, &Change)> {
         self.changes.iter()
     }
 
-    /// Begins changes: all, or none.
+    /// Starts all migrations of a plan atomically.
     pub(super) fn prepare(&mut self, assign: &Assign) -> Done {
         for name in assign.assignments.keys() {
             let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
@@ -78,7 +78,7 @@ impl State {
         Ok((Reply::Done, whats))
     }
 
-    /// Takes the next step of a change.
+    /// Advances a migration by one step.
     pub(super) fn advance(&mut self, name: &TopologyName, parent: AssignmentVersion, to: Advance) -> Done {
         let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let current = deployed.parent();
@@ -91,7 +91,7 @@ impl State {
         }
         let what = match (change.step, to) {
             (Step::Prepare, Advance::Switch) => {
-                // Until then it may be undone, and an even spread is still to come.
+                // Before the switch the migration can be cancelled, so an even spread stays pending until now.
                 self.spread(name, self.revision);
                 let goal = change.other;
                 self.step(name, Some(&goal), Some(Change { step: Step::Switch, other: now }), Some(to))
@@ -102,14 +102,15 @@ impl State {
         Ok((Reply::Done, what.into_iter().collect()))
     }
 
-    /// A topology is as an even spread that was asked for has it, if that was known when this was planned.
+    /// Clears a pending request for an even spread, if it was made at or before `planned_at`.
     pub(super) fn spread(&mut self, name: &TopologyName, planned_at: Revision) {
         if let Some(deployed) = self.topologies.get_mut(name) {
             deployed.evenly_since = deployed.evenly_since.filter(|since| planned_at < *since);
         }
     }
 
-    /// Makes the next assignment of a topology's chain, with other places if there are any, and says so.
+    /// Appends an assignment to the topology's chain, with the placement of `places` if given, and returns the step's
+    /// event.
     fn step(
         &mut self,
         name: &TopologyName,
@@ -132,12 +133,12 @@ impl State {
         self.changes.extend(change.map(|change| (name.clone(), change)));
         self.release_slots(name);
         self.claim_slots(name);
-        // Who lets something go step by step hands it over.
+        // A migration transfers state, so no slot loses any.
         self.begin_anew(name, &had, BTreeSet::new());
         Some(EventKind::TopologyMoving { name: name.clone(), version, executors: moved, to })
     }
 
-    /// Ends a change without a step: what it was about is no more.
+    /// Discards a migration without a step, because its topology version was replaced.
     pub(super) fn drop_change(&mut self, name: &TopologyName) {
         if self.changes.remove(name).is_some() {
             self.release_slots(name);
@@ -145,7 +146,7 @@ impl State {
         }
     }
 
-    /// Refuses what can't be done while executors move.
+    /// Fails if the topology has a migration in progress.
     pub(super) fn is_still(&self, name: &TopologyName) -> Result<(), Refusal> {
         match (self.changes.contains_key(name), self.topologies.get(name)) {
             (true, Some(deployed)) => Err(Refusal::Moving { name: name.clone(), current: deployed.parent() }),
@@ -153,7 +154,7 @@ impl State {
         }
     }
 
-    /// Changes are only of topologies that are there, and speak of the version that its assignment does.
+    /// Returns `true` if each migration belongs to an existing topology, and is for the same version as its assignment.
     pub(super) fn changes_fit(&self) -> bool {
         self.changes.iter().all(|(name, change)| {
             let now = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref());

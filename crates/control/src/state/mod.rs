@@ -48,29 +48,29 @@ pub use workers::{Admin, Quarantine, Worker};
 /// The initial data of a cluster, identical on all founding masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The state's time from the start.
+    /// The initial cluster time.
     pub at: UnixMillis,
-    /// The feature level that all first members understand.
+    /// The feature level that all founding members support.
     pub level: FeatureLevel,
-    /// The first members.
+    /// The founding members.
     pub members: BTreeMap<RaftId, RaftMember>,
 }
 
-/// Everything that the masters have decided. The same on each of them at the same revision, to the byte.
+/// The replicated cluster state. At a given revision, it is byte-identical on every master.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct State {
     cluster: ClusterId,
     epoch: Epoch,
     level: FeatureLevel,
-    /// The place in the log of the last command that was applied.
+    /// The revision of the last applied entry.
     revision: Revision,
-    /// The latest time that a leader stamped. Only [`Command::RewindClock`] sets it back.
+    /// The cluster time: the latest timestamp from a leader. Only [`Command::RewindClock`] sets it back.
     now: UnixMillis,
     topologies: BTreeMap<TopologyName, Deployed>,
-    /// The highest assignment of any topology that was forgotten. New topologies begin above it, so that no slot of a topology that is
-    /// gone can be taken for one of a newer topology of the same name.
+    /// The highest assignment version of any removed topology. New topologies start above it, so that a removed
+    /// topology's slots cannot be mistaken for those of a new topology with the same name.
     retired: AssignmentVersion,
     workers: BTreeMap<WorkerName, Worker>,
     members: BTreeMap<RaftId, Member>,
@@ -78,24 +78,24 @@ pub struct State {
     tokens: Tokens,
     requests: Requests,
     events: EventLog,
-    /// Changes of where executors are. Written behind the rest, where there are any: builds of before level 4 know of none.
+    /// The migrations in progress. Encoded as an optional trailing section, which builds before level 4 cannot read.
     #[serde(skip)]
     changes: BTreeMap<TopologyName, Change>,
-    /// Versions beside topologies. Written behind the changes, where there are any: builds of before level 5 know of none.
+    /// The upgrade state. Encoded as an optional section after the migrations, which builds before level 5 cannot read.
     #[serde(skip)]
     upgrades: Upgrades,
-    /// Where slots have begun anew, and which lives they have run. Written behind the upgrades, where there are any.
+    /// The slot history for fencing. Encoded as an optional section after the upgrades.
     #[serde(skip)]
     begun: SlotHistory,
     /// The masters' store. Written after the slot history unless it is empty, as it always is before level 6.
     #[serde(skip)]
     cells: Cells,
-    /// Whose each slot is. Follows from the assignments.
+    /// The owner of each slot, derived from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
 }
 
-/// The state as it is written: all but what follows from the rest.
+/// The main section of an encoded state, without derived fields and trailing sections.
 #[derive(Deserialize)]
 struct Written {
     cluster: ClusterId,
@@ -142,7 +142,7 @@ impl<'de> Deserialize<'de> for State {
 }
 
 impl State {
-    /// The state of a cluster that is born.
+    /// Creates the initial state of a cluster.
     pub fn new(seed: Seed) -> Self {
         let level = seed.level.max(Supported::OLDEST);
         let member = |(id, seat): (RaftId, RaftMember)| (id, Member::new(seat, level));
@@ -168,7 +168,7 @@ impl State {
         }
     }
 
-    /// What is written behind the rest.
+    /// Returns the trailing sections to encode, up to the last non-empty one.
     pub(crate) fn later(&self) -> Option<Later<'_>> {
         let Self { changes, upgrades, begun, cells, .. } = self;
         let cells = (!cells.is_empty()).then_some(cells);
@@ -177,7 +177,7 @@ impl State {
         (!changes.is_empty() || upgrades.is_some()).then_some(Later { changes, upgrades, begun, cells })
     }
 
-    /// Takes what was written behind the rest. Whether it fits.
+    /// Adds decoded trailing sections. Returns `false` if they are not canonical or contradict the rest of the state.
     pub(crate) fn with_later(
         &mut self,
         changes: BTreeMap<TopologyName, Change>,
@@ -204,11 +204,11 @@ impl State {
             && self.upgrades_fit()
     }
 
-    /// Whether a leader may propose a command: all members understand it. To apply one comes to the same answer, so that what a state holds is
-    /// known to every build of its level, whoever wrote its log.
+    /// Checks that all members support a command, so that the leader may propose it. [`State::apply`] makes the same
+    /// check, so every build of the cluster's level can read the state, whichever build wrote the log.
     ///
     /// # Errors
-    /// If the command came with a later feature level than the cluster has.
+    /// Fails if the command requires a higher feature level than the cluster has.
     pub fn may_propose(&self, command: &Command) -> Result<(), Refusal> {
         self.require_level(command.level())
     }
@@ -222,14 +222,14 @@ impl State {
         if needed <= current { Ok(()) } else { Err(Refusal::NotYetKnown { needed, current }) }
     }
 
-    /// Forgets which requests were run: a bug, for simulations to find.
+    /// Clears the deduplication cache. This is an injected bug for simulations to detect.
     #[cfg(feature = "planted")]
     pub fn forget_requests(&mut self) {
         self.requests = Requests::default();
     }
 }
 
-/// What is written behind the rest of a state.
+/// The optional trailing sections of an encoded state.
 pub(crate) struct Later<'s> {
     changes: &'s BTreeMap<TopologyName, Change>,
     upgrades: Option<&'s Upgrades>,
@@ -248,5 +248,5 @@ impl Serialize for Later<'_> {
     }
 }
 
-/// What applying a command came to.
+/// The result of a command handler: a reply and events, or a refusal.
 type Done = Result<(Reply, Vec<EventKind>), Refusal>;

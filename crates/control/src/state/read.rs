@@ -11,123 +11,124 @@ use super::{Blob, Deployed, Member, State, Worker};
 use crate::requests::Verdict;
 use crate::{Compacted, Event, Lifecycle, Refusal, SecretHash, Subject, Token, TokenId, Unplaced};
 
-/// How much there is of everything.
+/// The number of objects of each kind in the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Masters, learners included.
+    /// The number of masters, including learners.
     pub members: usize,
-    /// Workers that have registered.
+    /// The number of registered workers.
     pub workers: usize,
-    /// Topologies.
+    /// The number of topologies.
     pub topologies: usize,
-    /// Executors of all topologies.
+    /// The number of executors in all topologies.
     pub executors: usize,
-    /// Those with a place.
+    /// The number of placed executors.
     pub placed: usize,
-    /// Packages.
+    /// The number of packages.
     pub blobs: usize,
-    /// Tokens.
+    /// The number of tokens.
     pub tokens: usize,
-    /// Requests whose answers are remembered.
+    /// The number of cached responses.
     pub requests: usize,
 }
 
 impl State {
-    /// The cluster.
+    /// Returns the cluster's ID.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The cluster's life.
+    /// Returns the cluster epoch.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The level of the commands that may be proposed.
+    /// Returns the cluster's feature level, which limits the commands that may be proposed.
     pub fn level(&self) -> FeatureLevel {
         self.level
     }
 
-    /// The highest level that all members have reported: what [`RaiseLevel`](crate::Command::RaiseLevel) can go to.
+    /// Returns the highest level that all members support, which is the limit for
+    /// [`RaiseLevel`](crate::Command::RaiseLevel).
     pub fn reported_level(&self) -> FeatureLevel {
         self.members.values().map(|member| member.level).min().unwrap_or(self.level)
     }
 
-    /// The place in the log of the last entry that was applied.
+    /// Returns the revision of the last applied entry.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The latest time that a leader stamped.
+    /// Returns the cluster time: the latest timestamp from a leader.
     pub fn now(&self) -> UnixMillis {
         self.now
     }
 
-    /// All topologies.
+    /// Returns all topologies.
     pub fn topologies(&self) -> &BTreeMap<TopologyName, Deployed> {
         &self.topologies
     }
 
-    /// The topology of this name.
+    /// Returns the topology with this name.
     pub fn topology(&self, name: &TopologyName) -> Option<&Deployed> {
         self.topologies.get(name)
     }
 
-    /// Killed topologies whose wait is over at this time.
+    /// Returns the killed topologies whose wait has elapsed at `now`.
     pub fn finished(&self, now: UnixMillis) -> impl Iterator<Item = &TopologyName> {
         let over = move |lifecycle| matches!(lifecycle, Lifecycle::Killed { stops_at } if stops_at <= now);
         self.topologies.iter().filter(move |(_, it)| over(it.lifecycle)).map(|(name, _)| name)
     }
 
-    /// All workers that have registered.
+    /// Returns all registered workers.
     pub fn workers(&self) -> &BTreeMap<WorkerName, Worker> {
         &self.workers
     }
 
-    /// The worker of this name.
+    /// Returns the worker with this name.
     pub fn worker(&self, name: &WorkerName) -> Option<&Worker> {
         self.workers.get(name)
     }
 
-    /// The slots in use, each with the topology that it belongs to.
+    /// Returns the slots in use, each with the topology that owns it.
     pub fn slots(&self) -> &BTreeMap<SlotId, TopologyName> {
         &self.slots
     }
 
-    /// The slots in use on one worker.
+    /// Returns the slots in use on one worker.
     pub fn slots_on(&self, worker: &WorkerName) -> impl Iterator<Item = (&SlotId, &TopologyName)> {
         let first = SlotId { worker: worker.clone(), number: 0 };
         let last = SlotId { worker: worker.clone(), number: u16::MAX };
         self.slots.range(first..=last)
     }
 
-    /// All masters, by the lives of their disks.
+    /// Returns all masters, by Raft ID.
     pub fn members(&self) -> &BTreeMap<RaftId, Member> {
         &self.members
     }
 
-    /// All packages.
+    /// Returns all packages.
     pub fn blobs(&self) -> &BTreeMap<BlobId, Blob> {
         &self.blobs
     }
 
-    /// Packages that a master should have and hasn't, of those that another has.
+    /// Returns the packages that `master` lacks and another master holds.
     pub fn missing_blobs(&self, master: RaftId) -> impl Iterator<Item = (BlobId, &Blob)> {
         let missing = move |blob: &Blob| !blob.held_by.is_empty() && !blob.held_by.contains(&master);
         self.blobs.iter().filter(move |(_, blob)| missing(blob)).map(|(id, blob)| (*id, blob))
     }
 
-    /// Packages that no master has, as after a restore: backups have none.
+    /// Returns the packages that no master holds. This happens after a restore, because backups contain no packages.
     pub fn lost_blobs(&self) -> impl Iterator<Item = (BlobId, &Blob)> {
         self.blobs.iter().filter(|(_, blob)| blob.held_by.is_empty()).map(|(id, blob)| (*id, blob))
     }
 
-    /// Packages that may be forgotten at this time.
+    /// Returns the packages that may be deleted at `now`.
     pub fn collectable_blobs(&self, now: UnixMillis) -> impl Iterator<Item = BlobId> {
         self.blobs.iter().filter(move |(_, blob)| blob.is_collectable(now)).map(|(id, _)| *id)
     }
 
-    /// When the next kill is over or the next package may be forgotten, if nothing else happens.
+    /// Returns the earliest time at which a kill wait ends or a package may be deleted.
     pub fn next_due(&self) -> Option<UnixMillis> {
         let kills = self.topologies.values().filter_map(|it| match it.lifecycle {
             Lifecycle::Killed { stops_at } => Some(stops_at),
@@ -136,41 +137,41 @@ impl State {
         kills.chain(self.blobs.values().filter_map(Blob::collectable_at)).min()
     }
 
-    /// All tokens.
+    /// Returns all tokens.
     pub fn tokens(&self) -> impl Iterator<Item = (TokenId, &Token)> {
         self.tokens.iter()
     }
 
-    /// The token with this secret's hash, if it is still good at this time.
+    /// Returns the token whose secret has this hash, unless it has expired at `now`.
     pub fn token(&self, hash: &SecretHash, now: UnixMillis) -> Option<(TokenId, &Token)> {
         self.tokens.by_hash(hash).filter(|(_, token)| token.is_good(now))
     }
 
-    /// The first revision from which on all events are kept.
+    /// Returns the oldest revision from which all events are retained.
     pub fn oldest_event(&self) -> Revision {
         self.events.oldest()
     }
 
-    /// The events from a revision on, oldest first.
+    /// Returns the events at or after `from`, oldest first.
     ///
     /// # Errors
-    /// If some of them are no longer kept.
+    /// Fails if some of them are no longer retained.
     pub fn events_since(&self, from: Revision) -> Result<impl Iterator<Item = &Event>, Compacted> {
         self.events.since(from)
     }
 
-    /// Executors that have no place, each with its reason.
+    /// Returns the unplaced executors, each with the reason.
     pub fn unplaced(&self) -> impl Iterator<Item = (&TopologyName, ExecutorId, &Unplaced)> {
         let assigned = self.topologies.iter().filter_map(|(name, it)| Some((name, it.assignment.as_ref()?)));
         assigned.flat_map(|(name, it)| it.unplaced.iter().map(move |(executor, reason)| (name, *executor, reason)))
     }
 
-    /// The highest assignment of any topology that was forgotten.
+    /// Returns the highest assignment version of any removed topology.
     pub fn retired(&self) -> AssignmentVersion {
         self.retired
     }
 
-    /// Where something was changed last; none: it isn't there, or has no revision of its own.
+    /// Returns the revision at which `subject` was last modified, or `None` if it does not exist or has no revision.
     pub fn changed_at(&self, subject: &Subject) -> Option<Revision> {
         match subject {
             Subject::Topology(name) => self.topologies.get(name).map(|it| it.revision),
@@ -181,10 +182,10 @@ impl State {
         }
     }
 
-    /// Where a request was run; none: it may be run now.
+    /// Returns the revision at which a request was applied, or `None` if the request is new and may be applied.
     ///
     /// # Errors
-    /// If it was refused, or is too old to be run.
+    /// Fails if the request was refused, or is outside the deduplication window.
     pub fn answered(&self, request: RequestId, now: UnixMillis) -> Result<Option<Revision>, Refusal> {
         match self.requests.judge(request, self.now.max(now)) {
             Verdict::Run => Ok(None),
@@ -193,7 +194,7 @@ impl State {
         }
     }
 
-    /// How much there is of everything.
+    /// Returns the number of objects of each kind.
     pub fn counts(&self) -> Counts {
         let placed = |it: &Deployed| it.assignment.as_ref().map_or(0, |assignment| assignment.places.len());
         Counts {

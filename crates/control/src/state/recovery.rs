@@ -14,35 +14,37 @@ use super::{RaftMember, State};
 use crate::command::{Command, Envelope};
 use crate::{Assignment, Line, RecoveryKind};
 
-/// How far a life begins at least beyond all that is known: that counts only where the clock is behind.
+/// The minimum gap between a new epoch and the highest known counter. It matters only if the clock is behind.
 const APART: u64 = 1_000_000;
 
 /// The parameters of a new cluster epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewEpoch {
-    /// What it comes from.
+    /// The kind of recovery.
     pub by: RecoveryKind,
-    /// The wall time.
+    /// The wall-clock time.
     pub at: UnixMillis,
-    /// Random bits that no other request has.
+    /// Random bits that make the request ID unique.
     pub random: u128,
-    /// Who wants it, if that is known.
+    /// The requesting user, if known.
     pub actor: Option<UserName>,
-    /// Where it was done.
+    /// The origin of the request.
     pub origin: Line,
-    /// The one master that it begins with: its disk's new life, and its seat.
+    /// The new Raft ID and membership entry of the epoch's only initial master.
     pub master: (RaftId, RaftMember),
-    /// The packages that this master has on its disk.
+    /// The packages on that master's disk.
     pub packages: BTreeSet<BlobId>,
-    /// The latest life that other masters of the cluster know of.
+    /// The latest epoch known to the cluster's other masters.
     pub heard: Epoch,
 }
 
 impl State {
-    /// The same cluster in its next life: a new epoch, one master, and revisions and assignments that no earlier life can have had.
+    /// Starts a new epoch with a single master, and with revisions and assignment versions that no earlier epoch can
+    /// have used.
     ///
-    /// The epoch is the number of microseconds since 1970, or higher if more is known to have been; revisions and assignments go on from the
-    /// same number. So a backup that is older than the last rebirth begins a newer life all the same.
+    /// The epoch is the number of microseconds since 1970, or higher if a known counter requires it. Revisions and
+    /// assignment versions continue from the same number. Restoring a backup from before the last recovery therefore
+    /// still starts a newer epoch.
     #[must_use]
     pub fn reborn(mut self, birth: NewEpoch) -> Self {
         self.now = self.now.max(birth.at);
@@ -68,7 +70,8 @@ impl State {
         self
     }
 
-    /// What the new life is numbered from. Clocks tell milliseconds: chance tells those apart that begin in the same one.
+    /// Returns the new epoch's first number. The clock has millisecond resolution, so random microseconds distinguish
+    /// epochs that start in the same millisecond.
     fn first_number(&self, birth: &NewEpoch) -> u64 {
         let chance = u64::try_from(birth.random % 1_000).expect("a small number");
         let time = self.now.get().saturating_mul(1_000).saturating_add(chance);
@@ -77,10 +80,10 @@ impl State {
         time.max(known.into_iter().max().unwrap_or(0).saturating_add(APART))
     }
 
-    /// Takes assignments over as new ones: with the same content, and this version, which is above all that there can have been.
+    /// Reissues every assignment unchanged at `version`, which is higher than any that an earlier epoch can have used.
     fn retire_assignments(&mut self, version: AssignmentVersion) {
         self.retired = version;
-        // Nobody knows how far those had come.
+        // The progress of migrations and upgrades is unknown after a recovery.
         self.changes.clear();
         self.end_upgrades();
         for deployed in self.topologies.values_mut() {

@@ -5,7 +5,7 @@ use super::{Done, Reply, State};
 use crate::command::NewToken;
 use crate::{EventKind, Limit, Refusal, Token, TokenId};
 
-/// The most tokens in a cluster.
+/// The maximum number of tokens in a cluster.
 const MOST_TOKENS: usize = 10_000;
 
 impl State {

@@ -11,17 +11,17 @@ use super::{Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
 use crate::command::{Options, Rebalance, Submit};
 use crate::{EventKind, Lifecycle, Limit, Refusal, Spread, Step, Supported};
 
-/// The most bytes in a topology's description.
+/// The maximum size of a topology's description, in bytes.
 const LONGEST_DESCRIPTION: usize = 1 << 20;
-/// The most bytes in the descriptions of all versions of all topologies.
+/// The maximum total size of the descriptions of all retained versions, in bytes.
 const LONGEST_DESCRIPTIONS: usize = 256 << 20;
-/// The most bytes in a topology's settings.
+/// The maximum size of a topology's settings, in bytes.
 const LONGEST_CONFIG: usize = 256 << 10;
-/// The most topologies in a cluster.
+/// The maximum number of topologies in a cluster.
 const MOST_TOPOLOGIES: usize = 10_000;
-/// The most topologies that one can keep away from.
+/// The maximum length of an anti-affinity list.
 const MOST_KEPT_AWAY: usize = 256;
-/// The most names that are compared with one that isn't known.
+/// The maximum number of names to search for a "did you mean" suggestion.
 pub(super) const NAMES_COMPARED: usize = 10_000;
 
 impl State {
@@ -30,7 +30,7 @@ impl State {
         if self.topologies.contains_key(&submit.name) { self.update(submit, by) } else { self.submit_new(submit, by) }
     }
 
-    /// Refuses what is too much, and packages that aren't there.
+    /// Checks that a submission is within the limits, and that its package and attachments are stored.
     pub(super) fn may_submit(&self, submit: &Submit) -> Result<(), Refusal> {
         within_limits(submit)?;
         let kept: usize = self.topologies.values().flat_map(Deployed::versions).map(|it| it.description.len()).sum();
@@ -99,7 +99,7 @@ impl State {
         Ok(submitted(name.clone(), next, Some(back_to)))
     }
 
-    /// Makes a version the current one of a topology that is there.
+    /// Makes `version` the current version of an existing topology.
     fn replace(&mut self, name: &TopologyName, version: Version, lifecycle: Option<Lifecycle>) -> Result<(), Refusal> {
         let shape = version.shape(name, &BTreeMap::new())?;
         let deployed = self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?;
@@ -151,7 +151,7 @@ impl State {
         let deployed = self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?;
         deployed.lifecycle = to;
         deployed.revision = self.revision;
-        // Whichever version runs in the end.
+        // Update the standby too, because either version may end up running.
         if let Some(beside) = self.upgrades.beside.get_mut(name) {
             beside.other.lifecycle = to;
         }
@@ -222,7 +222,7 @@ impl State {
         Ok((Reply::Done, vec![EventKind::TopologyForgotten(name.clone())]))
     }
 
-    /// The topology, if the step can be taken where it is in its life.
+    /// Returns the topology if its lifecycle phase allows `step`.
     pub(super) fn in_phase_for(&self, name: &TopologyName, step: Step) -> Result<&Deployed, Refusal> {
         let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let phase = deployed.lifecycle.phase();
@@ -232,7 +232,7 @@ impl State {
         }
     }
 
-    /// Says that there is no such topology, and which was probably meant.
+    /// Builds the refusal for an unknown topology, with the closest name as a suggestion.
     pub fn unknown_topology(&self, name: &TopologyName) -> Refusal {
         let known = self.topologies.keys().take(NAMES_COMPARED).map(TopologyName::as_str);
         unknown(name, nearest(name.as_str(), known))
@@ -251,7 +251,7 @@ fn submitted(
     (Reply::Version(version), vec![EventKind::TopologySubmitted { name, version, rolled_back_to }])
 }
 
-/// Zero slots mean as many as it has executors.
+/// Normalises a slot limit of zero to `None`, which means no limit.
 fn slots_or_any(options: Options) -> Options {
     Options { max_slots: options.max_slots.filter(|slots| *slots > 0), ..options }
 }
@@ -263,7 +263,7 @@ fn within_limits(submit: &Submit) -> Result<(), Refusal> {
     limit(Limit::AntiAffinity, submit.options.anti_affinity.len(), MOST_KEPT_AWAY)
 }
 
-/// Refuses what there is too much of.
+/// Fails if `amount` exceeds the limit.
 pub(super) fn limit(what: Limit, amount: usize, most: usize) -> Result<(), Refusal> {
     if amount <= most { Ok(()) } else { Err(Refusal::TooMuch { what, most: most as u64 }) }
 }

@@ -19,18 +19,18 @@ use super::{Change, Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
 use crate::command::{RollbackReason, Submit, Target, Upgrade, UpgradeStep};
 use crate::{Assignment, EventKind, Lifecycle, Refusal, Supported, Unplaced};
 
-/// How far an upgrade has come.
+/// The stage of a blue-green upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
-    /// The new version is started, its spouts closed; the old one runs.
+    /// The new version starts with its spouts closed, while the old version runs.
     Prepare,
-    /// The old version's spouts stop, their trees finish, and they are closed.
+    /// The old version stops its spouts, finishes its tuple trees and closes the spouts.
     Drain,
-    /// The old version rests, and its keyed state goes over.
+    /// The old version is paused and transfers its keyed state.
     Hand,
-    /// The new version runs; the old one rests, to go on should the new one fail.
+    /// The new version runs. The old version is on standby, ready to resume if the new one fails.
     Wait,
-    /// The new version is ended; the old one rests, and goes on then.
+    /// The new version is stopping after a rollback. The old version resumes once it has stopped.
     Return,
 }
 
@@ -45,12 +45,12 @@ pub struct StandbyVersion {
     pub(super) other: Deployed,
 }
 
-/// What is known of upgrades.
+/// The upgrade state of all topologies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Upgrades {
-    /// Those that are under way.
+    /// The upgrades in progress.
     pub(super) beside: BTreeMap<TopologyName, StandbyVersion>,
-    /// The highest version of topologies whose upgrade was undone: no other is ever called by it.
+    /// Each topology's highest rolled-back version number, which must never be reused.
     pub(super) burnt: BTreeMap<TopologyName, TopologyVersion>,
 }
 
@@ -61,38 +61,39 @@ impl Upgrades {
 }
 
 impl StandbyVersion {
-    /// How far it has come.
+    /// Returns the current stage.
     pub const fn stage(&self) -> Stage {
         self.stage
     }
 
-    /// Where in the log this stage began: what slots report once they have done their part of it.
+    /// Returns the revision at which this stage began. Slots report it once they have completed the stage.
     pub const fn since(&self) -> Revision {
         self.since
     }
 
-    /// When.
+    /// Returns the time at which this stage began.
     pub const fn since_at(&self) -> UnixMillis {
         self.since_at
     }
 
-    /// Where in the log the old version's spouts were stopped; zero: they weren't yet. A process that doesn't say that it has done that isn't the
-    /// one that did, and has no keyed state any more.
+    /// Returns the revision at which the old version's spouts were stopped, or zero if they still run. A process that
+    /// does not report this drain has been restarted since, and has lost its keyed state.
     pub const fn drained(&self) -> Revision {
         self.drained
     }
 
-    /// How long the old version waits after the switch.
+    /// Returns how long the old version stays on standby after the switch.
     pub const fn keeps(&self) -> Duration {
         self.keeps
     }
 
-    /// The version beside the topology: until the switch the new one, then the old one, and the new one again if that is undone.
+    /// Returns the version on standby: the new one before the switch, the old one after it, and the new one again after
+    /// a rollback.
     pub const fn other(&self) -> &Deployed {
         &self.other
     }
 
-    /// Whether the version beside the topology is the newer of the two.
+    /// Returns `true` if the standby version is the newer of the two.
     pub const fn is_new(&self) -> bool {
         match self.stage {
             Stage::Prepare | Stage::Drain | Stage::Hand | Stage::Return => true,
@@ -102,33 +103,34 @@ impl StandbyVersion {
 }
 
 impl State {
-    /// What stands beside a topology that is upgraded.
+    /// Returns a topology's standby version, if an upgrade is in progress.
     pub fn beside(&self, name: &TopologyName) -> Option<&StandbyVersion> {
         self.upgrades.beside.get(name)
     }
 
-    /// All upgrades that are under way.
+    /// Returns all upgrades in progress.
     pub fn upgrades(&self) -> impl Iterator<Item = (&TopologyName, &StandbyVersion)> {
         self.upgrades.beside.iter()
     }
 
-    /// The version of a topology whose slot this is: the topology's own, or the one beside it.
+    /// Returns the standby version if it owns `slot`, and the topology's current version otherwise.
     pub fn version_in(&self, slot: &SlotId, name: &TopologyName) -> Option<&Deployed> {
         let beside = self.beside(name).map(|it| &it.other).filter(|other| other.slots().any(|it| it == slot));
         beside.or_else(|| self.topology(name))
     }
 
-    /// The number of the next version of a topology.
+    /// Returns a topology's next version number.
     pub fn next_version(&self, deployed: &Deployed) -> TopologyVersion {
         let burnt = self.upgrades.burnt.get(&deployed.name).copied().unwrap_or_default();
         let beside = self.beside(&deployed.name).map(|it| it.other.current.version).unwrap_or_default();
         deployed.current.version.max(burnt).max(beside).next()
     }
 
-    /// The version of a topology that an upgrade would start, without a place yet: for plans.
+    /// Returns the unassigned version that `upgrade` would start, so that it can be planned. Returns `None` if the
+    /// upgrade submits a new topology.
     ///
     /// # Errors
-    /// Why it can't be upgraded to that.
+    /// Fails if the topology cannot be upgraded to that target now.
     pub fn candidate(&self, upgrade: &Upgrade) -> Result<Option<Deployed>, Refusal> {
         let found = match &upgrade.to {
             Target::Submitted(submit) if !self.topologies.contains_key(&submit.name) => return Ok(None),
@@ -138,7 +140,7 @@ impl State {
         self.new_beside(&upgrade.name, found).map(Some)
     }
 
-    /// Begins an upgrade.
+    /// Starts an upgrade.
     pub(super) fn upgrade(&mut self, upgrade: &Upgrade, by: Option<&UserName>) -> Done {
         let name = &upgrade.name;
         let found = match &upgrade.to {
@@ -199,7 +201,7 @@ impl State {
         Ok(Version { version, revision, submitted_at, submitted_by, ..earlier })
     }
 
-    /// A version that may stand beside the topology.
+    /// Checks that an upgrade can start, and builds its unassigned standby version.
     fn new_beside(&self, name: &TopologyName, (version, inactive): (Version, bool)) -> Result<Deployed, Refusal> {
         self.is_not_upgraded(name)?;
         self.is_still(name)?;
@@ -224,7 +226,7 @@ impl State {
         })
     }
 
-    /// Whether a version's executors may go where an assignment has them: all of them, into slots that nobody has.
+    /// Checks that the standby version's assignment is current and places every executor in a free slot.
     fn fits_beside(&self, other: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
         let name = &other.name;
         let overtaken = || Refusal::Overtaken { name: name.clone() };
@@ -242,7 +244,7 @@ impl State {
         if assignment.places.values().all(is_free) { Ok(()) } else { Err(overtaken()) }
     }
 
-    /// Takes the next step of an upgrade.
+    /// Advances an upgrade by one step.
     pub(super) fn step_upgrade(&mut self, name: &TopologyName, since: Revision, to: &UpgradeStep) -> Done {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let Some(beside) = self.upgrades.beside.get(name) else {
@@ -297,7 +299,7 @@ impl State {
         }
     }
 
-    /// The new version is the topology from now on: its executors are opened where they wait. The old one stands beside it.
+    /// Makes the new version current and opens its executors in their slots. The old version goes on standby.
     fn switch_versions(&mut self, name: &TopologyName) {
         let Some((deployed, beside)) = self.topologies.get_mut(name).zip(self.upgrades.beside.get_mut(name)) else {
             return;
@@ -309,7 +311,7 @@ impl State {
         deployed.revision = self.revision;
         deployed.born_after = old.born_after;
         let surplus = deployed.earlier.len().saturating_sub(VERSIONS_KEPT - 1);
-        // The old version still refers to its own.
+        // The standby old version keeps its own copy of the history.
         let dropped: Vec<_> = deployed.earlier.drain(..surplus).collect();
         self.renumber(name, parent);
         self.begin_opening(name);
@@ -318,7 +320,7 @@ impl State {
         }
     }
 
-    /// A topology's assignment stands behind all that either version has had.
+    /// Renumbers the topology's assignment to follow `parent`, the latest assignment of either version.
     fn renumber(&mut self, name: &TopologyName, parent: AssignmentVersion) {
         let Some(deployed) = self.topologies.get_mut(name) else { return };
         if let Some(now) = deployed.assignment.take() {
@@ -326,7 +328,7 @@ impl State {
         }
     }
 
-    /// All executors are opened as those are that have come in a change: before it, none was anywhere.
+    /// Opens all executors by recording a switched migration in which none had a source slot.
     fn begin_opening(&mut self, name: &TopologyName) {
         let Some(now) = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref()) else { return };
         let change = Change { step: Step::Switch, other: Arc::new(nowhere(now)) };
@@ -335,7 +337,7 @@ impl State {
         self.claim_slots(name);
     }
 
-    /// Has the old version go on. What has happened.
+    /// Rolls back to the old version, and returns the events.
     pub(super) fn undo_upgrade(&mut self, name: &TopologyName, why: RollbackReason) -> Vec<EventKind> {
         let Some(beside) = self.upgrades.beside.get(name) else { return Vec::new() };
         let stage = beside.stage;
@@ -358,12 +360,12 @@ impl State {
                 self.next_stage(name, Stage::Return);
                 self.upgrading(name, version, Some(UpgradeStep::Undo(why)), ran_ms).into_iter().collect()
             }
-            // It is undone already.
+            // The upgrade is already rolled back.
             Stage::Return => Vec::new(),
         }
     }
 
-    /// The old version is the topology again.
+    /// Makes the old version current again.
     fn go_back(&mut self, name: &TopologyName) {
         let Some((deployed, beside)) = self.topologies.get_mut(name).zip(self.upgrades.beside.get_mut(name)) else {
             return;
@@ -371,7 +373,7 @@ impl State {
         let parent = deployed.parent().max(beside.other.parent());
         std::mem::swap(deployed, &mut beside.other);
         deployed.revision = self.revision;
-        // What was dropped of it when the new one came is gone.
+        // Versions that were dropped from the history at the switch stay dropped.
         let kept = &beside.other.earlier;
         deployed.earlier.retain(|it| kept.iter().any(|kept| kept.version == it.version));
         beside.other.earlier.clear();
@@ -380,14 +382,14 @@ impl State {
         self.claim_slots(name);
     }
 
-    /// Ends the version beside a topology, and nobody is ever called by its number again.
+    /// Removes the standby version and ensures that its number is never reused.
     fn burn(&mut self, name: &TopologyName) {
         let Some(version) = self.beside(name).map(|beside| beside.other.current.version) else { return };
         self.upgrades.burnt.insert(name.clone(), version);
         self.drop_beside(name);
     }
 
-    /// Ends the version beside a topology.
+    /// Removes the standby version.
     fn drop_beside(&mut self, name: &TopologyName) {
         let Some(beside) = self.upgrades.beside.remove(name) else { return };
         let version = beside.other.current.version;
@@ -399,7 +401,7 @@ impl State {
         self.claim_slots(name);
     }
 
-    /// A topology is killed: there is nothing to go on with, or to go back to.
+    /// Ends the upgrade of a killed topology, which needs no standby version.
     pub(super) fn end_upgrade(&mut self, name: &TopologyName) -> Vec<EventKind> {
         match self.beside(name).map(StandbyVersion::stage) {
             None => Vec::new(),
@@ -417,7 +419,7 @@ impl State {
         }
     }
 
-    /// Ends all upgrades: in a new life of the cluster nobody knows how far they had come.
+    /// Ends all upgrades, because their progress is unknown in a new cluster epoch.
     pub(super) fn end_upgrades(&mut self) {
         let names: Vec<_> = self.upgrades.beside.keys().cloned().collect();
         for name in names {
@@ -426,7 +428,7 @@ impl State {
         }
     }
 
-    /// A topology is no more.
+    /// Discards the upgrade state of a removed topology.
     pub(super) fn forget_upgrades(&mut self, name: &TopologyName) {
         self.drop_beside(name);
         self.upgrades.burnt.remove(name);
@@ -442,13 +444,13 @@ impl State {
         let deployed = self.topologies.get(name)?;
         let beside = self.beside(name).map(|it| it.other.current.version);
         let versions = [Some(deployed.current.version), beside];
-        // Of what has ended the topology's list of versions knows.
+        // If the standby version is already removed, take the old version from the history.
         let before = deployed.earlier.last().map(|it| it.version);
         let from = versions.into_iter().flatten().find(|it| *it != version).or(before).unwrap_or(version);
         Some(EventKind::TopologyUpgrading { name: name.clone(), from, version, to, ran_ms })
     }
 
-    /// Refuses what can't be done while a topology is upgraded.
+    /// Fails if the topology has an upgrade in progress.
     pub(super) fn is_not_upgraded(&self, name: &TopologyName) -> Result<(), Refusal> {
         match (self.topologies.get(name), self.beside(name)) {
             (Some(deployed), Some(beside)) => {
@@ -459,7 +461,7 @@ impl State {
         }
     }
 
-    /// Whether upgrades fit the topologies that they are of.
+    /// Returns `true` if decoded upgrades are consistent with their topologies.
     pub(super) fn upgrades_fit(&self) -> bool {
         let fits = |(name, beside): (&TopologyName, &StandbyVersion)| {
             self.topologies.get(name).is_some_and(|deployed| {
@@ -474,7 +476,7 @@ impl State {
     }
 }
 
-/// The same executors, before any of them was anywhere.
+/// Returns a copy of the assignment with every executor unplaced.
 fn nowhere(now: &Assignment) -> Assignment {
     let executors = now.places.keys().chain(now.unplaced.keys());
     let unplaced = executors.map(|executor| (*executor, Unplaced::NoWorkers)).collect();

@@ -9,43 +9,43 @@ use super::{Done, Reply, State};
 use crate::command::{Registration, WorkerRecord};
 use crate::{EventKind, Limit, Refusal};
 
-/// The most workers in a cluster.
+/// The maximum number of workers in a cluster.
 const MOST_WORKERS: usize = 20_000;
-/// The most tags of a worker.
+/// The maximum number of tags on a worker.
 const MOST_TAGS: usize = 64;
-/// The most slots of a worker.
+/// The maximum number of slots on a worker.
 const MOST_SLOTS: usize = 1_024;
 
-/// A worker that has registered.
+/// A registered worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Worker {
-    /// What it said of itself last.
+    /// The latest registration.
     pub registration: Registration,
-    /// When it came first.
+    /// The time of the first registration.
     pub registered_at: UnixMillis,
-    /// Whether it may have work, as operators decided.
+    /// The administrative state.
     pub admin: Admin,
-    /// Set while new work is held off it.
+    /// The worker's quarantine, if it has one.
     pub quarantine: Option<Quarantine>,
-    /// Where in the log it was changed last.
+    /// The revision of the last change.
     pub revision: Revision,
 }
 
-/// What operators decided about a worker.
+/// A worker's administrative state, set by operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Admin {
-    /// It may have work.
+    /// The worker accepts work.
     Open,
-    /// Its work is moved off it, and it gets no new.
+    /// The worker accepts no new work, and its executors are moved elsewhere.
     Draining,
 }
 
-/// New work is held off a worker that comes and goes. Whether the time is over is for who reads it.
+/// The quarantine of a flapping worker. It is not removed when it expires, so readers must check `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Quarantine {
-    /// Until when.
+    /// The end of the quarantine.
     pub until: UnixMillis,
-    /// How often in a row.
+    /// The number of consecutive quarantines.
     pub strikes: u32,
 }
 
@@ -103,7 +103,7 @@ impl State {
         Ok((Reply::Done, vec![EventKind::WorkerForgotten(name.clone())]))
     }
 
-    /// All records or none. What is recorded of a life that isn't the worker's latest is no news, and left out.
+    /// Emits events for all records atomically. Skips records that are not for the worker's registered incarnation.
     pub(super) fn record_workers(&mut self, records: &[WorkerRecord]) -> Done {
         let mut news = Vec::new();
         for record in records {
@@ -136,7 +136,7 @@ impl State {
         self.workers.get_mut(name).ok_or_else(|| Refusal::UnknownWorker { name: name.clone(), nearest: None })
     }
 
-    /// Says that there is no such worker, and which was probably meant.
+    /// Builds the refusal for an unknown worker, with the closest name as a suggestion.
     pub fn unknown_worker(&self, name: &WorkerName) -> Refusal {
         let known = self.workers.keys().take(NAMES_COMPARED).map(WorkerName::as_str);
         let nearest = nearest(name.as_str(), known).and_then(|near| near.parse().ok());

@@ -229,7 +229,7 @@ fn what_a_node_took_along_comes_up_together_where_its_rows_stay_in_a_slot() {
         places: places.iter().map(|(first, last, on)| (executor(*first, *last), slot(on, 0))).collect(),
         unplaced: BTreeMap::new(),
     };
-    // By other numbers of executors nothing keeps the two apart.
+    // The goal has different executors, so following it alone would separate the two lost ones.
     let now = at(&[(1, 1, "dead"), (2, 2, "w2"), (3, 3, "dead"), (4, 4, "w2")]);
     let goal = at(&[(1, 2, "w1"), (3, 3, "w2"), (4, 4, "w2")]);
     let regained =

@@ -10,7 +10,7 @@ use crate::common::{Log, START, blob, kill, name, register, store, submit, updat
 
 const DAY: u64 = 86_400;
 
-/// Rewinds to a second after the start, where the log continues.
+/// Rewinds the cluster time and the fixture's clock to one second after the start.
 fn rewind(log: &mut Log) -> UnixMillis {
     let to = UnixMillis::new(START + 1_000);
     assert_eq!(log.done(Command::RewindClock(to)), ["clock-rewound"]);

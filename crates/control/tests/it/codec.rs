@@ -13,12 +13,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const HEADER: usize = 21;
 
-/// A history with a command of each kind, and where it led.
+/// Returns a history with one command of each kind, and the resulting log.
 fn history() -> (Vec<Envelope>, Log) {
     history_up_to(Supported::NEWEST)
 }
 
-/// The same of the commands that a build of this level has.
+/// Like `history`, but only with the commands that `level` supports.
 fn history_up_to(level: FeatureLevel) -> (Vec<Envelope>, Log) {
     let mut log = Log::new();
     let mut envelopes = Vec::new();
@@ -44,7 +44,8 @@ fn unhex(text: &str) -> Vec<u8> {
     text.as_bytes().chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
 
-/// What stands in a golden file. Written with `SQUALL_WRITE_GOLDEN=1`, when kinds of commands are added: what stands there must not change.
+/// Returns a golden file's content. `SQUALL_WRITE_GOLDEN=1` rewrites the file when commands are added, but existing
+/// entries must not change.
 fn golden(file: &str, now: &str) -> String {
     let path: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(file);
     if crate::common::writes_golden() {
@@ -90,7 +91,7 @@ fn matches_golden(file: &str, envelopes: Vec<Envelope>) {
     }
 }
 
-/// A state with something of everything in it, as builds of level 3 wrote it.
+/// Returns a state with every kind of object, as level 3 builds wrote it.
 fn full() -> State {
     let (_, mut log) = history_up_to(FeatureLevel::new(3));
     log.done(crate::common::store(2, &[3]));
@@ -187,7 +188,7 @@ fn a_snapshot_is_of_the_level_that_its_state_has_whatever_its_header_says() {
     assert!(matches!(error, DecodeError::NewerLevel { what: "state", .. }), "{error}");
 }
 
-/// Writes the right checksum over a changed body, so that what reads the body is reached.
+/// Recomputes the checksum of a modified body, so that decoding reaches the body.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = xxh3_64(&bytes[HEADER..]);
     bytes[HEADER - 8..HEADER].copy_from_slice(&sum.to_le_bytes());
@@ -231,13 +232,13 @@ fn a_command_too_long_to_be_read_is_not_written() {
 fn a_length_that_the_bytes_do_not_have_allocates_nothing_of_that_size() {
     let bytes = full().encode();
     for at in HEADER..bytes.len() {
-        // A varint of 2⁶³ where something stood; most places are lengths of nothing, some of lists and texts.
+        // Insert a varint of about 2⁶³ at each position. Some positions hold the length of a list or string.
         let huge = [&bytes[..at], &[0xff; 8], &[0x7f], &bytes[at..]].concat();
         let _ = State::decode(&sealed(huge), Supported::newest());
     }
 }
 
-/// Bytes that were changed in some places, and cut.
+/// Generates copies of `bytes` with random mutations and truncation.
 fn changed(bytes: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
     let places = bytes.len() - HEADER;
     let changes = proptest::collection::vec((0..places, any::<u8>()), 0..6);
@@ -246,7 +247,7 @@ fn changed(bytes: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
         for (place, byte) in changes {
             bytes[HEADER + place] = byte;
         }
-        // Most often nothing is cut.
+        // Truncate only a quarter of the cases.
         if cut % 4 == 0 {
             bytes.truncate(HEADER + cut);
         }

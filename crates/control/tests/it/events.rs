@@ -16,7 +16,7 @@ fn revisions(state: &State, from: u64) -> Result<Vec<u64>, Compacted> {
     Ok(events.map(|event| event.revision.get()).collect())
 }
 
-/// Deactivates and activates in turn, an event each.
+/// Alternately deactivates and activates `words`, emitting `times` events.
 fn toggle(log: &mut Log, times: usize) {
     for _ in 0..times / 2 {
         log.done(Command::Deactivate(name("words")));
@@ -107,7 +107,7 @@ fn every_master_keeps_the_same_events_snapshots_included() {
     assert_eq!(events(&restored), events(&log.state));
 }
 
-/// All that can happen, as it is told.
+/// Returns sample events with their expected kind, subject and text.
 #[allow(clippy::too_many_lines, reason = "a table, an entry for each thing that can happen")]
 fn told() -> Vec<(EventKind, &'static str, &'static str, &'static str)> {
     let (words, node) = (|| name("words"), || worker("node-1"));

@@ -6,7 +6,7 @@ use crate::common::{Log, kill, name, next_assignment, register, slot, submit};
 use squall_control::{Advance, Assign, Command, State, Supported};
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId, SlotIncarnation, TopologyVersion};
 
-/// `words` on w1 and w2, by assignment 1.
+/// Returns a log with `words` on w1 and w2 at assignment 1.
 fn placed(level: u64) -> Log {
     let mut log = Log::at_level(level);
     for worker in ["w1", "w2", "w3"] {
@@ -21,7 +21,7 @@ fn at(workers: &[&str]) -> Vec<SlotId> {
     workers.iter().map(|worker| slot(worker, 0)).collect()
 }
 
-/// By which assignment the slots of the three workers have begun anew; 0: they haven't.
+/// Returns the assignment that last reset slot 0 of each worker, or 0 if none did.
 fn begun(state: &State) -> [u64; 3] {
     ["w1", "w2", "w3"].map(|worker| state.begun(&name("words"), &slot(worker, 0)).map_or(0, AssignmentVersion::get))
 }

@@ -26,14 +26,15 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Masters, and the holders of each package.
+/// A model of the masters and the holders of each package.
 struct Model {
     masters: BTreeSet<u64>,
     holders: BTreeMap<u8, BTreeSet<u64>>,
 }
 
 impl Model {
-    /// Does it to the log too. The kinds of what happened, and of what was to; none where it was refused, or is no command.
+    /// Applies an action to the model and the log. Returns the actual and expected event kinds, each `None` for a
+    /// refusal or a membership change.
     fn carry_out(&mut self, act: &Act, log: &mut Log) -> (Option<Vec<&'static str>>, Option<Vec<&'static str>>) {
         let (command, expected) = match act {
             Act::Store(package, master) => {
@@ -63,7 +64,7 @@ impl Model {
                 return (None, None);
             }
             Act::Collect(package) => {
-                // All but the first are unused, and old enough after this.
+                // All packages but the first are unused, and this makes them old enough to collect.
                 log.passes(3_700);
                 let expected = (*package > 1 && self.holders.remove(package).is_some()).then(|| vec!["blob-collected"]);
                 (Command::CollectBlobs([blob(*package)].into()), expected)

@@ -39,7 +39,7 @@ fn command(step: Step, there: bool) -> Command {
         Step::Update if there => submit(true, false),
         Step::Update => Command::Rollback { name: name("words"), to: None },
         Step::UpdateInactive if there => submit(true, true),
-        // An update of what isn't there submits it, so there is none of this step alone.
+        // Updating a missing topology submits it, so use a rollback to test this step alone.
         Step::UpdateInactive => Command::Rollback { name: name("words"), to: None },
         Step::Activate => Command::Activate(name("words")),
         Step::Deactivate => Command::Deactivate(name("words")),

@@ -15,7 +15,7 @@ use squall_types::cluster::{AssignmentVersion, Epoch, FeatureLevel, Revision, Sl
 use squall_types::{Code, codes};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// `words` on w1, its move to w2 being prepared.
+/// Returns a log with `words` on w1, preparing a migration to w2.
 fn preparing() -> Log {
     preparing_at(4)
 }
@@ -39,7 +39,7 @@ fn advance(log: &Log, to: Advance) -> Command {
     Command::Advance { name: name("words"), parent: log.deployed("words").parent(), to }
 }
 
-/// The slots of the assignment, and those of the other side.
+/// Returns the assignment's slots, and the migration's step and slots.
 fn sides(log: &Log) -> (Vec<SlotId>, Option<(Step, Vec<SlotId>)>) {
     let distinct = |slots: Vec<SlotId>| slots.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
     let change = log.state.change(&name("words"));
@@ -97,7 +97,7 @@ fn while_executors_move_nothing_else_moves_them_but_a_death_or_a_new_version() {
         assert!(matches!(log.refused(command), Refusal::Moving { .. }));
     }
     log.done(advance(&log, Advance::Switch));
-    // Who takes over dies: its executors come up elsewhere, and what was is still to be handed over.
+    // The target dies. Its executors restart elsewhere, and the source still has to transfer its state.
     log.assign("words", &[slot("w2", 2)]).reply.unwrap();
     assert_eq!(sides(&log), (vec![slot("w2", 2)], Some((Step::Switch, vec![slot("w1", 0)]))));
     log.done(update("words", &words(2)));
@@ -135,10 +135,10 @@ fn before_all_masters_understand_it_nothing_is_prepared() {
     assert_eq!(log.refused(command), Refusal::NotYetKnown { needed, current: log.state.level() });
 }
 
-/// Where a move can be when something else happens.
+/// The migration stages at which another command can arrive.
 const STAGES: [Option<Step>; 3] = [None, Some(Step::Prepare), Some(Step::Switch)];
 
-/// `words` with its move at this stage; without one, it never moved.
+/// Returns a log with the migration of `words` at `stage`. For `None`, the migration was cancelled.
 fn at(stage: Option<Step>) -> Log {
     let mut log = preparing();
     match stage {
@@ -157,7 +157,7 @@ fn now(log: &Log) -> Assignment {
     Assignment::clone(log.deployed("words").assignment().unwrap())
 }
 
-/// The same places, as another step of the chain.
+/// Returns the same placement as the successor of `parent`.
 fn as_step(it: &Assignment, parent: AssignmentVersion) -> Assignment {
     Assignment { version: parent.next(), parent, ..it.clone() }
 }
@@ -237,7 +237,7 @@ fn what_is_undone_gives_back_exactly_what_was_and_what_is_finished_leaves_exactl
     assert_eq!(now(&log), as_step(&goal, prepared.version.next()));
 }
 
-/// `words` on w1/0, and `other` on w1/1.
+/// Returns a log with `words` on w1/0 and `other` on w1/1.
 fn two() -> Log {
     let mut log = at(None);
     log.done(submit("other"));
@@ -245,7 +245,7 @@ fn two() -> Log {
     log
 }
 
-/// One plan for both.
+/// Returns one plan that assigns both topologies.
 fn both(log: &Log, words: &SlotId, other: &SlotId) -> Assign {
     let goal = |of: &str, slot: &SlotId| (name(of), next_assignment(log.deployed(of), std::slice::from_ref(slot)));
     Assign { planned_at: Revision::new(log.revision), assignments: [goal("words", words), goal("other", other)].into() }
@@ -499,12 +499,12 @@ fn what_came_with_level_4_is_proposed_from_level_4_on() {
     }
 }
 
-/// The state's bytes, with these changes written behind them.
+/// Encodes the state with `changes` appended as a trailing section.
 fn with_changes(state: &State, changes: &BTreeMap<TopologyName, Change>) -> Vec<u8> {
     sealed([state.encode(), postcard::to_allocvec(changes).unwrap()].concat())
 }
 
-/// The bytes with the checksum that they should have.
+/// Recomputes the checksum in the header.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = xxh3_64(&bytes[21..]);
     bytes[13..21].copy_from_slice(&sum.to_le_bytes());
@@ -545,7 +545,7 @@ proptest! {
     ) {
         let log = at(Some(if switched { Step::Switch } else { Step::Prepare }));
         let mut bytes = log.state.encode();
-        // What stands last is the change.
+        // The migration is at the end of the encoding.
         let from = bytes.len() - 150;
         for (place, byte) in changes {
             let place = from + place.index(bytes.len() - from);

@@ -11,7 +11,7 @@ const TOPOLOGIES: [&str; 3] = ["a", "b", "c"];
 const WORKERS: [&str; 2] = ["w0", "w1"];
 const SLOTS: u16 = 2;
 
-/// What is done next.
+/// An action in a generated history.
 #[derive(Clone, Debug)]
 enum Act {
     Submit(usize),
@@ -23,7 +23,7 @@ enum Act {
     Register(usize),
     Forget(usize),
     Reborn,
-    /// A plan for these topologies, each with slots by number: holding at once, or prepared.
+    /// A plan that maps topologies to slot numbers, applied immediately or prepared as a migration.
     Plan {
         prepare: bool,
         goals: BTreeMap<usize, BTreeSet<u16>>,
@@ -56,7 +56,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Where executors are, and of which version.
+/// A placement and the topology version that it is for.
 #[derive(Clone, Debug, PartialEq)]
 struct Side {
     topology: TopologyVersion,
@@ -69,7 +69,7 @@ impl Side {
     }
 }
 
-/// One topology, as the model has it.
+/// The model of one topology.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Run {
     head: AssignmentVersion,
@@ -84,13 +84,13 @@ impl Run {
         self.now.iter().chain(self.change.iter().map(|(_, other)| other)).flat_map(Side::slots)
     }
 
-    /// The slots that it has still once a plan is carried out.
+    /// Returns the slots that the topology retains after a plan is applied.
     fn kept(&self, prepare: bool) -> impl Iterator<Item = &SlotId> {
         let other = self.change.iter().filter(|(step, _)| *step == Step::Switch).map(|(_, other)| other);
         self.now.iter().filter(move |_| prepare).chain(other).flat_map(Side::slots)
     }
 
-    /// What was about the version before is no more.
+    /// Starts a new version, which discards any migration.
     fn renew(&mut self) {
         self.versions += 1;
         self.change = None;
@@ -111,7 +111,7 @@ impl Run {
     }
 }
 
-/// What should be.
+/// The expected state.
 #[derive(Clone, Debug, Default)]
 struct Model {
     runs: BTreeMap<usize, Run>,
@@ -124,7 +124,7 @@ impl Model {
         self.runs.get_mut(&of).filter(|it| !it.killed)
     }
 
-    /// Whether the plan can be taken, judged slot by slot.
+    /// Returns `true` if the plan is valid, checking each slot separately.
     fn takes(&self, prepare: bool, goals: &BTreeMap<usize, Side>) -> bool {
         let is_ready = |of: &usize| {
             self.runs.get(of).is_some_and(|it| {
@@ -182,7 +182,7 @@ impl Model {
     }
 }
 
-/// What the state has, as the model would have it.
+/// Converts the actual state to the model's form.
 fn seen(state: &State) -> BTreeMap<usize, Run> {
     let side = |it: &squall_control::Assignment| Side { topology: it.topology, places: it.places.clone() };
     let run = |(name, it): (&TopologyName, &Deployed)| {
@@ -198,7 +198,7 @@ fn seen(state: &State) -> BTreeMap<usize, Run> {
     state.topologies().iter().map(run).collect()
 }
 
-/// Goals on these slots, of the versions and executors that topologies have; of those that aren't there, as another has them.
+/// Builds assignments to the `wanted` slots. A missing topology borrows the version and executors of an existing one.
 fn goals(log: &Log, wanted: &BTreeMap<usize, BTreeSet<u16>>) -> BTreeMap<TopologyName, squall_control::Assignment> {
     let goal = |(of, numbers): (&usize, &BTreeSet<u16>)| {
         let slots: Vec<_> = numbers.iter().map(|it| slot(WORKERS[usize::from(*it / SLOTS)], *it % SLOTS)).collect();
@@ -213,7 +213,7 @@ fn number(name: &TopologyName) -> usize {
     TOPOLOGIES.iter().position(|it| *it == name.as_str()).unwrap()
 }
 
-/// Does it to the log and to the model. Whether the log took it, and whether it was to.
+/// Applies an action to the log and the model. Returns whether each accepted it.
 fn carry_out(act: &Act, log: &mut Log, model: &mut Model) -> (bool, bool) {
     let (command, expected) = match act {
         Act::Submit(of) => (submit(TOPOLOGIES[*of]), model.submit(*of)),
@@ -257,7 +257,7 @@ fn carry_out(act: &Act, log: &mut Log, model: &mut Model) -> (bool, bool) {
     (log.run(command).reply.is_ok(), expected)
 }
 
-/// A cluster with both workers and two topologies that run.
+/// Returns a cluster with both workers and two running topologies.
 fn begun() -> (Log, Model) {
     let (mut log, mut model) = (Log::at_level(4), Model::default());
     let goal = |of, slot| Act::Plan { prepare: false, goals: [(of, [slot].into())].into() };

@@ -9,7 +9,7 @@ use squall_control::plan::{Input, Options, Plan, Reason, Topology, Worker, Worke
 use squall_control::{Admin, Assign, Command, Deployed, Rebalance, State, Submit};
 use squall_types::cluster::{AssignmentVersion, Revision, WorkerName};
 
-/// The state as the planner sees it, with these workers dead.
+/// Builds the planner's input from the state, with the `dead` workers marked dead.
 fn input(state: &State, dead: &BTreeSet<WorkerName>) -> Input {
     let worker = |(name, worker): (&WorkerName, &squall_control::Worker)| {
         let registration = &worker.registration;
@@ -48,7 +48,7 @@ fn topology(deployed: &Deployed) -> Topology {
     topology
 }
 
-/// Plans from the state, and has it decided.
+/// Computes a plan from the state, checks it and applies it.
 fn settle(log: &mut Log, dead: &BTreeSet<WorkerName>) -> Plan {
     let planned = input(&log.state, dead);
     let made = plan(&planned);
@@ -56,7 +56,7 @@ fn settle(log: &mut Log, dead: &BTreeSet<WorkerName>) -> Plan {
     if !made.is_empty() {
         let mut assignments = made.assignments.clone();
         for (name, assignment) in &mut assignments {
-            // The first of a topology follows the last of its namesake that was forgotten.
+            // A topology's first assignment follows the last assignment of any removed topology.
             let parent = log.state.topology(name).unwrap().parent();
             (assignment.parent, assignment.version) = (parent, parent.next());
         }

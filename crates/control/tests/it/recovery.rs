@@ -22,7 +22,7 @@ fn birth(at: u64) -> NewEpoch {
     }
 }
 
-/// Three masters, a worker, a topology that runs, one that has no place yet, a token, two packages.
+/// Returns a log with three masters, two workers, an assigned and an unassigned topology, a token and two packages.
 fn lived() -> Log {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0), slot("w2", 1)]).reply.unwrap();
@@ -33,7 +33,7 @@ fn lived() -> Log {
     log
 }
 
-/// What is asked of the state from then on.
+/// Continues `log` with a recovered state.
 fn go_on(state: State, log: &Log) -> Log {
     let revision = state.revision().get();
     Log { state, revision, now: log.now, requests: log.requests }
@@ -68,7 +68,7 @@ fn every_number_that_orders_decisions_is_beyond_any_that_the_old_life_can_have_h
         assert!(new.parent().get() > old.parent().get() + FAR, "{name}");
         assert_eq!(new.assignment().map(|it| it.parent), old.assignment().map(|it| it.version), "{name}");
     }
-    // A topology that comes only now is not taken for one that came after the backup.
+    // A topology submitted now must not be confused with one submitted after the backup in the old epoch.
     let mut log = go_on(after, &log);
     log.done(submit("third"));
     assert!(log.deployed("third").parent() > AssignmentVersion::new(FAR));
@@ -87,7 +87,7 @@ fn a_backup_that_is_older_than_the_last_rebirth_begins_a_newer_life_all_the_same
     assert!(restored.revision() > last.revision(), "{} {}", last.revision(), restored.revision());
     let version = |state: &State| state.topologies()[&name("words")].parent();
     assert!(version(&restored) > version(last) && restored.retired() > version(last), "{}", version(&restored));
-    // Who has watched the life in between is told that it is over.
+    // A watcher of the intervening epoch gets a compaction error.
     let began = Revision::new(restored.revision().get() - 1);
     let lost = restored.events_since(last.revision().next()).err();
     assert_eq!(lost.map(|it| it.oldest), Some(began));

@@ -12,7 +12,7 @@ use squall_types::cluster::{
 };
 use squall_types::{Code, Retry, codes};
 
-/// Refusals with the messages that they give. Of each code the first is the one that its page shows.
+/// Returns refusals with their expected messages. The first one for each code is the example on that code's page.
 #[allow(clippy::too_many_lines, reason = "a table, an entry for each refusal")]
 fn messages() -> Vec<(Refusal, &'static str)> {
     let words = || name("word-count");

@@ -87,7 +87,7 @@ fn a_request_of_a_fast_clock_is_remembered_until_its_own_time_has_passed() {
     let mut fast = log.envelope(submit("words"));
     fast.request = RequestId::new(UnixMillis::new(log.now + WINDOW_MS), 1);
     log.apply(&fast).reply.unwrap();
-    // Two minutes on it is no longer answered, but its id would still be young enough to be run.
+    // After two minutes the cached response has expired, but the ID is still inside the window.
     log.now += WINDOW_MS + 10;
     log.done(submit("other"));
     assert_eq!(code(log.apply(&fast)), codes::REQUEST_TOO_OLD.to_string());
@@ -119,11 +119,11 @@ fn a_leader_s_clock_that_runs_away_takes_the_state_s_time_no_further_than_the_ca
         assert!(log.apply(&envelope).reply.is_ok(), "it was made just now, by its own clock");
     }
     assert!(log.state.now() <= UnixMillis::new(log.now + WINDOW_MS));
-    // The next leader's clock is right: what callers ask is as young as it was.
+    // The next leader's clock is correct, and new requests are still inside the window.
     log.passes(1);
     log.done(submit("other"));
 
-    // A year in which nothing was decided is no jump.
+    // After an idle year both clocks agree, so the cluster time advances.
     log.now += YEAR;
     log.done(submit("next-year"));
     assert!(log.state.now() >= UnixMillis::new(START + YEAR));

@@ -22,7 +22,7 @@ fn shape(log: &Log) -> &Shape {
     log.deployed("words").shape()
 }
 
-/// The settings of all components and of each, after these were set.
+/// Submits the overrides, and returns the topology's settings followed by each component's.
 fn settings(topology: &Topology, config: &[(&str, &str)]) -> Vec<BTreeMap<String, Value>> {
     let (log, reply) = submitted(topology, config);
     reply.unwrap();

@@ -15,7 +15,7 @@ use squall_types::cluster::{FeatureLevel, Revision, SlotId, Step, TopologyVersio
 use squall_types::codes;
 use squall_types::topology::{Entry, Fields, Form, Grouping, StateFormat, Topology};
 
-/// `words` on w1, with its package.
+/// Returns a log with `words` on w1, with its package.
 fn running() -> Log {
     let mut log = Log::at_level(5);
     (1..=3).for_each(|package| drop(log.done(store(package, &[1]))));
@@ -31,7 +31,7 @@ fn target(described: &Topology, package: u8) -> Target {
     Target::Submitted(Submit { description, package: Some(blob(package)), update: true, ..submission("words") })
 }
 
-/// An upgrade to what is given, on these slots, as a leader that has just looked proposes it.
+/// Builds an upgrade to `to` on `slots`, as a leader would from the current state.
 fn upgrade(state: &State, to: Target, slots: &[SlotId]) -> Command {
     let mut upgrade = Upgrade { name: name("words"), to, assignment: None, keeps: Duration::from_secs(60) };
     let candidate = state.candidate(&upgrade);
@@ -48,7 +48,7 @@ fn step(log: &Log, to: UpgradeStep) -> Command {
     Command::StepUpgrade { name: name("words"), since, to }
 }
 
-/// The version that is the topology, with its slots; and what stands beside it.
+/// The current version and its slots, and the standby's stage, version and slots.
 type Sides = (u64, Vec<SlotId>, Option<(Stage, u64, Vec<SlotId>)>);
 
 fn sides(log: &Log) -> Sides {
@@ -59,7 +59,7 @@ fn sides(log: &Log) -> Sides {
     (topology.current().version.get(), distinct(topology), beside)
 }
 
-/// An upgrade that has come to a stage.
+/// Returns a log with an upgrade at `stage`.
 fn at(stage: Stage) -> Log {
     let mut log = running();
     log.done(to_two(&log.state));
@@ -372,7 +372,7 @@ fn a_state_with_an_upgrade_is_read_back_and_read_by_no_build_that_knows_of_none(
     }
 }
 
-/// What is done to a topology, and what it comes to: all that can be asked, in any order.
+/// Maps generated numbers to a command on `words`, so that commands arrive in any order.
 fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
     let free = |count: usize| {
         let all = (0..4).flat_map(|number| [slot("w1", number), slot("w2", number)]);

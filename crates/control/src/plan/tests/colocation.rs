@@ -10,7 +10,7 @@ use crate::Unplaced;
 use crate::check::check;
 use crate::plan::*;
 
-/// A spout and two bolts behind it, three executors each, on three workers.
+/// Places a spout and two bolts, joined by local edges and with three executors each, on three workers.
 fn placed() -> World {
     let mut world = world().workers(3, 1).topology("a", &[("spout", 3), ("split", 3), ("count", 3)]).joined(&["a"]);
     carry_out(&mut world);
@@ -25,7 +25,7 @@ fn carry_out(world: &mut World) -> Plan {
     made
 }
 
-/// The worker of each executor of `a`, by component.
+/// Returns the worker of each executor of `a`, by component.
 fn workers(world: &World) -> Vec<Vec<Option<String>>> {
     let topology = world.input.topologies.values().next().unwrap();
     let place = |id: &ExecutorId| topology.current.as_ref().unwrap().places.get(id).map(|it| it.worker.to_string());
@@ -91,7 +91,7 @@ fn a_unit_that_no_worker_can_take_is_torn_before_an_executor_has_no_place() {
     tag(&mut world, "w0", &["ssd"]);
     tag(&mut world, "w1", &["gpu"]);
     carry_out(&mut world);
-    // The one that could go anywhere stays with the one whose rows it takes.
+    // The unconstrained executor stays with its upstream neighbour.
     assert_eq!(workers(&world), [["w0"], ["w0"], ["w1"]].map(|it| it.map(|it| Some(it.to_owned())).to_vec()));
     let Some(Unit::Parted { mates, nowhere }) = explained(&world, 1).unit else { panic!("it is parted") };
     let at: Vec<_> = mates.iter().map(|it| (it.component.to_string(), it.at.clone().unwrap().to_string())).collect();
@@ -175,7 +175,7 @@ fn other_numbers_of_executors_are_no_units() {
 #[test]
 fn a_local_edge_of_the_topology_makes_units_of_its_executors() {
     let mut described = squall_types::topology::Topology::new("a");
-    // Declared against the order of their rows: the planner numbers components in the order of the graph.
+    // Declared in reverse order, to check that the planner sorts components topologically.
     for (id, from, grouping) in [
         ("sink", Some("split"), Grouping::LocalOrShuffle),
         ("split", Some("spout"), Grouping::Shuffle),

@@ -6,7 +6,7 @@ use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 use super::{World, history, world};
 use crate::plan::*;
 
-/// Executors of all topologies.
+/// Returns the executors of all topologies.
 fn everyone(input: &Input) -> Vec<(TopologyName, ExecutorId)> {
     let of = |(name, topology): (&TopologyName, &Topology)| {
         topology.executors().map(|(_, id)| (name.clone(), id)).collect::<Vec<_>>()
@@ -29,14 +29,14 @@ fn nobody_and_nothing_are_not_explained() {
     assert_eq!((explained.at, explained.nowhere, explained.candidates.len()), (None, None, 1));
 }
 
-/// What is explained of an executor of `a`, by its place among them.
+/// Explains the executor of `a` at index `which`.
 fn of_a(world: &World, which: usize) -> Explanation {
     let (name, executor) =
         everyone(&world.input).into_iter().filter(|(name, _)| name.as_str() == "a").nth(which).unwrap();
     explain(&world.input, &name, executor).unwrap()
 }
 
-/// Three workers with `a` on all of them.
+/// Returns three workers with `a` placed on all of them.
 fn spread() -> World {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 3), ("bolt", 3)]);
     world.adopt(&plan(&world.input));
@@ -187,7 +187,7 @@ proptest! {
         }
         let made = plan(&world.input);
         world.adopt(&made);
-        // What waits for a place would take the one that is set free here.
+        // An executor that is waiting for a slot would take the one that this test frees.
         if !made.stuck.is_empty() || made.assignments.values().any(|it| !it.unplaced.is_empty()) {
             return Ok(());
         }

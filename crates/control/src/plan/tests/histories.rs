@@ -12,7 +12,7 @@ use super::{World, world};
 use crate::check::check;
 use crate::plan::*;
 
-/// What happens to one of the workers or topologies, whichever the number comes to.
+/// A change to the worker or topology at the given index.
 #[derive(Clone, Debug)]
 enum ClusterChange {
     Stands(usize, WorkerStatus),
@@ -28,11 +28,11 @@ enum ClusterChange {
     Ceiling(usize, u32),
     KeepsAway(usize, Option<usize>),
     Evenly(usize),
-    /// Whether a component gets its rows within a slot.
+    /// Sets whether a component has a local edge from the previous one.
     Joined(usize, usize, bool),
-    /// A component has so many executors from now on, in another version.
+    /// Sets a component's executor count in a new topology version.
     Parallelism(usize, usize, u16),
-    /// So many executors of a component deal its tasks among them from now on.
+    /// Redistributes a component's tasks over this many executors.
     Dealt(usize, usize, u16),
     Ends(usize),
     Comes(usize),

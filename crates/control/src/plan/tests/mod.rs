@@ -16,7 +16,7 @@ use super::*;
 use crate::Unplaced;
 use crate::check::check;
 
-/// Workers and topologies, put together line by line.
+/// A builder for the planner's input.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct World {
     pub input: Input,
@@ -27,7 +27,7 @@ pub(crate) fn world() -> World {
 }
 
 impl World {
-    /// Workers `w0`, `w1`, … with so many slots, four cores and 8 GiB each, in two zones.
+    /// Adds workers `w0`, `w1`, … in two zones, each with `slots` slots, four cores and 8 GiB.
     pub(crate) fn workers(mut self, count: usize, slots: u16) -> Self {
         for number in self.input.workers.len()..self.input.workers.len() + count {
             let worker = Worker {
@@ -45,13 +45,14 @@ impl World {
         self
     }
 
-    /// A line of components with so many executors each.
+    /// Adds a linear topology with the given executor counts.
     pub(crate) fn topology(mut self, name: &str, components: &[(&str, u16)]) -> Self {
         self.input.topologies.insert(name.parse().unwrap(), line(components));
         self
     }
 
-    /// Every component of these topologies gets its rows within a slot, where it has as many executors as the one before.
+    /// Joins each component of these topologies to the previous one by a local edge. The edge takes effect only if both
+    /// have the same number of executors.
     pub(crate) fn joined(mut self, topologies: &[&str]) -> Self {
         for name in topologies {
             self.edit(name, |it| {
@@ -73,7 +74,7 @@ impl World {
         edit(self.input.topologies.get_mut(&topology.parse::<TopologyName>().unwrap()).unwrap());
     }
 
-    /// The plan has been carried out.
+    /// Makes the plan's assignments current.
     pub(crate) fn adopt(&mut self, plan: &Plan) {
         for (name, assignment) in &plan.assignments {
             let topology = self.input.topologies.get_mut(name).unwrap();
@@ -82,7 +83,7 @@ impl World {
         }
     }
 
-    /// Plans, checks, and carries out.
+    /// Computes, checks and applies a plan.
     fn settle(&mut self) -> Plan {
         let plan = plan(&self.input);
         assert_eq!(check(&self.input, &plan), []);
@@ -290,14 +291,14 @@ fn standing() -> impl Strategy<Value = WorkerStatus> {
     proptest::sample::select(all.to_vec())
 }
 
-/// A world, and what becomes of its workers in each of three steps.
+/// Generates a cluster and its workers' statuses in each of three steps.
 fn history() -> impl Strategy<Value = (World, Vec<Vec<WorkerStatus>>)> {
     let topology = (1_u16..6, prop::option::of(0_u16..6), 0_u32..4, any::<bool>(), any::<bool>(), any::<bool>());
     (1_usize..7, 1_u16..4, proptest::collection::vec(topology, 1..5)).prop_flat_map(|(workers, slots, topologies)| {
         let mut made = world().workers(workers, slots);
         for (number, (spouts, bolts, max_slots, hard, apart, gpu)) in topologies.into_iter().enumerate() {
             let name = format!("t{number}");
-            // As many of both are units.
+            // Equal executor counts make the spouts and bolts form units.
             let bolts = bolts.unwrap_or(spouts);
             made = made.topology(&name, &[("spout", spouts), ("bolt", bolts)]).joined(&[&name]);
             made.edit(&name, |it| {
@@ -342,7 +343,7 @@ proptest! {
         let name = world.input.workers.keys().nth(which % world.input.workers.len()).unwrap().clone();
         world.stand(name.as_str(), WorkerStatus::Dead);
         for moved in plan(&world.input).moves {
-            // Whoever had no place may have found one in what became free.
+            // An unplaced executor may have taken a freed slot.
             prop_assert!(moved.from.as_ref().is_none_or(|from| from.worker == name), "{}", moved);
         }
     }

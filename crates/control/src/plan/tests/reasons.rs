@@ -10,7 +10,7 @@ use crate::Unplaced;
 use crate::check::check;
 use crate::plan::*;
 
-/// Three workers of two slots, with `a` placed on all of them.
+/// Returns three workers with two slots each, and `a` placed on all of them.
 fn placed() -> World {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 3), ("bolt", 3)]);
     carry_out(&mut world);
@@ -32,7 +32,7 @@ fn slot(on: &str, number: u16) -> SlotId {
     SlotId { worker: worker(on), number }
 }
 
-/// The reasons of all moves, and the workers from which something moves.
+/// Returns the reasons and source workers of all moves.
 fn moves(plan: &Plan) -> (BTreeSet<Reason>, BTreeSet<WorkerName>) {
     let from = plan.moves.iter().filter_map(|it| it.from.as_ref()).map(|slot| slot.worker.clone());
     (plan.moves.iter().map(|it| it.reason.clone()).collect(), from.collect())

@@ -19,7 +19,7 @@ use squall_types::cluster::{
 };
 use squall_types::topology::{Component, Fields, Grouping, Input, Kind, StreamDecl, Topology};
 
-/// Whether golden files are to be written instead of compared.
+/// Returns `true` if golden files should be rewritten instead of compared.
 #[allow(clippy::disallowed_methods, reason = "only how tests are called says so")]
 pub fn writes_golden() -> bool {
     std::env::var_os("SQUALL_WRITE_GOLDEN").is_some()
@@ -51,7 +51,7 @@ pub fn seat(name: &str, voter: bool) -> RaftMember {
     RaftMember { name: name.parse().unwrap(), address: Line::lossy(&format!("{name}:7400")), voter }
 }
 
-/// Three masters, all of this level.
+/// Returns a seed with three masters at `level`.
 pub fn seed(level: u64) -> Seed {
     Seed {
         cluster: ClusterId::new(7).unwrap(),
@@ -145,7 +145,7 @@ pub fn token(id: u64, secret: u8) -> NewToken {
     }
 }
 
-/// The next assignment of a topology: its executors in order on these slots, in turn.
+/// Builds a topology's next assignment, distributing its executors round-robin over `slots`.
 pub fn next_assignment(deployed: &Deployed, slots: &[SlotId]) -> Assignment {
     let executors = deployed.shape().executors().keys();
     Assignment {
@@ -157,7 +157,7 @@ pub fn next_assignment(deployed: &Deployed, slots: &[SlotId]) -> Assignment {
     }
 }
 
-/// The slots that a topology's assignment uses, in the order of its executors.
+/// Returns the slot of each placed executor, in executor order.
 pub fn deployed_slots(deployed: &Deployed) -> Vec<SlotId> {
     deployed.slots().cloned().collect()
 }
@@ -166,7 +166,7 @@ pub fn executor(first: u16, last: u16) -> ExecutorId {
     ExecutorId { first: squall_types::TaskId::new(first), last: squall_types::TaskId::new(last) }
 }
 
-/// The one who writes the log: each command a revision and a request of its own, one millisecond apart.
+/// A simulated Raft log. Each command gets its own revision and request ID, one millisecond after the last.
 pub struct Log {
     pub state: State,
     pub revision: u64,
@@ -183,7 +183,7 @@ impl Log {
         Self { state: State::new(seed(level)), revision: 0, now: START, requests: 0 }
     }
 
-    /// Two workers of four slots, and a running topology `words`.
+    /// Creates a log with two workers of four slots each, and the submitted topology `words`.
     pub fn with_words() -> Self {
         let mut log = Self::new();
         log.done(register("w1", 1, 4));
@@ -220,7 +220,7 @@ impl Log {
         self.apply(&envelope)
     }
 
-    /// Runs a command that is expected to do, and gives the kinds of what happened.
+    /// Applies a command that must succeed, and returns the kinds of its events.
     pub fn done(&mut self, command: Command) -> Vec<&'static str> {
         let outcome = self.run(command);
         assert!(outcome.reply.is_ok(), "{:?}", outcome.reply);
@@ -231,7 +231,7 @@ impl Log {
         self.run(command).reply.unwrap()
     }
 
-    /// Runs a command that is expected to be refused, and shows that it has changed nothing but what each command changes.
+    /// Applies a command that must be refused, and asserts that it changes no cluster objects and emits no events.
     pub fn refused(&mut self, command: Command) -> Refusal {
         let before = self.state.clone();
         let outcome = self.run(command);
@@ -254,7 +254,7 @@ impl Log {
         self.state.topology(&name(of)).unwrap()
     }
 
-    /// Assigns a topology's executors to these slots, in turn.
+    /// Assigns a topology's executors round-robin to `slots`.
     pub fn assign(&mut self, of: &str, slots: &[SlotId]) -> Outcome {
         let assignment = next_assignment(self.deployed(of), slots);
         self.run(assignment_of(of, assignment, self.revision))

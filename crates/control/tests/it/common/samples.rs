@@ -14,7 +14,7 @@ use squall_types::cluster::{
 
 use super::{blob, executor, name, raft_id, registration, slot, store, submission, token, worker};
 
-/// What a sample is called: one name for each kind of command. A kind without a name doesn't compile, one without a sample fails a test.
+/// Returns the name of a command's kind. A kind without a name fails to compile, and one without a sample fails a test.
 pub fn kind(command: &Command) -> &'static str {
     match command {
         Command::Submit(_) => "submit",
@@ -50,7 +50,8 @@ pub fn kind(command: &Command) -> &'static str {
     }
 }
 
-/// A sample of each kind, in the order in which the kinds were added. In this order they make a history in which most are not refused.
+/// Returns a sample of each kind up to level 5, in the order in which the kinds were added. Applied in this order, most
+/// are accepted.
 pub fn all() -> Vec<Command> {
     let mut all = vec![
         store(1, &[1, 2]),
@@ -116,7 +117,7 @@ pub fn all() -> Vec<Command> {
     all
 }
 
-/// The samples of level 6, which have their own golden file.
+/// Returns the samples of level 6, which have their own golden file.
 pub fn level_6() -> Vec<Command> {
     let scope = CellScope { worker: worker("w1"), topology: name("words"), store_id: 3 };
     let swap =
@@ -124,7 +125,7 @@ pub fn level_6() -> Vec<Command> {
     vec![Command::SwapCell(Box::new(swap))]
 }
 
-/// The samples of level 7, which have their own golden file.
+/// Returns the samples of level 7, which have their own golden file.
 pub fn level_7() -> Vec<Command> {
     let to = UpgradeStep::Undo(RollbackReason::Degraded(Line::lossy("9 of 9 tuples failed")));
     vec![

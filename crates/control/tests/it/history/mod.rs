@@ -25,19 +25,19 @@ use squall_types::cluster::{
 
 const TOPOLOGIES: [&str; 3] = ["t0", "t1", "t2"];
 
-/// One entry of the log to be: which command, with numbers that choose its details.
+/// A generated log entry: numbers that select a command and its details.
 #[derive(Clone, Debug)]
 struct Step {
     kind: u8,
     which: u8,
     detail: u8,
-    /// Milliseconds that pass before it.
+    /// The delay before the entry, in milliseconds.
     passes: u64,
     /// How far the caller's clock is ahead of the leader's, in milliseconds.
     ahead: i64,
-    /// What is expected: nothing, what is there, something else.
+    /// Selects the expected revision: 0 for none, 1 for the current one, and 2 for a wrong one.
     expects: u8,
-    /// Which earlier entry a retry repeats.
+    /// The earlier entry that a retry repeats.
     earlier: Index,
 }
 
@@ -58,7 +58,7 @@ fn step() -> impl Strategy<Value = Step> {
     )
 }
 
-/// The command of a step, as who has seen this state would propose it.
+/// Builds a step's command, as a proposer would from `state`.
 fn command(step: &Step, state: &State) -> Command {
     let (which, detail) = (usize::from(step.which), step.detail);
     let of = TOPOLOGIES[which];
@@ -122,7 +122,7 @@ fn command(step: &Step, state: &State) -> Command {
     }
 }
 
-/// To a version with a package, mostly in slots that are free.
+/// Builds an upgrade to a version with a package, usually on free slots.
 fn upgrade(of: &str, detail: u8, state: &State) -> Command {
     let packages: Vec<_> = state.blobs().keys().copied().collect();
     let package = packages.get(usize::from(detail) % packages.len().max(1)).copied();
@@ -136,7 +136,7 @@ fn upgrade(of: &str, detail: u8, state: &State) -> Command {
     Command::Upgrade(Box::new(upgrade))
 }
 
-/// Mostly the step that follows, of an upgrade that there is.
+/// Builds a step for an upgrade in progress, usually the valid next one.
 fn step_upgrade(of: &str, detail: u8, state: &State) -> Command {
     let any = state.upgrades().next().map(|(name, _)| name.clone());
     let name = Some(name(of)).filter(|name| state.beside(name).is_some() || any.is_none()).or(any).unwrap();
@@ -152,7 +152,7 @@ fn step_upgrade(of: &str, detail: u8, state: &State) -> Command {
     Command::StepUpgrade { name: name.clone(), since: beside.map_or(Revision::ZERO, StandbyVersion::since), to }
 }
 
-/// So many of the workers' slots.
+/// Returns up to `count` slots that match `wanted`.
 fn slots(state: &State, count: usize, wanted: impl Fn(&SlotId) -> bool) -> Vec<SlotId> {
     let workers = state.workers().iter();
     let all = workers
@@ -176,7 +176,7 @@ fn submit(of: &str, detail: u8, state: &State) -> Submit {
     }
 }
 
-/// Mostly the next assignment, to slots that are free or the topology's own; now and then one that does not fit.
+/// Builds the next assignment, usually on free or already owned slots, and occasionally invalid.
 fn assign(of: &str, detail: u8, state: &State) -> Command {
     let mine = |slot: &SlotId| state.slots().get(slot).is_none_or(|owner| owner.as_str() == of);
     let mut slots = slots(state, usize::MAX, |slot| detail.is_multiple_of(9) || mine(slot));
@@ -200,7 +200,7 @@ fn assign(of: &str, detail: u8, state: &State) -> Command {
     if detail.is_multiple_of(2) { Command::Prepare(assign) } else { Command::Assign(assign) }
 }
 
-/// Writes a log from steps, following a state of its own as a leader does. Retries carry the request of an earlier entry.
+/// Builds a log from steps, tracking the state as a leader would. Retries reuse an earlier entry's request ID.
 fn written(steps: &[Step]) -> Vec<Envelope> {
     let mut log = Log::at_level(1);
     let mut envelopes: Vec<Envelope> = Vec::new();
@@ -216,10 +216,11 @@ fn written(steps: &[Step]) -> Vec<Envelope> {
     envelopes
 }
 
-/// A command that depends on how far the state has come.
+/// A command that is built from the current state.
 type Next = Box<dyn Fn(&State) -> Command>;
 
-/// What half of the histories begin with, for hardly any would come to an upgrade by chance: a cluster of the newest level that runs `t0`.
+/// Returns commands that run `t0` on a cluster at the newest level. Half of the histories start with them, because few
+/// would reach an upgrade by chance.
 fn running() -> Vec<Next> {
     let report = |of: usize| -> Box<dyn Fn(&State) -> Command> {
         Box::new(move |state| {
@@ -270,14 +271,14 @@ fn replayed(envelopes: &[Envelope]) -> State {
     state
 }
 
-/// What must hold of a state, whatever led to it.
+/// Checks the invariants of any state.
 fn check(state: &State) -> Result<(), TestCaseError> {
     let mut slots = BTreeMap::new();
     let mut used: BTreeMap<BlobId, BTreeSet<(TopologyName, TopologyVersion)>> = BTreeMap::new();
     for (name, it) in state.topologies() {
         prop_assert_eq!(name, it.name());
         let numbers: Vec<_> = it.versions().map(|version| version.version).collect();
-        // The numbers of upgrades that were undone are left out.
+        // Rolled-back upgrades leave gaps in the version numbers.
         let follows = |pair: &[TopologyVersion]| {
             pair[0].next() == pair[1] || pair[0] < pair[1] && state.level() >= Supported::UPGRADES
         };
@@ -318,7 +319,7 @@ fn check(state: &State) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// What must hold of a step from one state to the next.
+/// Checks the invariants of a state transition.
 fn check_step(before: &State, envelope: &Envelope, outcome: &Outcome, after: &State) -> Result<(), TestCaseError> {
     prop_assert!(before.now() <= after.now() && before.revision() < after.revision());
     prop_assert!(before.epoch() <= after.epoch() && before.level() <= after.level());
@@ -335,7 +336,7 @@ fn check_step(before: &State, envelope: &Envelope, outcome: &Outcome, after: &St
         let old = before.topology(name);
         let parent = old.map_or(before.retired(), squall_control::Deployed::parent);
         let follows = new.parent() == parent || new.parent() == parent.next();
-        // Of two versions of a topology each has a chain; it goes on from the newer when one takes the other's place.
+        // During an upgrade each version has its own chain. A switch or rollback continues from the higher one.
         let changes_sides = matches!(envelope.command, Command::StepUpgrade { .. }) && new.parent() > parent;
         prop_assert!(follows || changes_sides, "{name}: versions are a chain");
     }
@@ -417,7 +418,7 @@ proptest! {
         let mut envelopes = written(&steps);
         let whole = replayed(&envelopes);
         envelopes.remove(left_out.index(envelopes.len()));
-        // The revision is part of the state, so even a command that changed nothing is missed.
+        // The revision is part of the state, so omitting even a no-op command changes the digest.
         prop_assert_ne!(replayed(&envelopes).digest(), whole.digest());
     }
 }

@@ -1,7 +1,8 @@
 //! Replays histories recorded at earlier feature levels. During a rolling upgrade, masters of two releases apply the
 //! same log and must reach the same state.
 //!
-//! Each file is written by the last build that has its level as the newest, `SQUALL_WRITE_GOLDEN=1`, and never again.
+//! Each file is written with `SQUALL_WRITE_GOLDEN=1` by the last build for which its level is the newest, and never
+//! changes afterwards.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,16 +10,16 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 
-/// The first level that there is a recorded history of.
+/// The lowest level with a recorded history.
 const FIRST: u64 = 3;
-/// How many steps are recorded.
+/// The number of recorded steps.
 const STEPS: usize = 190;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
-/// A line for each command: the digest of the state behind it, what it came to, and its bytes.
+/// Applies a command and returns its golden line: the resulting state's digest, the outcome and the command's bytes.
 fn line(state: &mut State, envelope: &Envelope) -> String {
     let outcome = state.apply(state.revision().next(), envelope);
     let came = match &outcome.reply {
@@ -33,7 +34,7 @@ fn line(state: &mut State, envelope: &Envelope) -> String {
     line
 }
 
-/// A history of this build, in whose middle the level is raised to its own.
+/// Records a history for this build, raising the level to the newest halfway through.
 fn record() -> String {
     let steps = proptest::collection::vec(step(), STEPS).new_tree(&mut TestRunner::deterministic()).unwrap().current();
     let (mut log, mut envelopes) = (Log::at_level(1), Vec::new());
@@ -59,7 +60,7 @@ fn record() -> String {
     envelopes.iter().map(|envelope| line(&mut state, envelope) + "\n").collect()
 }
 
-/// All that are recorded, by level.
+/// Returns all recorded histories, by level.
 fn recorded() -> BTreeMap<u64, String> {
     let files = std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
     let level = |file: &Path| file.file_stem()?.to_str()?.strip_prefix("history-")?.parse().ok();
@@ -77,7 +78,7 @@ fn histories_of_builds_of_earlier_levels_lead_to_the_states_that_they_led_to_the
         assert!(recorded.contains_key(&level), "no history of level {level}: have the last build of it write one");
     }
     for (level, text) in recorded {
-        // A build that is held at the level reads the same as one of that level did.
+        // A build held at a level must decode the same data as a build of that level.
         let held = Supported::level(FeatureLevel::new(level));
         let mut state = State::new(seed(1));
         for (number, written) in text.lines().enumerate() {

@@ -1,4 +1,4 @@
-//! Runs a script over a planner's input. Every plan that it makes is checked.
+//! Interprets scenario scripts against the planner, and checks every plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -10,10 +10,10 @@ use squall_types::cluster::{ExecutorId, TopologyName, TopologyVersion, WorkerNam
 use squall_types::topology::{Component, Fields, Grouping, Input as Edge, Kind, StreamDecl, Topology};
 use squall_types::{ComponentId, StreamId, TaskId};
 
-/// Why a script can't be run.
+/// An error in a script.
 pub type Fault = String;
 
-/// The script with what came of it.
+/// Runs a script and returns it with each command's output inserted.
 pub fn run(script: &str) -> Result<String, Fault> {
     let mut world = World::default();
     let mut told = String::new();
@@ -97,7 +97,7 @@ impl World {
         Ok(())
     }
 
-    /// `submit NAME COMPONENT=EXECUTORS[/TASKS] …`: a line of components, each after the one before. Settings begin with `--`.
+    /// Runs `submit NAME COMPONENT=EXECUTORS[/TASKS] …`, which adds a linear topology. Settings begin with `--`.
     fn submit(&mut self, words: &[&str]) -> Result<(), Fault> {
         let (name, settings) = split(words)?;
         let name: TopologyName = parse(name)?;
@@ -121,7 +121,7 @@ impl World {
         self.describe(&name, options)
     }
 
-    /// Makes the planner's topology of what is described, and leaves it where it is.
+    /// Rebuilds the planner's topology from its description, keeping the current assignment.
     fn describe(&mut self, name: &TopologyName, options: Options) -> Result<(), Fault> {
         let checked = self.described[name].clone().validate().map_err(|invalid| invalid.to_string())?;
         let mut planned = Planned::new(&checked, TopologyVersion::new(1), options);
@@ -152,7 +152,7 @@ impl World {
         self.input.topologies.remove(&name).map(drop).ok_or_else(|| "there is no such topology".to_owned())
     }
 
-    /// What a plan changes. It is carried out.
+    /// Computes and applies a plan, and returns its changes as text.
     fn plan(&mut self) -> Vec<String> {
         let made = plan(&self.input);
         assert_eq!(check(&self.input, &made), [], "{made:?}");
@@ -188,7 +188,7 @@ impl World {
         self.input.topologies.get(&name).ok_or_else(|| format!("there is no topology {name}"))
     }
 
-    /// `why NAME [FIRST LAST]`: every place for an executor, and what speaks against each.
+    /// Runs `why NAME [FIRST LAST]`, which explains an executor's placement.
     fn why(&self, words: &[&str]) -> Result<Vec<String>, Fault> {
         let name: TopologyName = parse(split(words)?.0)?;
         let explained = explain(&self.input, &name, executor(&words[1..])?).ok_or("there is no such executor")?;
@@ -196,7 +196,7 @@ impl World {
     }
 }
 
-/// A component of a line: a spout if there is none before it. `--group` says how rows come to it.
+/// Builds a component of a linear topology: a spout if it is the first, and otherwise a bolt with a shuffle grouping.
 fn component(id: &str, size: &str, before: Option<ComponentId>, settings: &Settings<'_>) -> Result<Component, Fault> {
     let kind = if before.is_none() { Kind::Spout } else { Kind::Bolt };
     let mut component = Component::new(id.into(), kind);
@@ -216,7 +216,7 @@ fn executor(words: &[&str]) -> Result<ExecutorId, Fault> {
     Ok(ExecutorId { first: TaskId::new(parse(first)?), last: TaskId::new(parse(last)?) })
 }
 
-/// The name, and the `KEY=VALUE`s behind it.
+/// Splits arguments into a name and the `KEY=VALUE` settings that follow it.
 fn split<'a>(words: &[&'a str]) -> Result<(&'a str, Settings<'a>), Fault> {
     let name = words.first().ok_or("it lacks a name")?;
     let settings = words[1..].iter().filter_map(|word| word.split_once('=')).collect();
