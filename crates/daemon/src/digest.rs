@@ -14,19 +14,19 @@ impl Default for Sha256 {
 }
 
 impl Sha256 {
-    /// Of all these bytes.
+    /// Returns the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> [u8; SHA256_OUTPUT_LEN] {
         let mut hash = Self::default();
         hash.update(bytes);
         hash.finish()
     }
 
-    /// Goes on with these bytes.
+    /// Adds `bytes` to the input.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// Of all that it was given.
+    /// Returns the digest of the input so far.
     pub fn finish(self) -> [u8; SHA256_OUTPUT_LEN] {
         self.0.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes")
     }

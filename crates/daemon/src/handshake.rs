@@ -19,23 +19,26 @@ use crate::certs::{Accepted, HANDSHAKE_TIMEOUT, Peer, Prefixed, Server, TlsFault
 use crate::pending::{Origin, PendingHandshakes, PendingId};
 use crate::{BoxFuture, Connection, Incoming, chain};
 
-/// Connections that say who they are at the same time.
+/// The maximum number of concurrent handshakes.
 const MAX_PENDING: usize = 256;
 
-/// Connections from one origin. More than a cluster's workers behind one address need, and a small part of the files that a daemon may have open.
+/// The maximum number of connections per origin. Enough for a cluster's workers behind one address, but a small share
+/// of a daemon's file descriptors.
 const MAX_PER_ORIGIN: usize = 10_000;
 
-/// Who is turned away tries again, many times a second: it is said once in so long.
+/// Rejected clients retry many times a second, so each origin and error is logged at most once per interval.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
-/// Of so many it is known that it was said.
+/// The maximum number of logged rejections to remember.
 const MOST_TOLD: usize = 1_024;
 
-/// What each client of HTTP/2 sends first (RFC 9113, section 3.4), in bytes. Once it has, the protocol's own pings find out whether it lives.
+/// The length of the HTTP/2 client preface (RFC 9113, section 3.4). After it, HTTP/2 pings detect dead clients.
 const PREFACE: u8 = 24;
 
-/// The connections of which it is known who is at their other end, and that it speaks. `refused` is told of each that is turned away.
+/// Returns a stream of the connections that have completed their handshake and sent data. Calls `refused` for each
+/// rejected one.
 ///
-/// Who connects and says nothing has [`HANDSHAKE_TIMEOUT`], and displaces its own once there are too many that wait.
+/// A silent client is dropped after [`HANDSHAKE_TIMEOUT`]. When too many handshakes are pending, the origin with the
+/// most loses its oldest.
 pub fn accept_connections(
     server: Server,
     incoming: Incoming,
@@ -65,12 +68,12 @@ struct Acceptor<F> {
     waiting: BTreeMap<PendingId, AbortHandle>,
     greetings: FuturesUnordered<Greeting>,
     permits: Permits,
-    /// When it was said of whom that it was turned away, and for what.
+    /// The time at which a rejection was last logged, by origin and error code.
     told: BTreeMap<(Origin, Code), Instant>,
 }
 
 impl<F: Fn()> Acceptor<F> {
-    /// The next that is known. None: no more come.
+    /// Returns the next established connection, or `None` once the listener has closed.
     async fn next(&mut self) -> Option<ClientConnection> {
         loop {
             tokio::select! {
@@ -101,7 +104,7 @@ impl<F: Fn()> Acceptor<F> {
         self.greetings.push(Box::pin(async move { (place, from, greeting.await) }));
     }
 
-    /// Whether it wasn't said lately that somebody from there was turned away for this.
+    /// Returns `true` if this rejection has not been logged recently, and records it.
     fn is_news(&mut self, from: Origin, code: Code) -> bool {
         if self.told.len() >= MOST_TOLD {
             self.told.retain(|_, at| at.elapsed() < TOLD_EVERY);
@@ -123,7 +126,7 @@ impl<F: Fn()> Acceptor<F> {
                 }
                 return Some(ClientConnection { stream, _permit: permit? });
             }
-            // Who looks whether the port is open, as balancers do: nobody was there to be turned away.
+            // Load balancers check the port by connecting and closing, which is not a rejection.
             Ok(Err(TlsFault::Broken(error))) if error.kind() == ErrorKind::UnexpectedEof => {
                 tracing::debug!("connection from {from} sent no data");
             }
@@ -245,7 +248,7 @@ mod tests {
             let mut silent = Vec::new();
             for number in 0..2 * MAX_PENDING {
                 let mut connection = TcpStream::connect(address).await.unwrap();
-                // Half of them begin to speak, and leave it at that.
+                // Half of them send one byte and then stall.
                 connection.write_all(&SPOKEN[..number % 2]).await.unwrap();
                 silent.push(connection);
             }
@@ -259,7 +262,7 @@ mod tests {
         let mut said = Vec::new();
         client.unwrap().unwrap().read_to_end(&mut said).await.unwrap();
         assert_eq!(said, SPOKEN);
-        // All but those that have a place were turned away for others, long before their time was up.
+        // The connections beyond the limit were evicted without waiting for their timeout.
         let displaced = async {
             for _ in 0..MAX_PENDING {
                 told.recv().await.unwrap();

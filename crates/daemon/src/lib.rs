@@ -27,7 +27,7 @@ pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Lookup, Machine
 pub use peers::Peers;
 pub use probe::Prober;
 
-/// An error with all that caused it, in a line.
+/// Formats an error and all its sources as one line.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -11,31 +11,31 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The wall clock.
 pub trait Clock: Send + Sync + 'static {
-    /// What time it is.
+    /// Returns the current time.
     fn now(&self) -> UnixMillis;
 }
 
-/// Randomness.
+/// A source of randomness.
 pub trait Random: Send + Sync + 'static {
-    /// Puts bits in that nobody can foretell; in a simulation, those of its seed.
+    /// Fills `bytes` with cryptographically secure random data, or with seeded data in a simulation.
     fn fill(&self, bytes: &mut [u8]);
 }
 
 impl dyn Random {
-    /// Random bytes.
+    /// Returns random bytes.
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         self.fill(&mut bytes);
         bytes
     }
 
-    /// A random number.
+    /// Returns a random number.
     pub fn number(&self) -> u64 {
         u64::from_le_bytes(self.bytes())
     }
 }
 
-/// A connection's bytes.
+/// A bidirectional byte stream.
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Bytes for T {}
@@ -43,27 +43,27 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Bytes for T {}
 /// One end of a connection.
 pub type Connection = Box<dyn Bytes>;
 
-/// A future of a trait that is used as an object.
+/// A boxed future, for methods of trait objects.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Connections as they come in, each with where from.
+/// A stream of accepted connections, each with its remote address.
 pub type Incoming = Pin<Box<dyn Stream<Item = std::io::Result<(Connection, SocketAddr)>> + Send>>;
 
 /// A DNS lookup in progress.
 pub type Lookup = BoxFuture<std::io::Result<Vec<IpAddr>>>;
 
-/// A network of bytes; what is spoken on it is up to the daemon.
+/// A network that carries byte streams, independent of their protocol.
 pub trait Network: Send + Sync + 'static {
-    /// Listens. Says where, for a port that the system chooses.
+    /// Listens on `address`. Also returns the bound address, because the system may choose the port.
     ///
     /// # Errors
-    /// If the system doesn't let it.
+    /// Fails if the address cannot be bound.
     fn bind(&self, address: SocketAddr) -> BoxFuture<std::io::Result<(SocketAddr, Incoming)>>;
 
     /// Connects to a `host:port`.
     ///
     /// # Errors
-    /// If nobody answers there.
+    /// Fails if the connection cannot be established.
     fn connect(&self, address: String) -> BoxFuture<std::io::Result<Connection>>;
 
     /// Looks up a host name. Returns `None` if the network has no DNS, and [`connect`](Self::connect) takes the name.
@@ -98,7 +98,7 @@ impl Network for Machine {
             let accepted = futures_util::stream::unfold(listener, |listener| async move {
                 let accepted = listener.accept().await.map(|(stream, from)| (nodelay(stream), from));
                 if accepted.is_err() {
-                    // Out of file descriptors, mostly: some will come back.
+                    // The usual cause is a lack of file descriptors, so wait for some to be released.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
                 Some((accepted, listener))
@@ -118,7 +118,7 @@ impl Network for Machine {
 }
 
 fn nodelay(stream: tokio::net::TcpStream) -> Connection {
-    // A socket that can't be told so works all the same, only slower.
+    // A socket without `TCP_NODELAY` still works, only more slowly.
     let _ = stream.set_nodelay(true);
     Box::new(stream)
 }

@@ -14,7 +14,7 @@ use crate::{Connector, Network};
 
 /// The time allowed for the TCP and TLS handshakes. Name resolution has its own deadline.
 const CONNECT: Duration = Duration::from_secs(1);
-/// After what silence a connection is asked whether it lives, and how long it may take to say so.
+/// The interval and the timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
 /// Channels by address. Cheap to clone.
@@ -24,11 +24,11 @@ pub struct Peers {
     channels: Arc<Mutex<BTreeMap<String, Channel>>>,
 }
 
-/// Channels that are kept. Whoever needs more has them made anew.
+/// The maximum number of cached channels. A full cache is cleared.
 const MOST: usize = 64;
 
 impl Peers {
-    /// No channel yet; each is secured by `client`.
+    /// Creates an empty set of channels that are secured by `client`.
     pub fn new(network: Arc<dyn Network>, client: Client) -> Self {
         Self { connector: Connector::new(network, client), channels: Arc::default() }
     }
@@ -38,12 +38,12 @@ impl Peers {
         Self { connector: self.connector.with_client(client), channels: Arc::default() }
     }
 
-    /// The same, over connections of their own: what goes over these never stands before what goes over those.
+    /// Returns a set with the same settings but separate connections, to avoid head-of-line blocking between the two.
     pub fn apart(&self) -> Self {
         Self { channels: Arc::default(), ..self.clone() }
     }
 
-    /// The channel to this `host:port`. It connects when it is used, and again when that is needed.
+    /// Returns the channel to `host:port`, which connects lazily and reconnects as needed.
     pub fn channel(&self, address: &str) -> Channel {
         let mut channels = self.channels.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if let Some(channel) = channels.get(address) {
@@ -66,7 +66,7 @@ impl Peers {
                 connector.connect(&address, CONNECT).await.map(TokioIo::new)
             }
         });
-        // The name is of no consequence: the connector knows where to go, and TLS whom to expect there.
+        // The URI is a placeholder. The connector has the address and the name to verify.
         Endpoint::from_static("http://squall")
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)

@@ -32,12 +32,12 @@ impl From<IpAddr> for Origin {
 }
 
 impl PendingHandshakes {
-    /// An empty one with this many places, at least one.
+    /// Creates an empty set with the given capacity, which must be at least one.
     pub const fn new(most: usize) -> Self {
         Self { most, next: 0, waiting: VecDeque::new() }
     }
 
-    /// Lets one in. Says who has to go for it.
+    /// Admits a connection. Returns its id, and the connection to evict if the set was full.
     pub fn enter(&mut self, from: Origin) -> (PendingId, Option<PendingId>) {
         let place = PendingId(self.next);
         self.next += 1;
@@ -46,7 +46,7 @@ impl PendingHandshakes {
         (place, displaced)
     }
 
-    /// One has been heard, or is gone.
+    /// Removes a connection that has completed its handshake or has closed.
     pub fn leave(&mut self, place: PendingId) {
         self.waiting.retain(|(waiting, _)| *waiting != place);
     }

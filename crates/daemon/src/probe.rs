@@ -18,19 +18,21 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Probes as `client` says.
+    /// Creates a prober that secures its connections with `client`.
     pub fn new(network: &Arc<dyn Network>, client: Client) -> Self {
         let daemons = Peers::new(network.clone(), client.clone());
         Self { client, daemons }
     }
 
-    /// Whether a program answers there, whatever it answers: a kernel alone speaks no HTTP/2. `slot`: it has to be the slot that is known by
-    /// this.
+    /// Returns `true` if a process at `address` sends any gRPC response in time. A TCP connection is not enough,
+    /// because the kernel accepts those for a hung process.
+    ///
+    /// If `slot` is set, the peer must present the certificate with that fingerprint.
     pub async fn answers(&self, address: &str, slot: Option<Fingerprint>, within: Duration) -> bool {
         let asked = async {
             match slot {
                 None => answers(&self.daemons, address).await,
-                // Each slot is another's business: no connection is kept.
+                // Each slot needs its own pinned certificate, so the connection is not cached.
                 Some(known) => answers(&self.daemons.with_client(self.client.to_slot(known)), address).await,
             }
         };
@@ -59,7 +61,7 @@ mod tests {
         let prober = Prober::new(&network, Client::plain());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        // Connections come about, and nobody takes them.
+        // The kernel completes the TCP handshake, but nothing accepts the connection.
         assert!(!prober.answers(&address, None, Duration::from_millis(200)).await);
         let (_, service) = tonic_health::server::health_reporter();
         let incoming = futures_util::stream::unfold(listener, |listener| async move {

@@ -21,28 +21,28 @@ use super::identity::{Identity, Shown};
 use super::material::Material;
 use super::prefixed::Prefixed;
 
-/// How long a client may take to say who it is.
+/// How long a client may take to complete its handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a client that speaks the wrong way may take to hear so.
+/// The time allowed for sending a rejection to a client that uses the wrong protocol.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A TLS record of a handshake starts with this byte; no request of HTTP does.
+/// The first byte of a TLS handshake record. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// What a client of HTTP/2 that speaks plain text is told: settings (none), then `GOAWAY` for a protocol error, with the reason in words.
+/// The reason in the HTTP/2 `GOAWAY` frame for a plain-text client on a TLS port.
 const SPEAK_TLS: &str = "SQ6107: this port speaks TLS, and the client plain text";
 
-/// What a client that speaks TLS is told: no TLS record, so that it sees plain text.
+/// The reply to a TLS client on a plain-text port. It is not a TLS record, so the client can detect the mismatch.
 const SPEAK_PLAIN: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 55\r\n\r\n\
 SQ6108: this port speaks plain text, and the client TLS";
 
 /// The remote end of a connection, stored in each request's extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Where it calls from; unknown in a simulation without addresses.
+    /// The remote address, if the network has addresses.
     pub address: Option<SocketAddr>,
-    /// Who it is by its certificate.
+    /// The identity in the client's certificate.
     pub identity: Shown,
     /// The time at which its certificate expires. A connection can outlast it.
     pub expires_at: Option<UnixMillis>,
@@ -53,12 +53,12 @@ pub struct Peer {
 pub struct Server(Option<Arc<RwLock<TlsAcceptor>>>);
 
 impl Server {
-    /// In plain text.
+    /// Creates an acceptor for plain text.
     pub const fn plain() -> Self {
         Self(None)
     }
 
-    /// With TLS. Clients may show a certificate of the cluster's authority, or none; another is refused.
+    /// Creates an acceptor for TLS. A client certificate is optional, but must be signed by the cluster's CA.
     pub fn with_certificate(material: &Material, time: Arc<dyn TimeProvider>) -> Self {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let roots = Arc::new(material.roots.clone());
@@ -87,10 +87,11 @@ impl Server {
         }
     }
 
-    /// Takes a connection: finds out who is there. A client that speaks the wrong way is told so in its own.
+    /// Performs the handshake and identifies the client. A client that uses the wrong protocol gets an error that it
+    /// can read.
     ///
     /// # Errors
-    /// If it speaks the wrong way, has a certificate that isn't good, or takes longer than [`HANDSHAKE_TIMEOUT`].
+    /// Fails if the protocol is wrong, the certificate is invalid, or the handshake exceeds [`HANDSHAKE_TIMEOUT`].
     pub async fn accept<S>(&self, stream: S, address: Option<SocketAddr>) -> Result<Accepted<S>, TlsFault>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -138,18 +139,20 @@ where
     Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer: Peer { address, identity, expires_at } })
 }
 
-/// Says why, and takes a little of what still comes: to close on unread bytes would reset the connection, and the words with it.
+/// Sends a rejection, then drains some input. Closing with unread data would reset the connection and discard the
+/// message.
 async fn farewell<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, words: &[u8]) {
     let said = async {
         stream.write_all(words).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(64 << 10), &mut tokio::io::sink()).await
     };
-    // Whether it arrives is the client's luck: it is refused anyhow.
+    // Delivery is best effort.
     let _ = tokio::time::timeout(FAREWELL_TIMEOUT, said).await;
 }
 
-/// Frames of HTTP/2 (RFC 9113): empty `SETTINGS`, then `GOAWAY` on stream 0 with last stream 0, `PROTOCOL_ERROR` and these words.
+/// Encodes an empty HTTP/2 `SETTINGS` frame, then a `GOAWAY` with last stream 0, `PROTOCOL_ERROR` and this reason (RFC
+/// 9113).
 fn go_away(words: &str) -> Vec<u8> {
     let length = u8::try_from(8 + words.len()).expect("the words are short");
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
@@ -159,7 +162,7 @@ fn go_away(words: &str) -> Vec<u8> {
     frames
 }
 
-/// A connection whose other end is known.
+/// An accepted connection whose peer has been identified.
 #[derive(Debug)]
 pub struct Accepted<S> {
     stream: Stream<S>,
@@ -173,7 +176,7 @@ enum Stream<S> {
 }
 
 impl<S> Accepted<S> {
-    /// Who is at the other end.
+    /// Returns the remote end.
     pub const fn peer(&self) -> &Peer {
         &self.peer
     }

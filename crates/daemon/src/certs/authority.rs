@@ -18,7 +18,7 @@ use super::signer::Signer;
 /// 24 hours.
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How much earlier than now a certificate begins: clocks differ.
+/// Certificates are backdated by this much, to tolerate clock skew.
 const SLACK: Duration = Duration::from_secs(5 * 60);
 
 /// A certificate and its key, both in PEM.
@@ -26,20 +26,20 @@ const SLACK: Duration = Duration::from_secs(5 * 60);
 pub struct Issued {
     /// The certificate.
     pub cert: String,
-    /// Its private key.
+    /// The private key.
     pub key: String,
 }
 
 /// The parameters of a certificate to issue.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Who will hold it.
+    /// The certificate's holder.
     pub identity: Identity,
-    /// Names and addresses of the hosts where its holder is reached; a person has none.
+    /// The host names and IP addresses of the holder. Empty for a user.
     pub hosts: Vec<String>,
-    /// Now, in wall time.
+    /// The current wall-clock time.
     pub now: UnixMillis,
-    /// For how long it is good.
+    /// The validity period.
     pub valid_for: Duration,
 }
 
@@ -67,24 +67,24 @@ pub enum CertError {
     /// The CA's validity period has ended.
     #[error("the CA expired at {}", .0.utc())]
     CaExpired(UnixMillis),
-    /// It can't be signed.
+    /// Signing failed.
     #[error("cannot sign the certificate")]
     NotSigned(#[source] rcgen::Error),
-    /// Somebody is to be reached where nobody can be.
+    /// A host is neither a valid DNS name nor an IP address.
     #[error("{0:?} is not a host name or an IP address")]
     NotAHost(String),
-    /// It ends after the year 9999, or begins before time.
+    /// The validity period extends beyond the year 9999.
     #[error("the certificate's validity period is too long")]
     TooLong,
 }
 
 impl CertError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         codes::CERT_NOT_MADE
     }
 
-    /// What to do next.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NoCertificate(_) | Self::NoKey(_) | Self::KeyMismatch | Self::NotACa => {
@@ -108,10 +108,10 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// A new authority, good from now on for so long.
+    /// Generates a self-signed CA that is valid for `valid_for` from `now`.
     ///
     /// # Errors
-    /// If that is too long, or the system has no randomness.
+    /// Fails if the period is too long, or the system provides no randomness.
     pub fn generate(name: &str, now: UnixMillis, valid_for: Duration) -> Result<Issued, CertError> {
         let mut params = dated(now, valid_for)?;
         params.distinguished_name.push(DnType::CommonName, name);

@@ -25,17 +25,17 @@ use squall_types::cluster::Fingerprint;
 pub struct Client(Option<Arc<RwLock<TlsConnector>>>);
 
 impl Client {
-    /// In plain text.
+    /// Creates a connector for plain text.
     pub const fn plain() -> Self {
         Self(None)
     }
 
-    /// With TLS and a certificate of one's own, for calls to masters.
+    /// Creates a connector for mutual TLS with masters.
     pub fn with_certificate(material: &Material, time: Arc<dyn TimeProvider>) -> Self {
         Self::certified(material, time, Expected::Master)
     }
 
-    /// With TLS and a certificate of one's own, for calls to masters and workers: to see whether they are there.
+    /// Creates a connector for mutual TLS with masters and workers, for liveness probes.
     pub fn for_probes(material: &Material, time: Arc<dyn TimeProvider>) -> Self {
         Self::certified(material, time, Expected::Daemon)
     }
@@ -48,10 +48,10 @@ impl Client {
         Self::of(config)
     }
 
-    /// With TLS, knowing the cluster's authority alone: who calls shows a token.
+    /// Creates a connector for TLS without a client certificate, for callers that authenticate with a token.
     ///
     /// # Errors
-    /// If the authority's file can't be read or isn't one.
+    /// Fails if the CA file is unreadable or invalid.
     pub fn with_authority(ca: &Path, time: Arc<dyn TimeProvider>) -> Result<Self, MaterialError> {
         Ok(Self::of(builder(super::material::roots(ca)?, time, Expected::Master).with_no_client_auth()))
     }
@@ -72,7 +72,7 @@ impl Client {
         }
     }
 
-    /// The same towards a slot: one that shows the certificate that is known of it, and no other.
+    /// Returns a connector that accepts only the slot certificate with this fingerprint.
     #[must_use]
     pub fn to_slot(&self, known: Fingerprint) -> Self {
         let Some(connector) = self.connector() else { return Self::plain() };
@@ -82,15 +82,16 @@ impl Client {
         Self::of(config)
     }
 
-    /// Whether it speaks TLS.
+    /// Returns `true` if the connector uses TLS.
     pub const fn speaks_tls(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Makes a connection fit for calls: checks that a daemon of this cluster, of the kind that is called, is at its other end.
+    /// Performs the TLS handshake, if any, and verifies that the server is a daemon of this cluster and of the expected
+    /// kind.
     ///
     /// # Errors
-    /// If it isn't, it speaks plain text, or doesn't take this end's certificate.
+    /// Fails if the server cannot be verified, uses plain text, or rejects this client's certificate.
     pub async fn secure<S>(&self, stream: S, host: &HostPort) -> Result<Secured<S>, TlsFault>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -121,12 +122,12 @@ fn builder(
         .with_custom_certificate_verifier(Arc::new(KindVerifier(verifier, expected)))
 }
 
-/// A connection that calls can go over.
+/// An outgoing connection that has completed its handshake.
 #[derive(Debug)]
 pub enum Secured<S> {
-    /// In plain text.
+    /// A plain-text connection.
     Plain(S),
-    /// With TLS.
+    /// A TLS connection.
     Tls(Box<tokio_rustls::client::TlsStream<S>>),
 }
 

@@ -9,60 +9,60 @@ use squall_types::{Code, codes};
 /// The side of a connection that reports a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The one that was called.
+    /// The side that accepted the connection.
     Server,
-    /// The one that called.
+    /// The side that opened the connection.
     Client,
 }
 
 /// A failed handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsFault {
-    /// Plain text came to a port that speaks TLS.
+    /// A plain-text client connected to this TLS server.
     #[error("the client sent plain text, but this port requires TLS")]
     PlainClient,
-    /// The server speaks TLS, and plain text was tried.
+    /// This plain-text client connected to a TLS server.
     #[error("the server requires TLS, but this client sent plain text")]
     TlsServer,
-    /// TLS came to a port that speaks plain text.
+    /// A TLS client connected to this plain-text server.
     #[error("the client uses TLS, but this port serves plain text")]
     TlsClient,
-    /// The server speaks plain text, and TLS was tried.
+    /// This TLS client connected to a plain-text server.
     #[error("the server serves plain text, but this client uses TLS")]
     PlainServer,
-    /// The other's certificate is of another time.
+    /// The peer's certificate is expired or not yet valid.
     #[error("the peer's certificate is expired or not yet valid")]
     PeerExpired(#[source] rustls::Error),
-    /// Ours is, says the other.
+    /// The peer rejected our certificate as expired or not yet valid.
     #[error("the peer rejected our certificate as expired or not yet valid")]
     OwnExpired(#[source] rustls::Error),
-    /// The other's certificate isn't our authority's.
+    /// The peer's certificate is not signed by a CA that we trust.
     #[error("the peer's certificate is not signed by this cluster's CA")]
     PeerUnknown(#[source] rustls::Error),
-    /// Ours isn't, says the other.
+    /// The peer does not trust the CA that signed our certificate.
     #[error("the peer does not trust the CA that signed our certificate")]
     OwnUnknown(#[source] rustls::Error),
-    /// The other's certificate is for another host.
+    /// The peer's certificate is for another host.
     #[error("the peer's certificate is for another host")]
     WrongHost(#[source] rustls::Error),
-    /// The other is signed for, but isn't who is wanted.
+    /// The peer's certificate is valid, but for the wrong kind of identity.
     #[error("expected a master certificate, but the peer's certificate identifies {found}")]
     WrongKind {
-        /// Whose it is.
+        /// The identity in the certificate.
         found: String,
     },
-    /// A certificate is wanted, and none was shown.
+    /// The peer requires a client certificate.
     #[error("the peer requires a client certificate")]
     NoCertificate(#[source] rustls::Error),
-    /// Another thing that TLS doesn't like.
+    /// Any other TLS error.
     #[error("TLS handshake failed")]
     Other(#[source] rustls::Error),
-    /// The connection broke, or was silent too long.
+    /// The connection was lost or timed out.
     #[error("the connection was lost during the handshake")]
     Broken(#[source] io::Error),
 }
 
-/// What a server says of a certificate that it refuses.
+/// The alerts with which a server rejects a client certificate.
 const REFUSALS: [AlertDescription; 4] = [
     AlertDescription::CertificateExpired,
     AlertDescription::UnknownCA,
@@ -71,7 +71,7 @@ const REFUSALS: [AlertDescription; 4] = [
 ];
 
 impl TlsFault {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::PlainClient | Self::TlsServer => codes::PLAIN_ON_TLS,
@@ -84,7 +84,7 @@ impl TlsFault {
         }
     }
 
-    /// What to do next.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::PlainClient => "configure the client with the CA certificate (--ca or tls.ca)",
@@ -105,7 +105,8 @@ impl TlsFault {
         }
     }
 
-    /// What an error of the handshake, or of the first bytes after it, means at this end. None: it is not about TLS.
+    /// Classifies an error from the handshake or the first read after it. Returns `None` if the error is unrelated to
+    /// TLS.
     pub fn find(error: &(dyn Error + 'static), end: End) -> Option<Self> {
         let mut next = Some(error);
         while let Some(error) = next {
@@ -128,8 +129,10 @@ impl TlsFault {
         None
     }
 
-    /// What a server has told this end, where HTTP/2 has kept the words alone: that it speaks TLS, or, as of TLS 1.3 only after the client's
-    /// handshake is over, that it refuses the certificate.
+    /// Recognizes a server's rejection in an error message, because the HTTP/2 layer keeps only the text.
+    ///
+    /// The server either requires TLS or rejects the certificate. In TLS 1.3, the latter arrives after the client's
+    /// handshake has completed.
     fn in_words(text: &str) -> Option<Self> {
         if text.contains("SQ6107") {
             return Some(Self::TlsServer);
@@ -139,7 +142,7 @@ impl TlsFault {
         Some(Self::of_alert(alert, rustls::Error::AlertReceived(alert)))
     }
 
-    /// The same once more, for those that no error of the library is behind.
+    /// Clones the variants that have no source error.
     fn again(&self) -> Option<Self> {
         match self {
             Self::PlainClient => Some(Self::PlainClient),
@@ -158,7 +161,7 @@ impl TlsFault {
         }
     }
 
-    /// What an error of the handshake means at this end.
+    /// Classifies a handshake error. Errors unrelated to TLS count as a lost connection.
     pub(super) fn of_handshake(error: io::Error, end: End) -> Self {
         Self::find(&error, end).unwrap_or(Self::Broken(error))
     }

@@ -14,11 +14,11 @@ pub enum Identity {
     Master(MasterName),
     /// A worker.
     Worker(WorkerName),
-    /// A person or a tool, and what it may do.
+    /// A person or a tool.
     User {
-        /// Its name.
+        /// The user's name.
         name: UserName,
-        /// What it may do.
+        /// The role that determines the user's permissions.
         role: Role,
     },
 }
@@ -28,10 +28,10 @@ pub enum Identity {
 pub type Shown = Result<Option<Identity>, NotAnIdentity>;
 
 impl Identity {
-    /// What a certificate says of its holder. Who signed it has to be known before.
+    /// Reads the identity from a certificate. The caller must already have verified its signature.
     ///
     /// # Errors
-    /// It is no certificate, or none of Squall's: it says nothing, or two things.
+    /// Fails if the certificate is invalid, or does not contain exactly one valid Squall identity.
     pub fn of(der: &[u8]) -> Result<Self, NotAnIdentity> {
         let (_, certificate) = X509Certificate::from_der(der).map_err(|_| NotAnIdentity::Unreadable)?;
         let names = certificate.subject_alternative_name().map_err(|_| NotAnIdentity::Unreadable)?;
@@ -47,7 +47,7 @@ impl Identity {
         }
     }
 
-    /// The kind of peer, in a word.
+    /// Returns `master`, `worker` or `user`.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Master(_) => "master",
@@ -56,7 +56,7 @@ impl Identity {
         }
     }
 
-    /// Its name.
+    /// Returns the holder's name.
     pub fn name(&self) -> &str {
         match self {
             Self::Master(name) => name.as_str(),
@@ -79,16 +79,16 @@ impl fmt::Display for Identity {
 /// An error reading the identity from a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAnIdentity {
-    /// It is no certificate.
+    /// The data is not an X.509 certificate.
     #[error("invalid X.509 certificate")]
     Unreadable,
-    /// It has no name of Squall's.
+    /// The certificate has no `squall:` URI.
     #[error("the certificate has no squall: URI among its subject alternative names")]
     Unsaid,
-    /// It has several.
+    /// The certificate has several `squall:` URIs.
     #[error("the certificate has more than one squall: URI among its subject alternative names")]
     Ambiguous,
-    /// Its name says nothing that is known.
+    /// The URI is not a valid identity.
     #[error("invalid identity {0:?}; expected squall:master:NAME, squall:worker:NAME or squall:user:ROLE:NAME")]
     Malformed(String),
 }

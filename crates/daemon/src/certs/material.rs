@@ -16,7 +16,7 @@ use super::expiry::{Expiry, not_after};
 use super::identity::{Identity, NotAnIdentity};
 use crate::config::TlsFiles;
 
-/// A certificate with its key, and the authority that peers must be signed by.
+/// A validated certificate and key, with the CAs that must have signed peers' certificates.
 #[derive(Debug)]
 pub struct Material {
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -30,31 +30,31 @@ pub struct Material {
 /// An error loading or validating TLS files.
 #[derive(Debug, thiserror::Error)]
 pub enum MaterialError {
-    /// A file can't be read.
+    /// A file cannot be read.
     #[error("cannot read {}", path.display())]
     Unreadable {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// A file doesn't have what it should.
+    /// A file lacks the expected PEM item.
     #[error("{} contains no PEM {what}", path.display())]
     Malformed {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What was looked for.
+        /// The expected item.
         what: &'static str,
     },
-    /// The certificate doesn't say whose it is.
+    /// The certificate contains no valid identity.
     #[error("certificate {} has no valid Squall identity", path.display())]
     Nobody {
-        /// Which file.
+        /// The certificate's file.
         path: PathBuf,
-        /// Why not.
+        /// The parse error.
         source: NotAnIdentity,
     },
-    /// The key is another's.
+    /// The key does not match the certificate.
     #[error("key {} does not match certificate {}", key.display(), cert.display())]
     KeyMismatch {
         /// The key's file.
@@ -62,40 +62,40 @@ pub enum MaterialError {
         /// The certificate's file.
         cert: PathBuf,
     },
-    /// It is too late, or too early.
+    /// The certificate is expired or not yet valid.
     #[error("certificate {} is only valid from {from} to {to}", path.display())]
     Expired {
-        /// Which file.
+        /// The certificate's file.
         path: PathBuf,
-        /// Its first moment.
+        /// The start of the validity period.
         from: String,
-        /// Its last.
+        /// The end of the validity period.
         to: String,
     },
-    /// Others can't tell that it is one of theirs.
+    /// The certificate is not signed by a trusted CA.
     #[error("{} is not signed by a CA in {}", cert.display(), ca.display())]
     Stranger {
         /// The certificate's file.
         cert: PathBuf,
-        /// The authorities' file.
+        /// The CA file.
         ca: PathBuf,
     },
-    /// Whoever calls finds another's certificate.
+    /// The certificate does not cover the advertised host.
     #[error("certificate {} is not valid for the advertised host {host}", path.display())]
     WrongHost {
-        /// Which file.
+        /// The certificate's file.
         path: PathBuf,
-        /// Where it is called.
+        /// The advertised host.
         host: String,
     },
-    /// It is for somebody else.
+    /// The certificate is for another kind of identity.
     #[error("{} is a {found} certificate, but a {wanted} certificate is required", path.display())]
     WrongKind {
-        /// Which file.
+        /// The certificate's file.
         path: PathBuf,
-        /// Whose it is.
+        /// The kind in the certificate.
         found: &'static str,
-        /// Whose it should be.
+        /// The required kind.
         wanted: &'static str,
     },
     /// The certificate's extended key usage excludes a purpose that its holder needs.
@@ -127,7 +127,7 @@ pub enum MaterialError {
 }
 
 impl MaterialError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::Unreadable { .. } => codes::CERT_UNREADABLE,
@@ -140,7 +140,7 @@ impl MaterialError {
         }
     }
 
-    /// What to do next.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Unreadable { .. } => "check the file's path and permissions",
@@ -163,11 +163,10 @@ impl MaterialError {
 }
 
 impl Material {
-    /// Reads certificate, key and authority; `now` is the wall time, by which the certificate must be good. `kinds` are those whose
-    /// certificate it may be, as [`Identity::kind`] names them.
+    /// Loads and validates the certificate, key and CA files. `wanted` is the required [`Identity::kind`].
     ///
     /// # Errors
-    /// If a file can't be read or isn't what it should be, if they don't belong together, or the certificate's time is over.
+    /// Fails if a file is unreadable or malformed, the files do not match, or the certificate is not valid at `now`.
     pub fn read(files: &TlsFiles, now: UnixMillis, wanted: &'static str) -> Result<Self, MaterialError> {
         let chain = certificates(&files.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&bytes(&files.key)?)
@@ -204,10 +203,10 @@ impl Material {
         self.expiry
     }
 
-    /// Whether those who call this host find that the certificate is its own. `path` is where it was read.
+    /// Checks that the certificate covers `host`. `path` is used only in the error.
     ///
     /// # Errors
-    /// It is for others.
+    /// Fails if no subject alternative name matches.
     pub fn is_for(&self, host: &str, path: &Path) -> Result<(), MaterialError> {
         let (_, parsed) = X509Certificate::from_der(&self.chain[0])
             .map_err(|_| MaterialError::Malformed { path: path.to_owned(), what: "certificate" })?;
@@ -225,18 +224,18 @@ impl Material {
         Err(MaterialError::WrongHost { path: path.to_owned(), host: host.to_owned() })
     }
 
-    /// The certificates of those who sign for this cluster, in DER.
+    /// Returns the trusted CA certificates, in DER.
     pub fn authorities(&self) -> Vec<Vec<u8>> {
         self.authorities.iter().map(|it| it.to_vec()).collect()
     }
 
-    /// Who holds it.
+    /// Returns the certificate's holder.
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
 }
 
-/// The authority's certificate alone: all that a client with a token needs.
+/// Loads only the CA file, which is all that a client with a token needs.
 pub fn roots(path: &Path) -> Result<RootCertStore, MaterialError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
@@ -251,7 +250,7 @@ fn bytes(path: &Path) -> Result<Vec<u8>, MaterialError> {
     std::fs::read(path).map_err(|source| MaterialError::Unreadable { path: path.to_owned(), source })
 }
 
-/// At least one.
+/// Reads the certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MaterialError> {
     let malformed = || MaterialError::Malformed { path: path.to_owned(), what: "certificate" };
     let all = CertificateDer::pem_slice_iter(&bytes(path)?).collect::<Result<Vec<_>, _>>().map_err(|_| malformed())?;
@@ -266,7 +265,7 @@ fn matches(cert: &CertificateDer<'_>, key: &PrivateKeyDer<'_>, files: &TlsFiles)
     certified.keys_match().map_err(|_| MaterialError::KeyMismatch { key: files.key.clone(), cert: files.cert.clone() })
 }
 
-/// Whether a name of a certificate is that of a host: `*` stands for its first label.
+/// Returns `true` if a DNS name in a certificate matches `host`. A leading `*` matches one label.
 fn covers(name: &str, host: &str) -> bool {
     let rest = |text: &str| text.split_once('.').map(|(_, rest)| rest.to_ascii_lowercase());
     name.eq_ignore_ascii_case(host) || name.starts_with("*.") && rest(name) == rest(host)

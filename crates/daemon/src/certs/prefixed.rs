@@ -15,14 +15,14 @@ pub struct Prefixed<S> {
 }
 
 impl<S: AsyncRead + Unpin> Prefixed<S> {
-    /// Waits for this many bytes and keeps them; for fewer if the stream ends before.
+    /// Reads and buffers `bytes` bytes, or fewer if the stream ends first.
     pub async fn peek(mut inner: S, bytes: u8) -> io::Result<Self> {
         let mut ahead = Vec::new();
         (&mut inner).take(bytes.into()).read_to_end(&mut ahead).await?;
         Ok(Self { ahead, inner })
     }
 
-    /// What was read ahead and not given yet.
+    /// Returns the buffered bytes that have not been consumed yet.
     pub fn ahead(&self) -> &[u8] {
         &self.ahead
     }

@@ -19,9 +19,9 @@ use crate::Sha256;
 /// A slot's certificate and its key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotCredential {
-    /// In DER.
+    /// The certificate, in DER.
     pub certificate: Vec<u8>,
-    /// PKCS #8, in DER.
+    /// The private key, in PKCS #8 DER.
     pub key: Vec<u8>,
 }
 
@@ -32,15 +32,15 @@ impl std::fmt::Debug for SlotCredential {
 }
 
 impl SlotCredential {
-    /// A new one, for a slot while it runs this topology.
+    /// Generates a credential for a slot that runs `topology`.
     ///
     /// # Errors
-    /// If the system has no randomness.
+    /// Fails if the system provides no randomness.
     pub fn generate(slot: &SlotId, topology: &TopologyName) -> Result<Self, CertError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, topology.as_str());
-        // For people; what it is good for, its fingerprint decides.
+        // The name is informational. Peers verify only the fingerprint.
         let name = format!("squall:slot:{topology}:{}:{}", slot.worker, slot.number);
         params.subject_alt_names.push(SanType::URI(name.try_into().map_err(CertError::NotSigned)?));
         let key = KeyPair::generate().map_err(CertError::NotSigned)?;
@@ -48,7 +48,7 @@ impl SlotCredential {
         Ok(Self { certificate: certificate.der().to_vec(), key: key.serialize_der() })
     }
 
-    /// By what it is known.
+    /// Returns the fingerprint that peers pin.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::from_bytes(Sha256::of(&self.certificate))
     }

@@ -9,7 +9,7 @@ use rustls::{CertificateError, DigitallySignedStruct, OtherError, SignatureSchem
 
 use super::identity::Identity;
 
-/// The certificate is signed by the authority, but no master holds it.
+/// The certificate is signed by the CA, but does not belong to a master.
 #[derive(Debug, thiserror::Error)]
 #[error("expected a master certificate, found {0}")]
 pub struct NotAMaster(pub String);
@@ -19,7 +19,7 @@ pub struct NotAMaster(pub String);
 pub enum Expected {
     /// A master.
     Master,
-    /// A daemon: a master or a worker.
+    /// A master or a worker.
     Daemon,
 }
 

@@ -13,54 +13,54 @@ use super::value::InvalidValue;
 /// A single configuration error.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file can't be read.
+    /// The file cannot be read.
     #[error("cannot read configuration file {}", path.display())]
     Unreadable {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The file is no TOML.
+    /// The file is not valid TOML.
     #[error("{origin}: invalid TOML: {message}")]
     Syntax {
-        /// Where.
+        /// The location of the error.
         origin: Origin,
-        /// What the parser says.
+        /// The parser's message.
         message: String,
     },
     /// There is no such setting.
     #[error("{origin}: unknown setting {key}")]
     Unknown {
-        /// Where it was set.
+        /// The source of the setting.
         origin: Origin,
-        /// As it was written.
+        /// The key as written.
         key: String,
-        /// What may have been meant.
+        /// The most similar known key.
         nearest: Option<String>,
     },
-    /// The value is not what the setting takes.
+    /// The value is invalid for the setting.
     #[error("{origin}: invalid value for {key}: {value}")]
     Malformed {
-        /// Where it was set.
+        /// The source of the value.
         origin: Origin,
-        /// Which setting.
+        /// The setting's key.
         key: &'static str,
-        /// As it was written.
+        /// The value as written.
         value: Raw,
-        /// Why not.
+        /// The parse error.
         source: InvalidValue,
     },
-    /// Settings don't go together.
+    /// The settings violate a validation rule.
     #[error(transparent)]
     Violation(#[from] Violation),
-    /// There is no place for data.
+    /// No data directory is set, and there is no default.
     #[error("no data directory: neither data_dir nor HOME is set")]
     NoDataDir,
 }
 
 impl ConfigError {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::Unreadable { .. } => codes::CONFIG_UNREADABLE,
@@ -72,7 +72,7 @@ impl ConfigError {
         }
     }
 
-    /// What to do next.
+    /// Returns advice for the operator.
     pub fn next_step(&self) -> String {
         match self {
             Self::Unreadable { .. } => "check the file's path and permissions".to_owned(),
@@ -93,12 +93,12 @@ impl ConfigError {
 pub struct ConfigErrors(Vec<ConfigError>);
 
 impl ConfigErrors {
-    /// These, if there are any.
+    /// Fails if `errors` is not empty.
     pub(super) fn check(errors: Vec<ConfigError>) -> Result<(), Self> {
         if errors.is_empty() { Ok(()) } else { Err(Self(errors)) }
     }
 
-    /// Each of them, in the order in which they were found.
+    /// Iterates over the errors in the order in which they were found.
     pub fn iter(&self) -> impl Iterator<Item = &ConfigError> {
         self.0.iter()
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-/// A host, as a name or an address, and a port. IPv6 addresses stand in brackets: `[::1]:7400`.
+/// A host name or IP address, and a port. IPv6 addresses are written in brackets: `[::1]:7400`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     host: String,
@@ -12,23 +12,23 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// The host, without brackets.
+    /// Returns the host, without brackets.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// The port.
+    /// Returns the port.
     pub const fn port(&self) -> u16 {
         self.port
     }
 
-    /// The same host with another port.
+    /// Returns the same host with another port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
         Self { host: self.host.clone(), port }
     }
 
-    /// Whether it is certain that only this machine can reach it.
+    /// Returns `true` if the host is `localhost` or a loopback address. Names are not resolved.
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
@@ -50,7 +50,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// The text names no host and port.
+/// The text is not a valid `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid address {0:?}; expected HOST:PORT, such as master-1:7400, 10.0.0.1:7400 or [::1]:7400")]
 pub struct NotAHostPort(String);
@@ -61,7 +61,7 @@ impl FromStr for HostPort {
     fn from_str(text: &str) -> Result<Self, NotAHostPort> {
         let malformed = || NotAHostPort(text.to_owned());
         let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
-        // `+7400` is a number to Rust.
+        // Rust's integer parser would accept `+7400`.
         let port =
             Some(port).filter(|port| port.bytes().all(|byte| byte.is_ascii_digit())).and_then(|port| port.parse().ok());
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {

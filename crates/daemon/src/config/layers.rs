@@ -19,30 +19,30 @@ const PREFIX: &str = "SQUALL_";
 /// The prefix of variables that topologies may read as secrets by default. They are never settings.
 pub const SECRET_PREFIX: &str = "SQUALL_SECRET_";
 
-/// Variables that clients and slots read, and no daemon.
+/// Variables for clients and slots, which daemons ignore.
 const ELSEWHERE: [&str; 8] = ["CONNECT", "TOKEN", "CA", "CERT", "KEY", "TIMEOUT", "OUTPUT", "SLOT"];
 
 /// All sources of a daemon's configuration, lowest precedence first.
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
-    /// The file's name and its text.
+    /// The file's path and contents.
     pub file: Option<(PathBuf, String)>,
-    /// The environment: those that start with `SQUALL_` count.
+    /// The environment variables. Settings come from those that start with `SQUALL_`.
     pub environment: Vec<(String, String)>,
-    /// Keys of settings and their values, as the command line gave them.
+    /// The keys and values given on the command line.
     pub flags: Vec<(String, String)>,
 }
 
 /// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody said otherwise.
+    /// The built-in default.
     Default,
     /// A line of the file.
     File(PathBuf, usize),
-    /// A variable of the environment.
+    /// An environment variable.
     Variable(String),
-    /// A flag.
+    /// A command-line flag.
     Flag(String),
 }
 
@@ -68,11 +68,11 @@ pub struct Effective<C> {
 /// A setting's effective value, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
-    /// Which setting.
+    /// The setting's key.
     pub key: &'static str,
-    /// Its value as TOML writes it; none: it is unset.
+    /// The value in TOML syntax, or `None` if it is unset.
     pub value: Option<String>,
-    /// Where that comes from.
+    /// The source of the value.
     pub origin: Origin,
 }
 
@@ -82,7 +82,7 @@ impl<C: Configured> Effective<C> {
         !self.origins.contains_key(key)
     }
 
-    /// Every setting, in their order.
+    /// Iterates over the values of all settings, in table order.
     pub fn shown(&self) -> impl Iterator<Item = Shown> {
         C::settings().iter().map(|setting| Shown {
             key: setting.key,
@@ -92,12 +92,13 @@ impl<C: Configured> Effective<C> {
     }
 }
 
-/// A setting's variable in the environment.
+/// Returns the name of a setting's environment variable.
 pub fn variable(key: &str) -> String {
     format!("{PREFIX}{}", key.replace('.', "_").to_uppercase())
 }
 
-/// Where a daemon of this kind keeps its data unless told, given how the environment's variables are looked up and whether it runs as root.
+/// Returns the default data directory for a kind of daemon. `root` is whether it runs as root, and `lookup` reads an
+/// environment variable.
 pub fn default_data_dir(kind: &str, root: bool, lookup: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
     let named = |name| lookup(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let base = match named("STATE_DIRECTORY") {
@@ -108,10 +109,10 @@ pub fn default_data_dir(kind: &str, root: bool, lookup: impl Fn(&str) -> Option<
     Some(base.join("squall").join(kind))
 }
 
-/// Puts the layers over the defaults. `data_dir` is where data goes if no layer says so.
+/// Applies the layers to the defaults, and validates the result. `data_dir` is the default data directory.
 ///
 /// # Errors
-/// All that is wrong: unknown settings, malformed values, broken rules.
+/// Returns all unknown settings and malformed values, or else all rule violations.
 pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result<Effective<C>, ConfigErrors> {
     let homeless = data_dir.is_none();
     let mut loading = Loading {
@@ -128,7 +129,7 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
     for (key, value) in &layers.flags {
         loading.set(Origin::Flag(key.replace(['.', '_'], "-")), key, &Raw::Word(value.clone()));
     }
-    // Rules are for what could be read: a typing error would break them too.
+    // Check the rules only if every value was parsed, because a typo would also cause spurious violations.
     if loading.errors.is_empty() {
         if homeless && !loading.effective.origins.contains_key("data_dir") {
             loading.errors.push(ConfigError::NoDataDir);
@@ -200,8 +201,8 @@ impl<C: Configured> Loading<C> {
         }
     }
 
-    /// A variable that is like none of ours is somebody else's: whoever starts daemons sets `SQUALL_PORT` and such for a service of this
-    /// name.
+    /// Applies an environment variable. Ignores one that resembles no setting, because orchestrators set variables such
+    /// as `SQUALL_PORT` for a service named `squall`.
     fn variable(&mut self, name: &str, value: &str) {
         let Some(rest) = name.strip_prefix(PREFIX) else { return };
         let origin = Origin::Variable(name.to_owned());

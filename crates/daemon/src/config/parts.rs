@@ -9,18 +9,18 @@ use super::host::HostPort;
 /// Settings of the monitoring endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// Where `/metrics`, `/healthz` and `/readyz` are served; unset, nowhere.
+    /// The address that serves `/metrics`, `/healthz` and `/readyz`. `None` disables them.
     pub listen: Option<SocketAddr>,
 }
 
-/// The files of a certificate. All are set, or none is.
+/// TLS settings. Either all three files are set, or none is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificate in PEM, with those between it and the authority.
+    /// The certificate and any intermediates, in PEM.
     pub cert: Option<PathBuf>,
-    /// Its private key in PEM.
+    /// The private key, in PEM.
     pub key: Option<PathBuf>,
-    /// The authority that signs for this cluster, in PEM.
+    /// The cluster's CA certificate, in PEM.
     pub ca: Option<PathBuf>,
     /// The number of days before a certificate expires from which health is amber.
     pub warn_days: u32,
@@ -32,19 +32,19 @@ impl Default for Tls {
     }
 }
 
-/// The files of a certificate, all of them.
+/// A complete set of TLS files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate in PEM.
+    /// The certificate, in PEM.
     pub cert: PathBuf,
-    /// Its private key in PEM.
+    /// The private key, in PEM.
     pub key: PathBuf,
-    /// The authority in PEM.
+    /// The CA certificate, in PEM.
     pub ca: PathBuf,
 }
 
 impl Tls {
-    /// The certificate's files, if TLS is spoken.
+    /// Returns the files, or `None` if TLS is not configured.
     pub fn files(&self) -> Option<TlsFiles> {
         let Self { cert, key, ca, .. } = self.clone();
         Some(TlsFiles { cert: cert?, key: key?, ca: ca? })
@@ -59,42 +59,42 @@ impl Tls {
 /// Logging settings. Logs go to stderr.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// For people or for machines.
+    /// The format of log lines.
     pub format: LogFormat,
-    /// The least severe that is said.
+    /// The minimum severity to log.
     pub level: LogLevel,
 }
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// The severity of a log message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Nothing is said.
+    /// Disables logging.
     Off,
-    /// What failed.
+    /// Failures.
     Error,
-    /// What needs attention.
+    /// Problems that need attention.
     Warn,
-    /// What happens.
+    /// Normal events.
     Info,
-    /// What is done for it.
+    /// Details for debugging.
     Debug,
-    /// All there is.
+    /// All messages.
     Trace,
 }
 
-/// What a daemon is called unless it is given: the host where others reach it, with the port if that isn't the usual one.
+/// Derives a daemon's default name from its advertised address: the host, plus the port unless it is `usual`.
 pub fn name_of(address: &HostPort, usual: u16) -> String {
     let host: String = address.host().chars().map(|char| if char == ':' { '-' } else { char }).collect();
-    // A name starts with no hyphen: `::1`.
+    // A name must not start with a hyphen, as it would for `::1`.
     let host = if host.starts_with(['-', '.']) { format!("host{host}") } else { host };
     let host = &host[..host.len().min(120)];
     if address.port() == usual { host.to_owned() } else { format!("{host}-{}", address.port()) }

@@ -4,29 +4,29 @@ use std::fmt;
 
 use toml::de::DeValue;
 
-/// So many characters of a text, and items of a list, stand in a message.
+/// The maximum number of characters and list items shown in an error message.
 const LONGEST: usize = 60;
 const SEVERAL: usize = 8;
 
-/// A value from the file, or a word from elsewhere.
+/// A value before it is parsed as a setting's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Raw {
-    /// TOML's text.
+    /// A TOML string.
     Text(String),
-    /// TOML's whole number.
+    /// A TOML integer.
     Number(i64),
-    /// TOML's `true` and `false`.
+    /// A TOML boolean.
     Bool(bool),
-    /// TOML's list.
+    /// A TOML array.
     List(Vec<Raw>),
-    /// Something of TOML that no setting takes.
+    /// A TOML type that no setting accepts, described for error messages.
     Other(&'static str),
-    /// From the environment or the command line, where all is text.
+    /// Untyped text from an environment variable or a flag.
     Word(String),
 }
 
 impl Raw {
-    /// A value of the file.
+    /// Converts a value from the file.
     pub fn of(value: &DeValue<'_>) -> Self {
         match value {
             DeValue::String(text) => Self::Text(text.to_string()),
@@ -40,7 +40,7 @@ impl Raw {
         }
     }
 
-    /// The text, if it is one or may stand for one.
+    /// Returns the text of a string or of an untyped value.
     pub fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) | Self::Word(text) => Some(text),
@@ -49,7 +49,7 @@ impl Raw {
     }
 }
 
-/// For a message: what is long is cut.
+/// Formats the value for an error message, truncated if it is long.
 impl fmt::Display for Raw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

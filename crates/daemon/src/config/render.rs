@@ -18,7 +18,7 @@ const TABLE: &str = "\
 |---|---|---|---|
 ";
 
-/// `config/ROLE.toml`: every setting with its default, and what it is for.
+/// Renders `config/ROLE.toml`, which lists every setting with its default and description.
 pub fn sample<C: Configured>() -> String {
     let mut text = format!("# Squall {} configuration. {SAMPLE}", C::ROLE);
     let mut table = "";
@@ -38,7 +38,7 @@ pub fn sample<C: Configured>() -> String {
     text
 }
 
-/// The role's section of `docs/configuration.md`, from its heading on.
+/// Renders the role's section of `docs/configuration.md`, including its heading.
 pub fn section<C: Configured>() -> String {
     let mut text = format!("## Settings of a {}\n\n{TABLE}", C::ROLE);
     for setting in C::settings() {
@@ -59,7 +59,7 @@ pub fn section<C: Configured>() -> String {
     text
 }
 
-/// What it is unless it is set; none if that depends on the machine.
+/// Returns a setting's default, or `None` if it is unset or depends on the machine.
 fn default<C: Configured>(setting: &Setting<C>) -> Option<String> {
     (setting.show)(&C::defaults(std::path::PathBuf::new())).filter(|value| value != "\"\"")
 }

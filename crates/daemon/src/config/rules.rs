@@ -11,69 +11,69 @@ use super::size::Size;
 /// A violation of a configuration rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    /// Reachable from other machines, and anyone could do anything.
+    /// A non-loopback address is used without TLS.
     #[error("{key} = \"{address}\" can be reached from other machines, but TLS is not configured")]
     OffLoopbackPlain {
-        /// The setting that leads off loopback.
+        /// The setting that holds the address.
         key: &'static str,
-        /// What it says.
+        /// The address.
         address: SocketAddr,
     },
-    /// Reachable from other machines, with TLS, but who calls isn't asked.
+    /// A non-loopback address is used with TLS, but without authentication.
     #[error("{key} = \"{address}\" can be reached from other machines, but tokens.required = false")]
     OffLoopbackTokenless {
-        /// The setting that leads off loopback.
+        /// The setting that holds the address.
         key: &'static str,
-        /// What it says.
+        /// The address.
         address: SocketAddr,
     },
-    /// A certificate in parts.
+    /// Only some of the TLS files are set.
     #[error("TLS requires tls.cert, tls.key and tls.ca; {missing} is missing")]
     PartialTls {
-        /// What isn't set.
+        /// The first missing setting.
         missing: &'static str,
     },
-    /// It listens everywhere, which is nowhere in particular.
+    /// The daemon listens on a wildcard address and has no advertised address.
     #[error("listen = \"{listen}\" is a wildcard address and cannot be advertised")]
     NotAdvertised {
-        /// Where it listens.
+        /// The listen address.
         listen: SocketAddr,
     },
-    /// A worker would be dead before two heartbeats are missed.
+    /// A worker would be declared dead in less than three heartbeat intervals.
     #[error("workers.dead_after ({}) is less than 3 × workers.heartbeat ({})", duration::format(*dead_after), duration::format(*heartbeat))]
     TooImpatient {
-        /// How often they beat.
+        /// The heartbeat interval.
         heartbeat: Duration,
-        /// When they count as dead.
+        /// The silence after which a worker is declared dead.
         dead_after: Duration,
     },
-    /// Heartbeats without a pause.
+    /// The heartbeat interval is too short.
     #[error("workers.heartbeat ({}) is less than 10ms", duration::format(*heartbeat))]
     NoPause {
-        /// How often they beat.
+        /// The heartbeat interval.
         heartbeat: Duration,
     },
-    /// Chunks of 1 MiB wouldn't fit into a message.
+    /// The message size limit is too small for 1 MiB package chunks.
     #[error("limits.message ({message}) is less than 2MiB; package chunks need slightly more than 1MiB")]
     MessageTooShort {
-        /// The longest message that would be taken.
+        /// The configured limit.
         message: Size,
     },
-    /// A master twice.
+    /// A master is listed twice.
     #[error("masters lists {address} twice")]
     RepeatedMaster {
-        /// Where that master is.
+        /// The repeated address.
         address: String,
     },
-    /// Nobody could tell a worker what to run.
+    /// A worker has no master to connect to.
     #[error("masters is empty")]
     NoMasters,
-    /// More slots than masters take.
+    /// A worker has more slots than masters accept.
     #[error("slots.count is {count}, but the maximum is {most}")]
     TooManySlots {
-        /// How many were asked for.
+        /// The configured count.
         count: u32,
-        /// How many there may be.
+        /// The maximum.
         most: u32,
     },
     /// An entry of a worker's secret allow-lists is malformed.
@@ -86,16 +86,16 @@ pub enum Violation {
         /// The form that entries must have.
         expected: &'static str,
     },
-    /// It forms a cluster that it isn't in.
+    /// A master is missing from its own list of masters.
     #[error("masters does not include this master's own address, {own}")]
     NotListed {
-        /// Where it is reached.
+        /// The master's advertised address.
         own: String,
     },
 }
 
 impl Violation {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
             Self::OffLoopbackPlain { .. } | Self::OffLoopbackTokenless { .. } => codes::OFF_LOOPBACK,
@@ -112,7 +112,7 @@ impl Violation {
         }
     }
 
-    /// What to do next.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::OffLoopbackPlain { .. } => {
@@ -139,10 +139,10 @@ impl Violation {
 /// A configuration warning, logged at every startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Warning {
-    /// Whoever reaches the port may do anything.
+    /// Anyone who can reach the port has full access.
     #[error("insecure = true: anyone who can reach {0} has full access to this cluster")]
     Insecure(SocketAddr),
-    /// Whoever reaches a slot's port may give it tuples.
+    /// Anyone who can reach a slot's port can inject tuples.
     #[error("insecure = true: anyone who can reach the slot ports on {0} can read and inject tuples")]
     PlainSlots(IpAddr),
 }
@@ -150,16 +150,16 @@ pub enum Warning {
 /// The settings that determine whether a daemon may listen on a non-loopback address.
 #[derive(Clone, Copy, Debug)]
 pub struct Exposure<'a> {
-    /// Whether it may be in plain text and unasked.
+    /// Whether plain text and unauthenticated access are allowed.
     pub insecure: bool,
-    /// Its certificate.
+    /// The TLS settings.
     pub tls: &'a Tls,
-    /// Whether it was said that callers needn't show who they are.
+    /// Whether authentication was explicitly disabled.
     pub tokenless: bool,
 }
 
 impl Exposure<'_> {
-    /// The rule that it breaks to listen there.
+    /// Returns the rule that listening on `address` would violate, if any.
     pub fn at(self, key: &'static str, address: SocketAddr) -> Option<Violation> {
         if address.ip().is_loopback() || self.insecure {
             return None;
@@ -171,7 +171,7 @@ impl Exposure<'_> {
     }
 }
 
-/// What is missing of a certificate that is there in parts.
+/// Returns a violation if only some of the TLS files are set.
 pub fn partial(tls: &Tls) -> Option<Violation> {
     let parts = [("tls.cert", &tls.cert), ("tls.key", &tls.key), ("tls.ca", &tls.ca)];
     let missing = parts.iter().find(|(_, part)| part.is_none()).map(|(key, _)| *key);

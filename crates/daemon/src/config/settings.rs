@@ -8,61 +8,62 @@ use super::value::{InvalidValue, SettingValue};
 
 /// One setting of configuration `C`.
 pub struct Setting<C: 'static> {
-    /// Its key, with its table before a dot, as in `log.format`.
+    /// The dotted key, such as `log.format`.
     pub key: &'static str,
-    /// What it takes, in words.
+    /// A description of the value's type.
     pub kind: &'static str,
-    /// What it is for.
+    /// The help text.
     pub help: &'static str,
-    /// What could stand there, for a setting that is unset unless given.
+    /// An example value, for a setting without a default.
     pub example: Option<&'static str>,
-    /// Sets it.
+    /// Parses a value and stores it in the configuration.
     pub set: fn(&mut C, &Raw) -> Result<(), InvalidValue>,
-    /// Its value as TOML writes it; none: it is unset.
+    /// Returns the value in TOML syntax, or `None` if it is unset.
     pub show: fn(&C) -> Option<String>,
 }
 
 /// The configuration of one kind of daemon.
 pub trait Configured: Clone + Sized + 'static {
-    /// The kind of daemon, as its verb and its file are called.
+    /// The kind of daemon, which is also the name of its subcommand and configuration file.
     const ROLE: &'static str;
 
-    /// The defaults, with this place for data.
+    /// Returns the default configuration with the given data directory.
     fn defaults(data_dir: PathBuf) -> Self;
 
-    /// All settings, in the order in which they are written down.
+    /// Returns all settings, in the order in which they are documented.
     fn settings() -> &'static [Setting<Self>];
 
-    /// All rules that it breaks.
+    /// Returns all rule violations.
     fn broken(&self) -> Vec<Violation>;
 
-    /// What has to be said at each start.
+    /// Returns the warnings to log at every startup.
     fn warnings(&self) -> Vec<Warning>;
 }
 
 impl<C: Configured> Setting<C> {
-    /// The one with this key.
+    /// Returns the setting with this key.
     pub fn find(key: &str) -> Option<&'static Self> {
         C::settings().iter().find(|setting| setting.key == key)
     }
 
-    /// Its variable in the environment, as `SQUALL_LOG_FORMAT`.
+    /// Returns the environment variable, such as `SQUALL_LOG_FORMAT`.
     pub fn variable(&self) -> String {
         super::variable(self.key)
     }
 
-    /// Its flag without the hyphens in front, as `log-format`.
+    /// Returns the flag without its leading hyphens, such as `log-format`.
     pub fn flag(&self) -> String {
         self.key.replace(['.', '_'], "-")
     }
 }
 
-/// What a field of this type takes, in words.
+/// Returns the description of a field's type, given its accessor.
 pub fn kind_of<C, T: SettingValue>(_: fn(&C) -> &T) -> &'static str {
     T::KIND
 }
 
-/// Makes the rows of a configuration: `settings!(Config; "key", field, example, "help"; …)`. Those of the log, which every daemon has, come last.
+/// Defines a configuration's settings table: `settings!(Config; "key", field, example, "help"; …)`. Appends the log
+/// settings that every daemon has.
 #[macro_export]
 macro_rules! settings {
     (@with_log $config:ty; $($key:literal, $($field:ident).+, $example:expr, $help:literal;)*) => {

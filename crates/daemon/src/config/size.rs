@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use bytesize::ByteSize;
 
-/// Units and their bytes, coarse before fine.
+/// Units and their sizes in bytes, largest first.
 const UNITS: [(&str, u64); 5] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// A number of bytes.
@@ -13,28 +13,28 @@ const UNITS: [(&str, u64); 5] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 <
 pub struct Size(u64);
 
 impl Size {
-    /// So many bytes.
+    /// Creates a size in bytes.
     pub const fn bytes(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    /// So many times 1024 × 1024 bytes.
+    /// Creates a size in mebibytes.
     pub const fn mib(mib: u64) -> Self {
         Self(mib << 20)
     }
 
-    /// The number of bytes.
+    /// Returns the number of bytes.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The number of bytes, at most what memory can hold.
+    /// Returns the number of bytes, saturating at `usize::MAX`.
     pub fn in_memory(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
-/// In the coarsest unit that loses nothing.
+/// Formats the size in the largest unit that represents it exactly.
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let whole = |(_, bytes): &(&str, u64)| self.0 >= *bytes && self.0.is_multiple_of(*bytes);
@@ -49,7 +49,7 @@ pub enum NotASize {
     /// The text is not a number with a unit.
     #[error("invalid size {0:?}; expected a number and a unit, such as 64MiB, 512Mi or 1GB")]
     Malformed(String),
-    /// It is more than 64 bits can count.
+    /// The size does not fit in 64 bits.
     #[error("size {0:?} is too large")]
     TooLarge(String),
 }

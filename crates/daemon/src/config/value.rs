@@ -16,25 +16,25 @@ use super::size::{NotASize, Size};
 /// An error parsing a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidValue {
-    /// It is of another type.
+    /// The value has the wrong type.
     #[error("expected {0}")]
     Type(&'static str),
-    /// It is none of those there are.
+    /// The value is not one of the allowed choices.
     #[error("expected one of {0}")]
     Choice(&'static str),
-    /// It is no duration.
+    /// The value is not a duration.
     #[error(transparent)]
     Duration(#[from] NotADuration),
-    /// It is no size.
+    /// The value is not a size.
     #[error(transparent)]
     Size(#[from] NotASize),
-    /// It is no legal name.
+    /// The value is not a valid name.
     #[error(transparent)]
     Name(#[from] IllegalName),
-    /// It is no host with a port.
+    /// The value is not a host and a port.
     #[error(transparent)]
     Host(#[from] NotAHostPort),
-    /// It is no address with a port.
+    /// The value is not an IP address and a port.
     #[error("expected an IP address and a port, such as 127.0.0.1:7400")]
     Address(#[from] AddrParseError),
     /// A path starts with a `~` that cannot be expanded.
@@ -44,16 +44,16 @@ pub enum InvalidValue {
 
 /// A type that a setting can have.
 pub trait SettingValue: Sized {
-    /// What is written for it, in words.
+    /// A description of the type, for documentation and error messages.
     const KIND: &'static str;
 
-    /// Reads a value.
+    /// Parses a value.
     ///
     /// # Errors
-    /// If it is none of this type.
+    /// Fails if the value is not valid for this type.
     fn take(raw: &Raw) -> Result<Self, InvalidValue>;
 
-    /// How it is written in TOML; none: it is unset.
+    /// Returns the value in TOML syntax, or `None` if it is unset.
     fn show(&self) -> Option<String>;
 }
 
@@ -81,7 +81,7 @@ impl SettingValue for bool {
     }
 }
 
-/// Zero is none: no limit of 0 makes sense.
+/// Zero is rejected, because no setting of this type has a use for it.
 impl SettingValue for u32 {
     const KIND: &'static str = "an integer from 1 to 4294967295";
 
@@ -191,7 +191,7 @@ take_choice!(
     "trace" => Self::Trace
 );
 
-/// An empty text unsets it.
+/// An empty string unsets the value.
 impl<T: SettingValue> SettingValue for Option<T> {
     const KIND: &'static str = T::KIND;
 
@@ -204,7 +204,7 @@ impl<T: SettingValue> SettingValue for Option<T> {
     }
 }
 
-/// Where all is text, commas stand between the items.
+/// In a variable or flag, items are separated by commas.
 impl SettingValue for Vec<HostPort> {
     const KIND: &'static str = "a list of HOST:PORT addresses";
 
@@ -224,7 +224,7 @@ impl SettingValue for Vec<HostPort> {
     }
 }
 
-/// Where all is text, commas stand between the items.
+/// In a variable or flag, items are separated by commas.
 impl SettingValue for Vec<String> {
     const KIND: &'static str = "a list of strings";
 
@@ -246,7 +246,7 @@ impl SettingValue for Vec<String> {
     }
 }
 
-/// A text that may be empty.
+/// The string may be empty.
 impl SettingValue for String {
     const KIND: &'static str = "a string";
 

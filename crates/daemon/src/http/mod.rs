@@ -32,7 +32,7 @@ pub use self::hold::{Hold, Holds};
 use crate::certs::{Peer, Server};
 use crate::pending::{PendingHandshakes, PendingId};
 
-/// Connections at once. Monitoring needs few.
+/// The maximum number of concurrent connections. Monitoring needs few.
 const CONNECTIONS: usize = 64;
 
 /// The lifetime of a connection without a [`Hold`]. A scrape takes milliseconds.
@@ -41,16 +41,16 @@ const LONGEST: Duration = Duration::from_secs(30);
 /// A node's self-reported readiness.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// It answers calls.
+    /// The node serves requests.
     Ready,
-    /// It doesn't yet, or not any more.
+    /// The node does not serve requests at the moment.
     NotReady {
-        /// Why, in a line.
+        /// A one-line explanation.
         reason: String,
     },
-    /// It never will again: whoever watches over it should start it anew.
+    /// The node has failed permanently, and should be restarted.
     Failed {
-        /// Why, in a line.
+        /// A one-line explanation.
         reason: String,
     },
 }
@@ -58,16 +58,16 @@ pub enum Readiness {
 /// A denied request for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
-    /// Whether it isn't known who calls, rather than known and not allowed.
+    /// Whether the caller is unauthenticated (401), rather than unauthorized (403).
     pub unknown: bool,
-    /// What is said: the code, the reason, the next step.
+    /// The response body: the error code, the cause and the next step.
     pub text: String,
 }
 
 /// Authorizes a metrics request from its `authorization` header and peer.
 pub type Guard = dyn Fn(Option<&str>, &Peer) -> Result<(), Denied> + Send + Sync;
 
-/// The metrics, as Prometheus reads them (OpenMetrics 1.0).
+/// Renders the metrics in the OpenMetrics 1.0 text format.
 pub type Exposition = dyn Fn() -> String + Send + Sync;
 
 /// A callback for each connection that is rejected before its first request.
@@ -80,9 +80,9 @@ pub struct Monitoring {
     pub metrics: Arc<Exposition>,
     /// Counts refused connections.
     pub refused: Arc<Refused>,
-    /// How the node does.
+    /// The node's readiness.
     pub readiness: watch::Receiver<Readiness>,
-    /// Who may read the metrics.
+    /// Authorizes requests for the metrics.
     pub guard: Arc<Guard>,
     /// Serves all other paths. Its requests have the extensions [`Peer`] and [`Holds`].
     pub app: Option<axum::Router>,
@@ -97,26 +97,26 @@ pub struct NotServed {
 }
 
 impl NotServed {
-    /// The error's stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         codes::HTTP_NOT_SERVED
     }
 
-    /// What to do next.
+    /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         "set http.listen to a free local port, or to \"\" to disable monitoring"
     }
 }
 
-/// Listens where monitoring is to be served.
+/// Binds the monitoring address.
 ///
 /// # Errors
-/// If that can't be done.
+/// Fails if the address cannot be bound.
 pub async fn bind(address: SocketAddr) -> Result<TcpListener, NotServed> {
     TcpListener::bind(address).await.map_err(|source| NotServed { address, source })
 }
 
-/// Serves until `stop` is there. What is under way then is cut off.
+/// Serves requests until `stop` completes, then aborts the open connections.
 pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring, stop: impl Future<Output = ()>) {
     let mut pending = PendingHandshakes::new(CONNECTIONS);
     let mut connections = JoinSet::new();
@@ -135,7 +135,7 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
             }
         };
         let Ok((stream, from)) = accepted else {
-            // Out of file descriptors, mostly: some will come back.
+            // The usual cause is a lack of file descriptors, so wait for some to be released.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
@@ -185,7 +185,7 @@ where
             }
         }
     }));
-    // Whether the client hears it out is its own affair.
+    // Connection errors affect only this client.
     let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(accepted), service).await;
 }
 
@@ -213,7 +213,7 @@ impl Monitoring {
     }
 
     fn metrics(&self, headers: &HeaderMap, peer: &Peer) -> Response<Body> {
-        // A header that is no text is no token either.
+        // A header that is not valid text counts as an invalid token.
         let authorization = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default());
         match (self.guard)(authorization, peer) {
             Ok(()) => {

@@ -16,7 +16,7 @@ pub fn text(text: &str) -> String {
     values(&map_words(&after(&after(&pem(text), "sqt_"), "Bearer "), credentials))
 }
 
-/// Private keys in PEM.
+/// Redacts PEM private keys.
 fn pem(text: &str) -> String {
     let (mut kept, mut rest) = (String::new(), text);
     while let Some(at) = rest.find("PRIVATE KEY-----") {
@@ -30,7 +30,7 @@ fn pem(text: &str) -> String {
     kept + rest
 }
 
-/// What follows a word that only secrets follow, as long as it is one word.
+/// Redacts the token that follows each occurrence of a prefix.
 fn after(text: &str, word: &str) -> String {
     let (mut kept, mut rest) = (String::new(), text);
     while let Some(at) = rest.find(word) {
@@ -73,7 +73,7 @@ fn credentials(word: &str) -> String {
     word.split("://").enumerate().map(part).collect::<Vec<_>>().join("://")
 }
 
-/// Values of keys that say that they are secret.
+/// Redacts the values of keys whose names suggest a secret.
 fn values(text: &str) -> String {
     let is_name = |it: char| it.is_ascii_alphanumeric() || matches!(it, '_' | '-' | '.');
     let (mut kept, mut rest) = (String::new(), text);
@@ -86,7 +86,7 @@ fn values(text: &str) -> String {
         if !(is_secret(name) || is_in_query && ["key", "code"].contains(&name)) {
             continue;
         }
-        // What may stand between a key and its value: quotes, escaped ones too, and blanks.
+        // Skip white space and quotes, escaped or not, between the key and its value.
         let between = after.find(|it: char| !it.is_whitespace() && !"\\\"'".contains(it)).unwrap_or(after.len());
         let of_flag = || after.strip_prefix(' ').filter(|value| name.starts_with("--") && !value.starts_with('-'));
         let Some(value) = after[between..].strip_prefix([':', '=']).or_else(of_flag) else { continue };
@@ -103,7 +103,7 @@ fn values(text: &str) -> String {
     kept + rest
 }
 
-/// The quote that a value opens with, with what escapes it; empty if there is none.
+/// Returns a value's opening quote with its escapes, or an empty string if it has none.
 fn opening(value: &str) -> &str {
     if value.starts_with("\"\"\"") || value.starts_with("'''") {
         return &value[..3];
@@ -115,7 +115,7 @@ fn opening(value: &str) -> &str {
     }
 }
 
-/// How long a value is, quotes or brackets included.
+/// Returns the length of a value, including quotes or brackets.
 fn value_length(value: &str) -> usize {
     let quotes = opening(value);
     if !quotes.is_empty() {
@@ -144,7 +144,7 @@ fn value_length(value: &str) -> usize {
     end.map_or(value.len(), |end| scheme + end)
 }
 
-/// Up to the same quote again that isn't escaped any deeper.
+/// Returns the length up to and including the closing quote at the same level of escaping.
 fn quoted_length(value: &str, quotes: &str) -> usize {
     let mut at = quotes.len();
     while let Some(next) = value[at..].find(quotes) {

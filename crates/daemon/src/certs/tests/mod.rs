@@ -70,7 +70,7 @@ impl Pki {
     }
 }
 
-/// What the client and the server say of each other.
+/// Connects a client to a server, and returns the result on each side.
 async fn meet(server: &Server, client: &Client) -> (Result<(), TlsFault>, Result<Option<Identity>, TlsFault>) {
     meet_at(server, client, "localhost:1").await
 }
@@ -84,7 +84,7 @@ async fn meet_at(
     let host: HostPort = host.parse().unwrap();
     let called = async {
         let mut stream = client.secure(near, &host).await?;
-        // As of TLS 1.3 a client hears of its own certificate's refusal when it reads.
+        // In TLS 1.3, a client learns only on its first read that its certificate was rejected.
         let mut echo = [0; 4];
         let talked = async {
             stream.write_all(b"ping").await?;
@@ -167,12 +167,12 @@ async fn tls_on_a_plain_port_is_said_at_both_ends() {
 #[tokio::test]
 async fn a_certificate_of_another_authority_is_said_at_both_ends() {
     let (ours, theirs) = (Pki::new(), Pki::new());
-    // Each refuses the other; the client is the first to see.
+    // Neither trusts the other, but the client verifies first.
     let (client, server) = meet(&ours.master(), &theirs.ann()).await;
     assert!(matches!(client, Err(TlsFault::PeerUnknown(_))), "{client:?}");
     assert!(matches!(server, Err(TlsFault::OwnUnknown(_))), "{server:?}");
 
-    // A client that knows the server's authority, but has a certificate of another.
+    // A client that trusts the server's CA, but has a certificate from another CA.
     let mut mixed = theirs.material("squall:user:admin:ann");
     mixed.roots = ours.material("squall:user:admin:ann").roots;
     let client = Client::with_certificate(&mixed, Arc::new(At(NOW)));
