@@ -17,7 +17,7 @@ use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::CustomGrouping;
 use crate::output::outputs::BATCH;
 use crate::sink::{Sink, SinkFactory};
-use crate::source::{Source, SourceRegistry, SourceSettings, SourceSpout};
+use crate::source::{DynSource, Erased, Source, SourceRegistry, SourceSettings, SourceSpout};
 use crate::store::{MemoryStore, Store};
 use crate::tap::Tap;
 
@@ -105,7 +105,10 @@ impl Code {
 
     /// Creates the code of a source. `make` is called for each task and each restart.
     pub fn source<S: Source>(settings: SourceSettings, make: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        let make = Arc::new(make);
+        Self::erased_source(settings, Arc::new(move || Box::new(Erased(make()))))
+    }
+
+    fn erased_source(settings: SourceSettings, make: Arc<dyn Fn() -> Box<dyn DynSource> + Send + Sync>) -> Self {
         Self(CodeKind::Spout(
             Arc::new(move |mut parts, _| {
                 // Admission counts rows, and a root of a source has up to a batch of them.

@@ -7,6 +7,7 @@
 
 mod api;
 mod batch;
+mod erased;
 mod event_time;
 mod intake;
 mod positions;
@@ -21,6 +22,7 @@ mod window;
 
 pub use api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
 pub use batch::{RecordBatch, RejectedRecord};
+pub(crate) use erased::{DynSource, Erased};
 pub use settings::{EventTime, Rewind, SourceSettings};
 pub(crate) use shared::{Shared, SourceRegistry};
 pub(crate) use spout::SourceSpout;
@@ -34,8 +36,11 @@ pub const LATE: &str = "late";
 /// Declares the streams of a source: default, late and rejected, in this order.
 #[doc(hidden)]
 pub fn declare_source(source: &impl Source, streams: &mut Declarer) {
-    let fields = source.fields();
-    streams.stream("default", &fields).stream(LATE, &fields).rejected(OnError::default());
+    declare_streams(&source.fields(), streams);
+}
+
+fn declare_streams(fields: &[String], streams: &mut Declarer) {
+    streams.stream("default", fields).stream(LATE, fields).rejected(OnError::default());
 }
 
 /// Converts a duration to nanoseconds, saturating.

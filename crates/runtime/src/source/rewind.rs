@@ -4,31 +4,31 @@ use std::collections::BTreeMap;
 
 use squall_types::Timestamp;
 
+use super::erased::Position;
 use super::positions::Saved;
-use super::splits::encode;
 use super::spout::Task;
-use super::{Rewind, Source, SplitHandle};
+use super::{Rewind, SplitHandle};
 use crate::checkpoint::format::{SplitEntry, TaskEntry};
 use crate::checkpoint::{Rewindable, SaveOutcome};
 
 /// The checkpoint state of one task.
-pub(super) struct Barrier<P> {
+pub(super) struct Barrier {
     /// Whether the task must read no further records, because a barrier is due.
     pub holding: bool,
     /// The newest position of each split since the last barrier, and those that the last barrier saved.
-    pub unsaved: BTreeMap<SplitHandle, P>,
-    uncommitted: BTreeMap<SplitHandle, P>,
+    pub unsaved: BTreeMap<SplitHandle, Position>,
+    uncommitted: BTreeMap<SplitHandle, Position>,
     tasks: usize,
 }
 
-impl<P> Barrier<P> {
+impl Barrier {
     /// Creates the state of one of `tasks` tasks.
     pub fn new(tasks: usize) -> Self {
         Self { holding: false, unsaved: BTreeMap::new(), uncommitted: BTreeMap::new(), tasks }
     }
 }
 
-impl<S: Source> Rewindable for Task<S> {
+impl Rewindable for Task {
     fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String> {
         for (id, SplitEntry { position, event_time, skip }) in tasks.iter().flat_map(|task| &task.splits) {
             let position =
@@ -58,7 +58,7 @@ impl<S: Source> Rewindable for Task<S> {
                 && self.settings.rewind == Rewind::Replayable
             {
                 let exact = self.source.position_in_batch(end.split, &end.position, cursor.consumed());
-                match exact.as_ref().map(encode) {
+                match exact.map(|position| position.encode()) {
                     Some(Ok(position)) => saved.position = position.to_string(),
                     // A position that cannot be encoded halts the task at the end of the batch.
                     _ => saved.skip += cursor.consumed() as u64,

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use serde::Deserialize;
 use squall_types::Timestamp;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::erased::{DynSource, Position};
 use super::positions::Saved;
 use super::shared::Shared;
-use super::{Discovery, Source, Split, SplitHandle};
+use super::{Discovery, Split, SplitHandle};
 use crate::api::{Failure, HealthReporter, SpoutContext, SpoutWaker};
 
 /// The interval between discoveries while more splits may appear, and while the source has no answer.
@@ -106,9 +106,9 @@ impl Splits {
     }
 
     /// Continues discovery. Calls `assigned` with the saved event time of each split that it assigns.
-    pub fn step<S: Source>(
+    pub fn step(
         &mut self,
-        source: &mut S,
+        source: &mut dyn DynSource,
         now_ns: u64,
         mut assigned: impl FnMut(Timestamp),
     ) -> Result<(), Stop> {
@@ -117,12 +117,12 @@ impl Splits {
         }
         while let Some((id, saved)) = self.unassigned.front() {
             let (saved, skip) = self.restored.get(id).map_or((saved, 0), |(saved, skip)| (saved, *skip));
-            let from = S::Position::deserialize(&saved.position).map_err(|error| {
+            let from = source.decode(&saved.position).map_err(|error| {
                 Stop::Fatal(format!(
                     "the saved position of {id:?} does not fit this source ({error}); rename the source to start over"
                 ))
             })?;
-            source.assign(SplitHandle(self.ids.len()), id, from).map_err(Stop::Retry)?;
+            source.assign(SplitHandle(self.ids.len()), id, &from).map_err(Stop::Retry)?;
             assigned(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros));
             self.progress.push(saved.clone());
             self.skips.push(skip);
@@ -146,18 +146,18 @@ impl Splits {
     }
 
     /// Returns the restored splits that are not listed, but that the source needs.
-    fn unlisted<S: Source>(&self, source: &S, listed: &[Split<S::Position>]) -> Vec<Split<S::Position>> {
+    fn unlisted(&self, source: &dyn DynSource, listed: &[Split<Position>]) -> Vec<Split<Position>> {
         let listed: BTreeSet<&String> = listed.iter().map(|split| &split.id).collect();
         let needed = self.restored.iter().filter(|(id, _)| !listed.contains(id)).filter_map(|(id, (saved, _))| {
             // A position that does not fit comes from another type of source.
-            let position = S::Position::deserialize(&saved.position).ok()?;
+            let position = source.decode(&saved.position).ok()?;
             source.needs_unlisted(id, &position).then(|| Split::new(id, position))
         });
         needed.collect()
     }
 
     /// Starts loading the positions of this task's new splits.
-    fn claim<P: serde::Serialize>(&mut self, splits: Vec<Split<P>>) -> Result<(), Stop> {
+    fn claim(&mut self, splits: Vec<Split<Position>>) -> Result<(), Stop> {
         // An empty first listing is saved too, so that the splits after it count as added later.
         let must_save = self.known.is_none() && splits.is_empty() && self.index == 0;
         let known = self.known.get_or_insert_default();
@@ -180,9 +180,9 @@ impl Splits {
         }
         // A savepoint comes without the cell, but a split that it lacks was still added later.
         let is_later = !self.restored.is_empty();
-        let encode_split = |Split { id, ordinal, start, beginning }: Split<P>| {
-            let start = encode(beginning.as_ref().filter(|_| is_later).unwrap_or(&start))?;
-            Ok(Split { id, ordinal, start, beginning: beginning.as_ref().map(encode).transpose()? })
+        let encode_split = |Split { id, ordinal, start, beginning }: Split<Position>| {
+            let start = beginning.as_ref().filter(|_| is_later).unwrap_or(&start).encode()?;
+            Ok(Split { id, ordinal, start, beginning: beginning.map(|position| position.encode()).transpose()? })
         };
         let listed = splits.into_iter().map(encode_split).collect::<Result<Vec<_>, String>>().map_err(Stop::Fatal)?;
         let (positions, health, waker) = (self.shared.positions.clone(), self.health.clone(), self.waker.clone());
@@ -199,12 +199,7 @@ impl Splits {
     }
 }
 
-/// Converts a position to its stored form.
-pub(super) fn encode<P: serde::Serialize>(position: &P) -> Result<serde_json::Value, String> {
-    serde_json::to_value(position).map_err(|error| format!("the source's position cannot be stored as JSON: {error}"))
-}
-
 /// Returns the index of the task that reads a split.
-fn owner<P>(split: &Split<P>, tasks: usize) -> usize {
+fn owner(split: &Split<Position>, tasks: usize) -> usize {
     (split.ordinal.map_or_else(|| xxh3_64(split.id.as_bytes()), u64::from) % tasks as u64) as usize
 }

@@ -1,4 +1,4 @@
-//! The spout that drives a [`Source`].
+//! The spout that drives a [`Source`](super::Source).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,15 +11,16 @@ use squall_types::Timestamp;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::api::{Reports, SourceEvent, SplitGauges};
+use super::erased::{DynSource, Position};
 use super::event_time::{Status, Tracker};
 use super::intake::{Cursor, Intake, Times};
 use super::rate::Permit;
 use super::rewind::Barrier;
 use super::shared::Shared;
-use super::splits::{Splits, Stop, encode};
+use super::splits::{Splits, Stop};
 use super::throttle::{Pressure, Throttle};
 use super::window::{Root, Window};
-use super::{Source, SourceCollector, SourceSettings, SplitHandle, nanos};
+use super::{SourceCollector, SourceSettings, SplitHandle, nanos};
 use crate::api::{Boxed, Declarer, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use crate::checkpoint::Rewindable;
 use crate::clock::Clock;
@@ -42,34 +43,34 @@ const REPORT_AFTER: u32 = 3;
 const RESTARTED: &str = "the source restarted with unacked rows, and reading them again could count rows twice";
 
 /// The end of a batch.
-pub(super) struct BatchEnd<P> {
+pub(super) struct BatchEnd {
     pub split: SplitHandle,
-    pub position: P,
+    pub position: Position,
     /// The split's highest event time.
     high: Timestamp,
     bytes: usize,
 }
 
 /// Adapts a source to the [`Spout`] trait.
-pub(crate) struct SourceSpout<S: Source> {
+pub(crate) struct SourceSpout {
     /// The source, until it is open.
-    source: Option<S>,
-    task: Option<Task<S>>,
+    source: Option<Box<dyn DynSource>>,
+    task: Option<Task>,
     settings: SourceSettings,
     shared: Arc<Shared>,
 }
 
-impl<S: Source> SourceSpout<S> {
-    pub fn new(source: S, settings: SourceSettings, shared: Arc<Shared>) -> Self {
+impl SourceSpout {
+    pub fn new(source: Box<dyn DynSource>, settings: SourceSettings, shared: Arc<Shared>) -> Self {
         Self { source: Some(source), task: None, settings, shared }
     }
 }
 
-impl<S: Source> Spout for SourceSpout<S> {
+impl Spout for SourceSpout {
     type Id = Root;
 
     fn declare(&self, streams: &mut Declarer) {
-        self.source.iter().for_each(|source| super::declare_source(source, streams));
+        self.source.iter().for_each(|source| super::declare_streams(&source.fields(), streams));
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
@@ -137,8 +138,8 @@ impl<S: Source> Spout for SourceSpout<S> {
 }
 
 /// An open source.
-pub(super) struct Task<S: Source> {
-    pub source: S,
+pub(super) struct Task {
+    pub source: Box<dyn DynSource>,
     shared: Arc<Shared>,
     pub index: usize,
     clock: Clock,
@@ -146,14 +147,14 @@ pub(super) struct Task<S: Source> {
     pub settings: SourceSettings,
     tracked: bool,
     /// Set if the topology takes checkpoints.
-    pub barrier: Option<Barrier<S::Position>>,
+    pub barrier: Option<Barrier>,
     pub splits: Splits,
-    reports: Reports<S::Position>,
+    reports: Reports<Position>,
     /// The batch that is partly read.
-    pub current: Option<(Cursor, BatchEnd<S::Position>)>,
+    pub current: Option<(Cursor, BatchEnd)>,
     intake: Intake,
     pub tracker: Tracker,
-    pub window: Window<BatchEnd<S::Position>>,
+    pub window: Window<BatchEnd>,
     unacked_bytes: usize,
     permit: Permit,
     throttle: Throttle,
@@ -183,9 +184,9 @@ pub(super) struct Task<S: Source> {
     _saver: AbortOnDropHandle<()>,
 }
 
-impl<S: Source> Task<S> {
+impl Task {
     fn open(
-        mut source: S,
+        mut source: Box<dyn DynSource>,
         settings: &SourceSettings,
         shared: Arc<Shared>,
         context: &mut SpoutContext<'_>,
@@ -301,7 +302,7 @@ impl<S: Source> Task<S> {
             return retry_ns;
         }
         let (tracker, gauges) = (&mut self.tracker, &mut self.reports.gauges);
-        let discovered = self.splits.step(&mut self.source, now_ns, |high| {
+        let discovered = self.splits.step(self.source.as_mut(), now_ns, |high| {
             tracker.add(high);
             gauges.push(SplitGauges::default());
         });
@@ -496,7 +497,7 @@ impl<S: Source> Task<S> {
         while let Some(BatchEnd { split, position, high, bytes }) = self.window.pop_acked() {
             self.unacked_bytes -= bytes;
             self.shared.unacked_bytes.fetch_sub(bytes, Relaxed);
-            match encode(&position) {
+            match position.encode() {
                 Ok(position) => self.splits.record(split.0, Some(position), high),
                 Err(cause) => self.halt(&cause),
             }
@@ -538,7 +539,7 @@ impl<S: Source> Task<S> {
     }
 }
 
-impl<S: Source> Drop for Task<S> {
+impl Drop for Task {
     fn drop(&mut self) {
         self.shared.unacked_bytes.fetch_sub(self.unacked_bytes, Relaxed);
         self.shared.limiter().local_tasks.remove(&self.index);

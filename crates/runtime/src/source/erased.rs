@@ -1,0 +1,118 @@
+//! Hides the type of a source, so that the spout that drives it is compiled once instead of once per connector.
+
+use std::any::Any;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
+use crate::api::{Next, Result, SpoutContext};
+
+/// The position of any source. Only the source that created it may receive it.
+pub(crate) type Position = Box<dyn DynPosition>;
+
+/// The object-safe form of [`Source::Position`].
+pub(crate) trait DynPosition: Any + Send {
+    /// Converts the position to its stored form.
+    fn encode(&self) -> Result<Json, String>;
+}
+
+struct Typed<P>(P);
+
+impl<P: Serialize + Send + 'static> DynPosition for Typed<P> {
+    fn encode(&self) -> Result<Json, String> {
+        let encoded = serde_json::to_value(&self.0);
+        encoded.map_err(|error| format!("the source's position cannot be stored as JSON: {error}"))
+    }
+}
+
+fn erase<P: Serialize + Send + 'static>(position: P) -> Position {
+    Box::new(Typed(position))
+}
+
+fn typed<P: 'static>(position: &Position) -> &P {
+    let position: &dyn Any = position.as_ref();
+    &position.downcast_ref::<Typed<P>>().expect("a task gives its source only the positions that it created").0
+}
+
+/// The object-safe form of [`Source`].
+pub(crate) trait DynSource: Send {
+    fn fields(&self) -> Vec<String>;
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result;
+    /// Reads a position from its stored form.
+    fn decode(&self, stored: &Json) -> serde_json::Result<Position>;
+    fn discover(&mut self) -> Result<Discovery<Position>>;
+    fn assign(&mut self, split: SplitHandle, id: &str, from: &Position) -> Result;
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next>;
+    fn pause(&mut self, split: SplitHandle, paused: bool);
+    fn commit(&mut self, split: SplitHandle, upto: &Position);
+    fn position_in_batch(&self, split: SplitHandle, end: &Position, records: usize) -> Option<Position>;
+    fn needs_unlisted(&self, id: &str, position: &Position) -> bool;
+    fn close(&mut self);
+}
+
+/// Implements [`DynSource`] for a source.
+pub(crate) struct Erased<S>(pub S);
+
+impl<S: Source> DynSource for Erased<S> {
+    fn fields(&self) -> Vec<String> {
+        self.0.fields()
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        self.0.open(context)
+    }
+
+    fn decode(&self, stored: &Json) -> serde_json::Result<Position> {
+        S::Position::deserialize(stored).map(erase)
+    }
+
+    fn discover(&mut self) -> Result<Discovery<Position>> {
+        let Discovery { splits, complete, pending } = self.0.discover()?;
+        let splits = splits.into_iter().map(|Split { id, ordinal, start, beginning }| Split {
+            id,
+            ordinal,
+            start: erase(start),
+            beginning: beginning.map(erase),
+        });
+        Ok(Discovery { splits: splits.collect(), complete, pending })
+    }
+
+    fn assign(&mut self, split: SplitHandle, id: &str, from: &Position) -> Result {
+        self.0.assign(split, id, typed::<S::Position>(from).clone())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next> {
+        let (next, events) = out.poll_wrapped(&mut self.0);
+        for (split, event) in events {
+            match event {
+                SourceEvent::Batch(position, batch) => out.batch(split, erase(position), batch),
+                SourceEvent::CaughtUp => out.caught_up(split),
+                SourceEvent::Behind => out.behind(split),
+                SourceEvent::Finished => out.finished(split),
+                SourceEvent::Restarted => out.restarted(split),
+            }
+        }
+        next
+    }
+
+    fn pause(&mut self, split: SplitHandle, paused: bool) {
+        self.0.pause(split, paused);
+    }
+
+    fn commit(&mut self, split: SplitHandle, upto: &Position) {
+        self.0.commit(split, typed(upto));
+    }
+
+    fn position_in_batch(&self, split: SplitHandle, end: &Position, records: usize) -> Option<Position> {
+        self.0.position_in_batch(split, typed(end), records).map(erase)
+    }
+
+    fn needs_unlisted(&self, id: &str, position: &Position) -> bool {
+        self.0.needs_unlisted(id, typed(position))
+    }
+
+    fn close(&mut self) {
+        self.0.close();
+    }
+}
