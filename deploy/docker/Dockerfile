@@ -7,7 +7,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends nodejs npm
 ENV SQUALL_UI=required
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p squall-cli --features onnx
+RUN cargo build --profile dist --locked -p squall-cli --features onnx
 
 # This image has glibc 2.36. A program needs a glibc at least as new as the one it was built with, so build topologies
 # on Debian 12 or an older system, or link them statically.
@@ -17,7 +17,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends tini procps ca-
     && useradd --system --uid 10001 --home-dir /var/lib/squall squall \
     && useradd --system --uid 10002 --no-create-home squall-slots \
     && install -d -o squall -g squall -m 0711 /var/lib/squall
-COPY --from=build /src/target/release/squall /usr/bin/squall
+COPY --from=build /src/target/dist/squall /usr/bin/squall
 COPY --chmod=0755 deploy/docker/keep.sh /usr/bin/keep
 USER squall
 VOLUME /var/lib/squall

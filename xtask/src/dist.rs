@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: packs the release binary, the manual and the deployment files into a tarball.
+//! `cargo xtask dist`: packs the fully optimised binary, the manual and the deployment files into a tarball.
 
 use std::env::consts::{ARCH, OS};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ const FILES: [&str; 7] = ["README.md", "CHANGELOG.md", "LICENSE", "config", "dep
 
 /// Builds the tarball and returns its path.
 pub fn build() -> Result<PathBuf, Error> {
-    let build = Cmd::cargo(&["build", "--release", "--locked", "--package=squall-cli", "--features=onnx"]);
+    let build = Cmd::cargo(&["build", "--profile=dist", "--locked", "--package=squall-cli", "--features=onnx"]);
     build.vendored_openssl().env("SQUALL_UI", "required").run()?;
     let metadata = Metadata::read()?;
     let name = format!("squall-{}-{ARCH}-{OS}", metadata.package("cli")?.version);
@@ -23,7 +23,7 @@ pub fn build() -> Result<PathBuf, Error> {
     let archive = Cmd::at(Path::new("git"), &["archive", "--output"]).arg(&tracked).arg("HEAD").args(FILES);
     archive.within(metadata.workspace_root).run()?;
     Cmd::at(Path::new("tar"), &["-xf"]).arg(&tracked).within(staged.clone()).run()?;
-    let binary = metadata.target_directory.join("release/squall");
+    let binary = metadata.target_directory.join("dist/squall");
     std::fs::copy(&binary, staged.join("squall")).map_err(|source| Error::File { path: binary, source })?;
     let tarball = out.join(format!("{name}.tar.gz"));
     Cmd::at(Path::new("tar"), &["-czf"]).arg(&tarball).arg(name).within(out).run()?;

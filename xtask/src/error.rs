@@ -69,7 +69,7 @@ pub enum Error {
         known: String,
     },
     /// A system package is missing and could not be installed.
-    #[error("the tests need the package {package}; install it and run them again")]
+    #[error("this task needs the package {package}; install it and run the task again")]
     MissingPackage {
         /// The Debian package name.
         package: &'static str,

@@ -7,6 +7,7 @@ mod dist;
 mod error;
 mod fix;
 mod install;
+mod profile;
 mod python;
 mod shell;
 mod sim;
@@ -58,16 +59,18 @@ enum Task {
     Sim(sim::Options),
     /// Inject faults into a real cluster in network namespaces. Needs root.
     Chaos(chaos::Options),
-    /// Test a rolling upgrade from an earlier commit.
+    /// Test a rolling upgrade from earlier commits.
     Upgrade {
-        /// The commit to upgrade from.
-        #[arg(long, value_name = "COMMIT", default_value = upgrade::RELEASED)]
-        from: String,
+        /// The commit to upgrade from; may be given several times.
+        #[arg(long, value_name = "COMMIT", default_values = upgrade::RELEASES)]
+        from: Vec<String>,
     },
     /// Fix Cargo.lock, lints, formatting and the index of error pages.
     Fix,
     /// Run the benchmarks.
     Bench(bench::Options),
+    /// Profile a run of a topology file.
+    Profile(profile::Options),
 }
 
 fn main() -> ExitCode {
@@ -78,9 +81,10 @@ fn main() -> ExitCode {
         Task::Dist => dist::build().map(|tarball| println!("{}", tarball.display())),
         Task::Sim(options) => sim::run(&options),
         Task::Chaos(options) => chaos::run(&options),
-        Task::Upgrade { from } => upgrade::run(&from),
+        Task::Upgrade { from } => from.iter().try_for_each(|commit| upgrade::run(commit)),
         Task::Fix => fix::run(),
         Task::Bench(options) => bench::run(&options),
+        Task::Profile(options) => profile::run(&options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

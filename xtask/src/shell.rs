@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fmt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -41,8 +42,16 @@ impl Cmd {
     }
 
     /// Compiles OpenSSL into the binary, as a plain `cargo build` does.
-    pub fn vendored_openssl(self) -> Self {
-        self.env(NO_VENDOR, "0")
+    pub fn vendored_openssl(mut self) -> Self {
+        // Cargo rebuilds OpenSSL if the variable differs from that of a plain build, even if both mean the same.
+        self.env.retain(|(name, _)| *name != NO_VENDOR);
+        if std::env::var_os(NO_VENDOR).is_some() { self.env(NO_VENDOR, "0") } else { self }
+    }
+
+    /// Runs the command at the lowest priority, so that it takes only the CPU time that others leave.
+    pub fn niced(self) -> Self {
+        let args = ["-n".into(), "19".into(), self.program].into_iter().chain(self.args).collect();
+        Self { program: "nice".into(), shown: "nice".to_owned(), args, ..self }
     }
 
     /// The program at this path, with these arguments.
@@ -91,6 +100,12 @@ impl Cmd {
         let output = self.std().stderr(Stdio::inherit()).output().map_err(|source| self.unstartable(source))?;
         self.judge(output.status)?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Runs the command with its stdout and stderr redirected to `log`.
+    pub fn run_into(&self, log: &File) -> Result<(), Error> {
+        let run = || self.std().stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?).status();
+        self.judge(run().map_err(|source| self.unstartable(source))?)
     }
 
     /// Runs the command silently and returns whether it succeeded.

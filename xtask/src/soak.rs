@@ -18,7 +18,7 @@ pub enum Step {
     Bugs,
     /// Every way to install Squall, and `cargo package`.
     Install,
-    /// A rolling upgrade from the last release.
+    /// A rolling upgrade from each release.
     Upgrade,
 }
 
@@ -61,7 +61,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("package", install::package);
     }
     if wanted(Step::Upgrade) {
-        steps.run("upgrade", || upgrade::run(upgrade::RELEASED));
+        steps.run("upgrade", || upgrade::RELEASES.into_iter().try_for_each(upgrade::run));
     }
     steps.finish()
 }

@@ -11,14 +11,14 @@ const PYTHON_LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// The reason shown for tests that [`can_create_hosts`] rules out.
 pub const NEEDS_ROOT: &str = "needs root on Linux, with permission to create namespaces";
 
-/// Returns `cargo nextest run`. If nextest is not on the PATH, builds it once into the user's cache.
+/// Returns `cargo nextest run`. If nextest is not on the PATH, installs it once into the user's cache.
 pub fn nextest() -> Result<Cmd, Error> {
     let mut program = PathBuf::from("cargo-nextest");
     if !Cmd::at(&program, &["--version"]).succeeds() {
         let root = cache().join(format!("nextest-{NEXTEST_VERSION}"));
         program = root.join("bin").join(program);
-        if !program.exists() {
-            println!("installing cargo-nextest into {}; this takes a few minutes, once", root.display());
+        if !program.exists() && !install_from_conda_forge(&format!("cargo-nextest={NEXTEST_VERSION}"), &root) {
+            println!("building cargo-nextest into {}; this takes a few minutes, once", root.display());
             // An optimised build takes much longer, and nextest mostly waits.
             Cmd::cargo(&["install", "--quiet", "--locked", "--debug", "cargo-nextest", "--version", NEXTEST_VERSION])
                 .args(["--no-default-features", "--features", "default-no-update", "--root"])
@@ -30,7 +30,15 @@ pub fn nextest() -> Result<Cmd, Error> {
     Ok(Cmd::at(&program, &["nextest", "run", "--locked"]).system_openssl())
 }
 
-fn cache() -> PathBuf {
+/// Installs a prebuilt package into the folder `prefix`. Returns `false` if no installer is present or succeeds.
+fn install_from_conda_forge(package: &str, prefix: &Path) -> bool {
+    let create = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"];
+    let install = |installer| Cmd::at(Path::new(installer), &create).arg(prefix).arg(package).succeeds();
+    ["micromamba", "mamba", "conda"].into_iter().any(install)
+}
+
+/// Returns the folder for the tools that development tasks install.
+pub fn cache() -> PathBuf {
     let home = || std::env::home_dir().map_or_else(|| "target".into(), |home| home.join(".cache"));
     std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("squall-tools")
 }
@@ -67,6 +75,11 @@ pub fn python_linters() -> Result<PathBuf, Error> {
 pub fn chromium() -> Result<(), Error> {
     let program = std::env::var_os("CHROMIUM").unwrap_or_else(|| "chromium".into());
     require(&Cmd::at(Path::new(&program), &["--version"]), "chromium")
+}
+
+/// Ensures that `perf` is installed.
+pub fn perf() -> Result<(), Error> {
+    require(&Cmd::at(Path::new("perf"), &["--version"]), "linux-perf")
 }
 
 /// Installs a Debian package unless `probe` succeeds.

@@ -7,8 +7,11 @@ use crate::shell::Cmd;
 use crate::workspace::{Metadata, SHARED_FEATURES, empty_folder};
 use crate::{testing, tools};
 
-/// The commit of the last release.
-pub const RELEASED: &str = "3c33707";
+/// The commits of all releases, oldest first.
+pub const RELEASES: [&str; 2] = ["3c33707", "aa83f8c9"];
+
+/// The first feature level that has checkpoints.
+const CHECKPOINT_LEVEL: u64 = 7;
 
 /// The file that declares the newest feature level.
 const LEVEL_FILE: &str = "crates/control/src/level.rs";
@@ -31,6 +34,7 @@ pub fn run(from: &str) -> Result<(), Error> {
     testing::build_programs()?;
     tools::nextest()?
         .args(["--package=squall-tests", SHARED_FEATURES, "upgrade::", "the_sdk_of_before"])
+        .args((level < CHECKPOINT_LEVEL).then_some("--filterset=not test(with_checkpoints)"))
         .env("SQUALL_BINARY_OF_BEFORE", folder.join("debug/squall"))
         .env("SQUALL_PROGRAM_OF_BEFORE", folder.join("debug/examples/oracle"))
         .env("SQUALL_LEVEL_OF_BEFORE", level.to_string())

@@ -17,15 +17,13 @@ mod tests;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
+#[cfg(feature = "mimalloc")]
+use squall_allocator as _;
 
 use client::Output;
 use commands::Cli;
 use error::{CliError, Diagnostic};
 use output::write_stderr;
-
-#[cfg(feature = "mimalloc")]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if demo::is_slot() {

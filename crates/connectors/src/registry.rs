@@ -56,6 +56,22 @@ pub fn visit(visitor: &mut impl Visitor) {
     visitor.sink::<crate::s3::S3SinkOptions>();
 }
 
+/// Returns the cargo feature that adds the connectors whose `type` is `name`, if this build lacks it.
+pub fn missing_feature(name: &str) -> Option<&'static str> {
+    let features = [
+        ("bluesky", cfg!(feature = "bluesky")),
+        ("kafka", cfg!(feature = "kafka")),
+        ("mqtt", cfg!(feature = "mqtt")),
+        ("nats", cfg!(feature = "nats")),
+        ("postgres", cfg!(feature = "postgres")),
+        ("redis", cfg!(feature = "redis")),
+        ("s3", cfg!(feature = "s3")),
+        ("sse", cfg!(feature = "sse")),
+        ("websocket", cfg!(feature = "websocket")),
+    ];
+    features.into_iter().find(|(feature, is_built)| *feature == name && !is_built).map(|(feature, _)| feature)
+}
+
 /// Receives the option type of each connector from [`visit`].
 pub trait Visitor {
     /// Receives a source.

@@ -62,6 +62,7 @@ mod onnx;
 mod operator;
 mod options;
 mod ordered;
+mod prefilter;
 mod table;
 mod top_n;
 mod topology;
@@ -75,4 +76,6 @@ pub use learning::{AnomalyMethod, AnomalyOptions, LearnModel, LearnOptions};
 pub use onnx::OnnxOptions;
 pub use operator::{Operator, OperatorError, OperatorInput, OperatorOptions, add_operator};
 pub use options::{QueryOptions, Table};
+#[doc(hidden)]
+pub use prefilter::prefilter;
 pub use topology::{Added, Pinned, add_query};

@@ -44,6 +44,14 @@ impl Problem {
         self
     }
 
+    /// Suggests a build that has the cargo feature `feature`.
+    pub(crate) fn suggest_feature(&mut self, feature: &str) -> &mut Self {
+        self.help(format!(
+            "`cargo install --locked --path crates/cli` installs Squall with all connectors; \
+             for a smaller build, add `--no-default-features --features mimalloc,{feature}`"
+        ))
+    }
+
     /// Suggests the nearest of the `known` names, or lists them if none is near.
     pub(crate) fn suggest<'a>(&mut self, name: &str, known: impl IntoIterator<Item = &'a str>) -> &mut Self {
         let known: Vec<_> = known.into_iter().collect();

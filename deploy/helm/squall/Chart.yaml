@@ -2,5 +2,5 @@ apiVersion: v2
 name: squall
 description: Masters and workers of Squall, a distributed real-time stream processor
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+version: 0.3.0-dev
+appVersion: "0.3.0-dev"

@@ -1,6 +1,6 @@
 image:
   repository: squall
-  tag: "0.1.0"
+  tag: "0.3.0-dev"
   pullPolicy: IfNotPresent
 
 masters:

@@ -57,7 +57,7 @@ fn careless(ci: &str) -> Option<Finding> {
 fn runs(line: &str, command: &str) -> bool {
     let line = line.trim();
     let line = line.strip_prefix("step ").unwrap_or(line);
-    let command = command.replace("cargo run --release --", "\"$squall\"");
+    let command = command.replace("cargo demo", "\"$squall\" demo");
     let Some(rest) = line.strip_prefix(&command) else {
         return false;
     };
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_script_that_runs_both_passes_with_flags_or_without() {
         assert_eq!(found(README_TEXT, "cargo xtask test\ncargo run -- demo\n"), [""; 0]);
-        let readme = README_TEXT.replace("run --", "run --release --");
+        let readme = README_TEXT.replace("run -- demo", "demo");
         assert_eq!(found(&readme, "  step cargo xtask test\nstep \"$squall\" demo --for 5s\n"), [""; 0]);
     }
 

@@ -4,8 +4,9 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
-const RINGS: [(&str, u8); 27] = [
+const RINGS: [(&str, u8); 29] = [
     ("squall-types", 0),
+    ("squall-allocator", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
     ("squall-engine", 1),
@@ -26,6 +27,7 @@ const RINGS: [(&str, u8); 27] = [
     ("squall-demo", 3),
     ("squall-cli", 3),
     ("squall-benches", 4),
+    ("squall-runner", 4),
     ("squall-tests", 4),
     ("squall-test-servers", 4),
     ("squall-sim", 4),

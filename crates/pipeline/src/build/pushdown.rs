@@ -1,9 +1,8 @@
 //! Decides which fields and records a source need not decode.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use squall::{DataType, Value};
+use squall::DataType;
 use squall_formats::Pushdown;
 use squall_sql::Expr;
 
@@ -42,9 +41,7 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     let filters = queries.iter().map(|query| query.filter(&source.id)).collect::<Option<Vec<_>>>();
     if let Some(filters) = filters.filter(|filters| !filters.is_empty()) {
         let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().chain(validated).collect();
-        // A row on which a filter fails must reach its bolt, which rejects it.
-        let keep = move |row: &[Value]| filters.iter().any(|filter| !matches!(filter.test(row), Ok(false)));
-        pushdown.filter = Some((columns.into_iter().collect(), Arc::new(keep)));
+        pushdown.filter = Some((columns.into_iter().collect(), squall_operators::prefilter(filters)));
     }
     pushdown
 }

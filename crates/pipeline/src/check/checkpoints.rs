@@ -1,6 +1,7 @@
 //! Checks the section `[checkpoints]`.
 
 use squall::Checkpoints;
+use squall_connectors::registry::missing_feature;
 
 use super::Checker;
 use crate::document::{Item, Node};
@@ -14,6 +15,9 @@ impl Checker<'_> {
         if keys.interval.is_some_and(|interval| interval.0 < Checkpoints::MIN_INTERVAL) {
             let shortest = squall::duration::format(Checkpoints::MIN_INTERVAL);
             problems.at(&node.span_of(["interval"]), format!("`interval` must be at least {shortest}"));
+        }
+        if let Some(feature) = missing_feature("s3").filter(|_| keys.s3.is_some()) {
+            problems.at(&node.span_of(["s3"]), "this build cannot keep checkpoints in S3").suggest_feature(feature);
         }
         if let Some(Err(error)) = keys.s3.as_ref().map(squall::S3Store::validate) {
             problems.at(&node.span_of(["s3"]), error);

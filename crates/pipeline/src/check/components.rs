@@ -1,7 +1,7 @@
 //! Checks the options of each spout, bolt, sink and table, and records the columns of its streams.
 
 use squall::{Column, DataType};
-use squall_connectors::registry::OptionError;
+use squall_connectors::registry::{OptionError, missing_feature};
 use squall_formats::Fields;
 use squall_operators::OperatorInput;
 use squall_sql::StreamSchema;
@@ -34,7 +34,9 @@ fn find_type<'r, T: ?Sized>(
     };
     let name = node.item.to_text().unwrap_or_default();
     let found = known.iter().find(|it| it.name == name);
-    if found.is_none() {
+    if let Some(feature) = missing_feature(&name) {
+        problems.at(&node.span, format!("this build has no `{name}` connector")).suggest_feature(feature);
+    } else if found.is_none() {
         problems.at(&node.span, format!("unknown {section} type `{name}`")).suggest(&name, names);
     }
     found
@@ -240,7 +242,11 @@ impl Checker<'_> {
         let keys = self.reader.read_own::<SinkKeys>(node);
         let found = find_type(it, &self.registry.sinks, &mut self.reader.problems);
         let type_name = found.map(|found| found.name);
-        let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<SinkKeys>()]);
+        let mut others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<SinkKeys>()]);
+        if let (Some("file"), Some(option), Some(feature)) = (type_name, node.get("partition"), missing_feature("s3")) {
+            self.reader.problems.at(&option.span, "this build cannot partition files").suggest_feature(feature);
+            others.push("partition".to_owned());
+        }
         let connector = found.and_then(|found| (found.read)(&mut self.reader, node, &others));
         if let Some(input) = node.get("input").filter(|input| input.item == Item::Array(Vec::new())) {
             self.reader.problems.at(&input.span, "`input` must name at least one stream");

@@ -38,7 +38,11 @@ impl S3Store {
             #[cfg(feature = "s3")]
             Ok(()) => Arc::new(store::Bucket::new(self.clone())),
             #[cfg(not(feature = "s3"))]
-            Ok(()) => unusable("this program has no S3 client; enable the feature `s3` of the squall crate".to_owned()),
+            Ok(()) => unusable(
+                "this program has no S3 client; build it with the cargo feature `s3`, which \
+                 `cargo install --locked --path crates/cli` includes in `squall`"
+                    .to_owned(),
+            ),
             Err(error) => unusable(format!("invalid S3 settings: {error}")),
         }
     }
