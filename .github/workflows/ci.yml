@@ -25,13 +25,20 @@ jobs:
           node-version: 22
       - uses: actions/cache@v4
         with:
+          path: ~/.cache/squall-tools
+          key: tools-${{ hashFiles('xtask/src/tools.rs', 'tests/servers/src/**') }}
+          restore-keys: tools-
+      # There are no restore keys, because cargo never deletes outdated builds and the cache would keep growing.
+      - uses: actions/cache@v4
+        with:
           path: |
             /usr/local/cargo/registry
-            ~/.cache/squall-tools
-          key: tools-${{ hashFiles('Cargo.lock', 'xtask/src/tools.rs') }}
-          restore-keys: tools-
-      # The S3 tests install SeaweedFS with it.
+            /var/cache/squall-ci
+          key: build-${{ hashFiles('Cargo.lock', '**/Cargo.toml', 'rust-toolchain.toml', '.cargo/config.toml') }}
+      # The tests install nextest and SeaweedFS with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       - run: bash .ci/run
+      - name: Keep only dependencies in the cache
+        run: cargo clean --workspace --target-dir /var/cache/squall-ci

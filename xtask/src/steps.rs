@@ -1,8 +1,10 @@
 //! Runs named steps and reports the result and duration of each.
 
+use std::io::{Read as _, Seek as _};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, print_chain};
+use crate::shell::Cmd;
 
 /// The steps that have run so far. A failed step does not stop later ones.
 #[derive(Default)]
@@ -19,8 +21,31 @@ impl Steps {
     pub fn run(&mut self, name: &'static str, step: impl FnOnce() -> Result<(), Error>) -> bool {
         println!("\n==> {name}");
         let start = Instant::now();
-        let passed = step().inspect_err(print_chain).is_ok();
-        self.0.push((name, if passed { Outcome::Passed(start.elapsed()) } else { Outcome::Failed(start.elapsed()) }));
+        let result = step();
+        self.record(name, result, start.elapsed())
+    }
+
+    /// Calls `foreground`, and meanwhile runs the `background` steps one after another at the lowest priority. Their
+    /// output is printed when both have finished.
+    pub fn run_beside(&mut self, background: Vec<(&'static str, Cmd)>, foreground: impl FnOnce(&mut Self)) {
+        let run = |(name, command): (&'static str, Cmd)| {
+            let (start, mut output) = (Instant::now(), Vec::new());
+            (name, capture(&command.niced(), &mut output), output, start.elapsed())
+        };
+        let finished: Vec<_> = std::thread::scope(|scope| {
+            let thread = scope.spawn(|| background.into_iter().map(run).collect());
+            foreground(self);
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        });
+        for (name, result, output, took) in finished {
+            print!("\n==> {name}\n{}", String::from_utf8_lossy(&output));
+            self.record(name, result, took);
+        }
+    }
+
+    fn record(&mut self, name: &'static str, result: Result<(), Error>, took: Duration) -> bool {
+        let passed = result.inspect_err(print_chain).is_ok();
+        self.0.push((name, if passed { Outcome::Passed(took) } else { Outcome::Failed(took) }));
         passed
     }
 
@@ -47,9 +72,34 @@ impl Steps {
     }
 }
 
+/// Runs a command and appends its stdout and stderr to `output`.
+fn capture(command: &Cmd, output: &mut Vec<u8>) -> Result<(), Error> {
+    let unusable = |source| Error::File { path: std::env::temp_dir(), source };
+    let mut log = tempfile::tempfile().map_err(unusable)?;
+    let result = command.run_into(&log);
+    log.rewind().and_then(|()| log.read_to_end(output)).map_err(unusable)?;
+    result
+}
+
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+
+    #[test]
+    fn background_steps_overlap_the_foreground_and_their_failures_count() {
+        let folder = tempfile::tempdir().unwrap();
+        let shell = |script| Cmd::at(Path::new("sh"), &["-c", script]).within(folder.path().into());
+        // Each side of a named pipe blocks until the other side is open.
+        shell("mkfifo pipe").run().unwrap();
+        let mut steps = Steps::default();
+        steps.run_beside(vec![("lint", shell("exit 1")), ("docs", shell("echo > pipe"))], |steps| {
+            steps.run("tests", || shell("cat pipe").run());
+        });
+        assert_eq!(steps.summary().lines().count(), 3);
+        assert!(matches!(steps.finish(), Err(Error::Steps(failed)) if failed == "lint"));
+    }
 
     #[test]
     fn the_summary_tells_passed_failed_and_skipped_steps_apart() {

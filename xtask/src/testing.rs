@@ -24,12 +24,17 @@ pub struct Options {
     name: Option<String>,
     /// Run only the tests whose name contains this text.
     filter: Option<String>,
+    /// Also run the other checks of `cargo xtask verify`, beside the tests.
+    #[arg(long)]
+    checks: bool,
     /// More arguments for nextest, such as `--lib` or `--no-capture`.
     #[arg(last = true, value_name = "NEXTEST_ARGS")]
     extra: Vec<String>,
 }
 
 /// Runs the selected tests. Without a filter, also runs doctests, examples and browser tests.
+///
+/// Cluster tests mostly wait, so the steps that only compute run beside them.
 pub fn run(options: &Options) -> Result<(), Error> {
     let metadata = Metadata::read()?;
     let package = options.name.as_deref().map(|name| metadata.package(name)).transpose()?;
@@ -51,26 +56,46 @@ pub fn run(options: &Options) -> Result<(), Error> {
             steps.skip("root tests", tools::NEEDS_ROOT);
         }
     }
-    if (includes(PROCESS_TESTS) || includes(CLI)) && !steps.run("programs", build_programs) {
+    let is_unfiltered = options.filter.is_none() && options.extra.is_empty();
+    let (examples, browser) = (is_unfiltered && includes(SDK), is_unfiltered && includes(DASHBOARD));
+
+    // Cargo and npm do one job at a time, so the foreground gets all that it needs before the background starts.
+    let build = || {
+        if includes(PROCESS_TESTS) || includes(CLI) || browser {
+            build_programs()?;
+        } else if examples {
+            Cmd::cargo(&["build", "--locked", "--examples", "--package", SDK, SHARED_FEATURES]).run()?;
+        }
+        if browser {
+            ui::install(&metadata)?;
+        }
+        if is_unfiltered { tests.clone().arg("--no-run").run() } else { Ok(()) }
+    };
+    if !steps.run("build", build) {
         return steps.finish();
     }
-    steps.run("tests", || tests.run());
-    if options.filter.is_none() && options.extra.is_empty() {
-        if package.is_none_or(|package| package.targets.iter().any(|target| target.doctest)) {
-            let doctests = Cmd::cargo(&["test", "--doc", "--quiet", "--locked", &selection, SHARED_FEATURES]);
-            steps.run("doctests", || doctests.run());
-        }
-        if includes(SDK) {
+
+    let mut background = Vec::new();
+    if package.is_none() {
+        // A separate cargo call keeps the injected bugs out of the programs of the other tests.
+        background.push(("simulations", sim::select(nextest)));
+    }
+    if options.checks {
+        background.push(("checks", Cmd::cargo(&["xtask", "verify", "--skip=tests"])));
+    }
+    if is_unfiltered && package.is_none_or(|package| package.targets.iter().any(|target| target.doctest)) {
+        let doctests = Cmd::cargo(&["test", "--doc", "--quiet", "--locked", &selection, SHARED_FEATURES]);
+        background.push(("doctests", doctests));
+    }
+    steps.run_beside(background, |steps| {
+        steps.run("tests", || tests.run());
+        if examples {
             steps.run("examples", || run_examples(&metadata));
         }
-        if includes(DASHBOARD) {
-            steps.run("browser", || build_programs().and_then(|()| ui::test(&metadata)));
+        if browser {
+            steps.run("browser", || ui::test(&metadata));
         }
-    }
-    if package.is_none() {
-        // A separate cargo call keeps the injected bugs out of the programs tested above.
-        steps.run("simulations", || sim::select(nextest).run());
-    }
+    });
     steps.finish()
 }
 
@@ -80,7 +105,6 @@ pub fn build_programs() -> Result<(), Error> {
 }
 
 fn run_examples(metadata: &Metadata) -> Result<(), Error> {
-    Cmd::cargo(&["build", "--quiet", "--locked", "--examples", "--package", SDK, SHARED_FEATURES]).run()?;
     metadata.examples(SDK).into_iter().try_for_each(|name| {
         println!("\nexample {name}");
         Cmd::at(&metadata.target_directory.join("debug/examples").join(name), &[]).run_within(EXAMPLE_LIMIT)

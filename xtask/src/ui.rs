@@ -19,9 +19,14 @@ pub fn fix() -> Result<(), Error> {
 
 /// Runs the browser tests against the `squall` binary of the test build.
 pub fn test(metadata: &Metadata) -> Result<(), Error> {
-    tools::chromium()?;
     let binary = metadata.target_directory.join("debug/squall");
     npm(metadata)?.arg("test").env("SQUALL_BINARY_UNDER_TEST", binary).run()
+}
+
+/// Installs the browser and the npm packages that the tests need.
+pub fn install(metadata: &Metadata) -> Result<(), Error> {
+    tools::chromium()?;
+    npm(metadata).map(drop)
 }
 
 /// Returns `npm` in the UI's folder, after installing any missing packages.

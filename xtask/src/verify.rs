@@ -14,6 +14,8 @@ pub enum Step {
     Structure,
     /// Clippy is silent.
     Lint,
+    /// The build of `cargo demo`, which lacks most connectors, compiles without a warning.
+    DemoBuild,
     /// The web UI is formatted, and passes its linter and type check.
     Ui,
     /// The Python scripts pass their linter and type check.
@@ -26,8 +28,17 @@ pub enum Step {
     Tests,
 }
 
-const STEPS: [Step; 8] =
-    [Step::Format, Step::Structure, Step::Lint, Step::Ui, Step::Python, Step::Docs, Step::Deploy, Step::Tests];
+const STEPS: [Step; 9] = [
+    Step::Format,
+    Step::Structure,
+    Step::Lint,
+    Step::DemoBuild,
+    Step::Ui,
+    Step::Python,
+    Step::Docs,
+    Step::Deploy,
+    Step::Tests,
+];
 
 impl Step {
     fn name(self) -> &'static str {
@@ -35,6 +46,7 @@ impl Step {
             Self::Format => "format",
             Self::Structure => "structure",
             Self::Lint => "lint",
+            Self::DemoBuild => "demo-build",
             Self::Ui => "ui",
             Self::Python => "python",
             Self::Docs => "docs",
@@ -49,6 +61,9 @@ impl Step {
             Self::Structure => structure::run(),
             Self::Lint => Cmd::cargo(&["clippy", "--workspace", "--all-targets", "--all-features", "--locked"])
                 .args(["--keep-going", "--", "-D", "warnings"])
+                .run(),
+            Self::DemoBuild => Cmd::cargo(&["clippy", "--locked", "--package=squall-cli", "--no-default-features"])
+                .args(["--features=mimalloc", "--", "-D", "warnings"])
                 .run(),
             Self::Ui => ui::check(),
             Self::Python => python::check(),
@@ -67,6 +82,7 @@ impl Step {
             Self::Format => "cargo xtask fix",
             Self::Structure => "cargo xtask verify --only structure   (names each file and what to do)",
             Self::Lint | Self::Ui => "cargo xtask fix   (then fix the remaining warnings by hand)",
+            Self::DemoBuild => "cargo clippy -p squall-cli --no-default-features --features mimalloc",
             Self::Python => "cargo xtask verify --only python   (names each line to fix)",
             Self::Docs => "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --workspace",
             Self::Deploy => "systemd-analyze verify deploy/systemd/UNIT   (with squall in /usr/bin)",
@@ -99,6 +115,6 @@ mod tests {
     fn only_and_skip_choose_and_keep_the_order() {
         assert_eq!(chosen(&[], &[]), STEPS);
         assert_eq!(chosen(&[Step::Tests, Step::Format], &[]), [Step::Format, Step::Tests]);
-        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..7]);
+        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..8]);
     }
 }
