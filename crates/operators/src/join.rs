@@ -114,6 +114,10 @@ impl Bolt for JoinBolt {
         self.keyed.declare(streams, TimeDomain::Event);
     }
 
+    fn emits_on_event_timers(&self) -> bool {
+        true
+    }
+
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.keyed.prepare(context)?;
         self.transformer.prepare(context)

@@ -42,6 +42,10 @@ impl Bolt for TopNBolt {
         self.keyed.declare(streams, TimeDomain::Event);
     }
 
+    fn emits_on_event_timers(&self) -> bool {
+        true
+    }
+
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.open.prepare(context);
         self.keyed.prepare(context)?;

@@ -96,7 +96,8 @@ pub(crate) struct EventTimeKeys {
     pub max_delay: Period,
     /// A file or partition without new rows for this long no longer holds back event time. Defaults to `"30s"`.
     pub idle_after: Option<Period>,
-    /// A row that is further than this ahead of the clock is rejected. Defaults to `"1h"`.
+    /// A row that is further than this ahead of the clock is rejected. Other rows advance event time no further than
+    /// the clock. Defaults to `"1h"`.
     pub max_future: Option<Period>,
     /// Whether event time follows the clock while all input is idle, so that the last window closes. Defaults to
     /// `true`.

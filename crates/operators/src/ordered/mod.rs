@@ -470,6 +470,10 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         streams.timers::<Key>("order", TimeDomain::Event).timers::<Key>("clock", TimeDomain::Processing);
     }
 
+    fn emits_on_event_timers(&self) -> bool {
+        true
+    }
+
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let timers = [context.timers("order")?, context.timers("clock")?];
         let (state, fixed) = (context.keyed_state("state")?, context.keyed_state("fixed")?);

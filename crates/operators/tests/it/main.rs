@@ -4,6 +4,7 @@ mod alert;
 mod common;
 mod dedupe;
 mod errors;
+mod idle;
 mod learning;
 #[cfg(feature = "onnx")]
 mod onnx;

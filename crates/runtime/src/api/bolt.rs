@@ -94,6 +94,12 @@ pub trait Bolt: Send + 'static {
         Duration::ZERO
     }
 
+    /// Returns `true` if the bolt's event-time timers emit rows. A task is then not idle while it has such a timer, so
+    /// that the other inputs of a later bolt cannot make those rows late. Called once, after `prepare`.
+    fn emits_on_event_timers(&self) -> bool {
+        false
+    }
+
     /// Returns `true` if the bolt combines rows until [`flush`](Self::flush). When it is chained, one task per lane
     /// then receives all rows between two flushes. Called once, after `prepare`.
     fn buffers_rows(&self) -> bool {

@@ -440,6 +440,17 @@ impl Chain {
         }
     }
 
+    /// Turns an idle mark into a watermark while the head holds results that only a later watermark will release.
+    pub fn keep_active(&mut self, mark: Mark) -> Mark {
+        let head = &mut self.nodes[0];
+        match mark {
+            Mark::Idle(to) if head.emits_on_event_timers && head.next_timer(TimeDomain::Event).is_some() => {
+                Mark::Watermark(to.unwrap_or(Timestamp::MIN))
+            }
+            other => other,
+        }
+    }
+
     /// Returns the mark that a node receives when the head receives `mark`.
     pub fn mark_for(&self, node: usize, mark: Mark) -> Mark {
         self.parents[node].map_or(mark, |(parent, _)| self.mark_from(parent, mark))

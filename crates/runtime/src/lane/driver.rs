@@ -450,7 +450,7 @@ impl<H: Head> Lane<H> {
     }
 
     /// Delivers a mark to every node, parents first, and forwards it behind their output.
-    pub(super) async fn pass_watermark(&mut self, mark: Mark) {
+    pub(super) async fn pass_watermark(&mut self, mut mark: Mark) {
         let is_event_time = matches!(mark, Mark::Watermark(_) | Mark::Idle(_));
         if is_event_time {
             self.chain.refresh_routes();
@@ -470,6 +470,9 @@ impl<H: Head> Lane<H> {
                 && !self.deliver_watermark(node, to).await
             {
                 return;
+            }
+            if node == 0 {
+                mark = self.chain.keep_active(mark);
             }
         }
         self.forward_mark(mark).await;

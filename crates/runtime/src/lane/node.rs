@@ -115,6 +115,8 @@ pub struct Node {
     pub(super) flushes: Option<usize>,
     /// How far the forwarded watermark lags the received one.
     pub(super) watermark_delay: Duration,
+    /// Whether a pending event-time timer keeps the node from being idle.
+    pub(super) emits_on_event_timers: bool,
     /// Set if the topology takes checkpoints.
     pub(super) participant: Option<Participant>,
 }
@@ -145,6 +147,7 @@ impl Node {
             timer_turn: 0,
             flushes: None,
             watermark_delay: Duration::ZERO,
+            emits_on_event_timers: false,
             participant: None,
         }
     }
@@ -174,6 +177,7 @@ impl Node {
         }
         if let Some(TaskCell { bolt, .. }) = self.tasks.first() {
             (self.flushes, self.watermark_delay) = (bolt.buffers_rows().then_some(0), bolt.watermark_delay());
+            self.emits_on_event_timers = bolt.emits_on_event_timers();
         }
         Ok(())
     }

@@ -104,6 +104,10 @@ impl Bolt for Faulty {
         self.inner.watermark_delay()
     }
 
+    fn emits_on_event_timers(&self) -> bool {
+        self.inner.emits_on_event_timers()
+    }
+
     fn buffers_rows(&self) -> bool {
         self.inner.buffers_rows()
     }

@@ -106,6 +106,11 @@ impl Tracker {
         (0..).zip(&self.splits).filter_map(move |(index, split)| is_overtaken(split).then_some(index))
     }
 
+    /// Returns `true` if the task has resumed from a checkpoint that was taken after the final watermark.
+    pub fn has_ended(&self) -> bool {
+        self.settings.is_some() && self.watermark == Timestamp::MAX
+    }
+
     pub fn all_finished(&self) -> bool {
         self.finished == self.splits.len()
     }

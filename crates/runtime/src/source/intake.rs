@@ -133,6 +133,9 @@ impl Intake {
         let (late, rejected) = (RecordBatch::new(self.width()), RecordBatch::new(FIELDS.len()));
         let mut diverted = Diverted { rows: Vec::new(), late, rejected };
         let latest = self.event_time.map_or(Timestamp::MIN, |(.., max_future)| times.now + max_future);
+        // A row from a wrong clock must not make the rows after it late. Without a limit, the source checks its times.
+        let is_trusted = self.event_time.is_some_and(|(.., max_future)| max_future == Duration::MAX);
+        let ceiling = if is_trusted { Timestamp::MAX } else { times.now };
         let (mut left, mut ok) = (remaining.min(max_records), true);
         while left > 0 && ok {
             let gap = cursor.gaps.get(cursor.gap).copied();
@@ -142,7 +145,7 @@ impl Intake {
                     cursor.rejected += 1;
                     ok = self.reject(|| escape_record(&bad.record), &bad.position, &bad.reason, &mut diverted);
                 } else if gap.time <= latest {
-                    times.high = times.high.max(gap.time);
+                    times.high = times.high.max(gap.time.min(ceiling));
                 }
                 cursor.gap += 1;
                 left -= 1;
@@ -158,7 +161,7 @@ impl Intake {
                 let row = batch.row(cursor.row);
                 match row[field] {
                     Value::Timestamp(at) if at <= latest && at >= times.watermark.max(times.high - max_delay) => {
-                        times.high = times.high.max(at);
+                        times.high = times.high.max(at.min(ceiling));
                     }
                     _ => {
                         diverted.rows.push(cursor.row);

@@ -15,6 +15,8 @@ pub struct EventTime {
     /// A split that has been caught up for this long stops holding the watermark back. Defaults to 30 s.
     pub idle_after: Duration,
     /// A row that is more than this far ahead of the clock is rejected. Defaults to 1 h.
+    ///
+    /// Other rows advance event time no further than the clock, unless this is [`Duration::MAX`].
     pub max_future: Duration,
     /// Whether event time advances at the clock's pace while all splits are idle. Defaults to `true`.
     pub advance_when_idle: bool,

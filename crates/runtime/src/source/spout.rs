@@ -41,6 +41,9 @@ const MAX_DELAY_NS: u64 = 5_000_000_000;
 const REPORT_AFTER: u32 = 3;
 
 const RESTARTED: &str = "the source restarted with unacked rows, and reading them again could count rows twice";
+const ENDED: &str = "an earlier run reached the end of the input and closed all windows, so they were not read. \
+    To process all input again, start with empty state and output. For input that keeps growing, also set \
+    `follow = true`, which keeps the last windows open";
 
 /// The end of a batch.
 pub(super) struct BatchEnd {
@@ -280,9 +283,12 @@ impl Task {
         !self.is_held() && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
     }
 
+    fn has_no_more_splits(&self) -> bool {
+        self.splits.is_complete() && self.tracker.all_finished()
+    }
+
     pub fn is_finished(&self) -> bool {
-        let all_read = self.splits.is_complete() && self.tracker.all_finished() && !self.has_input();
-        all_read && !self.halted && self.window.is_empty()
+        self.has_no_more_splits() && !self.has_input() && !self.halted && self.window.is_empty()
     }
 
     fn is_drained(&self) -> bool {
@@ -421,6 +427,9 @@ impl Task {
             SourceEvent::Batch(position, batch) => {
                 let (mut cursor, skip) = (Cursor::new(batch), &mut self.splits.skips[split.0]);
                 *skip -= cursor.skip(*skip);
+                if self.tracker.has_ended() && cursor.remaining() > 0 {
+                    return self.halt(&format!("{:?} has new records, but {ENDED}", self.splits.ids[split.0]));
+                }
                 let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: cursor.bytes() + BATCH_OVERHEAD };
                 self.current = Some((cursor, end));
             }
@@ -461,6 +470,8 @@ impl Task {
             // A source without event time must not hold back the other inputs of its receivers.
             _ if self.settings.event_time.is_none() => (Timestamp::MIN, true),
             Some(held) => (held, false),
+            // The final watermark follows. An idle mark would let other inputs overtake the results that it releases.
+            None if self.has_no_more_splits() => (self.tracker.watermark, false),
             None => (self.tracker.watermark, self.tracker.idle),
         };
         if std::mem::replace(&mut self.mark, mark) == mark {

@@ -64,6 +64,21 @@ fn a_stop_closes_no_window_and_the_next_run_resumes_at_another_parallelism() {
 }
 
 #[test]
+fn a_run_that_resumes_after_the_end_of_its_input_refuses_new_rows() {
+    let (topic, target) = (Topic::bounded([0..120, 0..120]), Target::default());
+    let folder = tempfile::tempdir().unwrap();
+    let run = || runner(windows(&topic, None, &target, 2, no_hook())).state_dir(folder.path()).run().unwrap();
+    assert!(run().is_success());
+    topic.append(1, [row(500)]);
+    // The second attempt shows that the first did not consume the row.
+    for _ in 0..2 {
+        let outcome = run();
+        assert!(outcome.fatal().is_some_and(|cause| cause.contains("`follow = true`")), "{}", outcome.report());
+    }
+    assert_eq!((target.sorted(), topic.state().committed[&1]), (expected(2, 120), 120));
+}
+
+#[test]
 fn a_row_that_always_fails_ends_the_run_and_names_its_task() {
     let (topic, target) = (Topic::bounded([0..10, 0..10]), Target::default());
     let outcome: Outcome = runner(windows(&topic, None, &target, 1, Arc::new(|_| Err("poison".into())))).run().unwrap();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use squall::testing::{CompleteOptions, complete_topology};
-use squall::{EventTime, LATE, OnError, REJECTED, SourceSettings, Timestamp, TopologyBuilder};
+use squall::{EventTime, LATE, OnError, Options, REJECTED, SourceSettings, Timestamp, TopologyBuilder};
 
 use super::memory::*;
 use crate::common::*;
@@ -51,6 +51,47 @@ fn a_row_is_late_only_behind_its_own_split() {
     let done = complete_topology(topology, CompleteOptions::new()).unwrap();
     assert_eq!((table.sorted(), late.sorted()), (vec![5, 10, 95, 100, 195, 196], vec![4, 94, 194]));
     assert_eq!((counter(done.metrics(), "in", "late"), done.rows("in", REJECTED).len()), (3, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_row_ahead_of_the_clock_is_kept_and_makes_no_other_row_late() {
+    let now = 1_000;
+    let topic = Topic::of([row(now - 1), row(now + 1_800), Record::Filtered(at(now + 1_900)), row(now), row(now - 9)]);
+    let (table, late) = (Table::default(), Table::default());
+    let mut topology = copying(&topic, SourceSettings::default().event_time(event_time()), &table);
+    topology.sink("late", OnError::Fail, late.sink()).global(("in", LATE));
+    run_on(topology, &Options { epoch: Some(at(now)), ..simulated() }).await;
+    assert_eq!((table.sorted(), late.sorted()), (vec![now - 1, now, now + 1_800], vec![now - 9]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_has_ended_is_not_overtaken_before_its_final_watermark() {
+    let (mut topology, seen) = (TopologyBuilder::new("t"), Log::new());
+    let (short, long) = (Topic::of([row(1)]), Topic::live([]));
+    long.append(0, [row(1_000)]);
+    topology.source("short", SourceSettings::default().event_time(event_time()), short.source());
+    topology.source("long", SourceSettings::default().event_time(event_time()), long.source());
+    // Like a window, this bolt emits its result at the end of its input.
+    let hold = each_event(&seen, ONE, |_, event, out| {
+        if matches!(event, Event::Watermark(Timestamp::MAX)) {
+            out.emit((1,));
+        }
+        Ok(())
+    });
+    topology.bolt("hold", hold).global("short");
+    let merge = each_event(&seen, NONE, |here, event, out| {
+        if let Event::Row(tuple) = event
+            && tuple.values().len() == 1
+        {
+            here.log.push(out.current_watermark());
+        }
+        Ok(())
+    });
+    topology.bolt("merge", merge).global("hold").global("long");
+    let slot = start(topology, &simulated()).await;
+    pass_seconds(1).await;
+    drain(slot).await;
+    assert!(matches!(seen.all()[..], [watermark] if watermark < Some(at(1))), "{:?}", seen.all());
 }
 
 #[test]
