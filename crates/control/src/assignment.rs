@@ -31,7 +31,7 @@ impl Assignment {
 
     /// Returns the slot that runs the first task of `executor`. This also works for an executor that is not listed
     /// because the parallelism has changed.
-    pub fn home_of(&self, executor: &ExecutorId) -> Option<&SlotId> {
+    pub fn slot_of_first_task(&self, executor: &ExecutorId) -> Option<&SlotId> {
         let upto = ExecutorId { first: executor.first, last: TaskId::new(TaskId::MAX) };
         let (before, slot) = self.places.range(..=upto).next_back()?;
         (before.last >= executor.first).then_some(slot)
@@ -58,14 +58,16 @@ impl Assignment {
         &'a self,
         topology: &Checked,
         goal: &'a Self,
-        lives: impl Fn(&ExecutorId) -> Option<&'a SlotId>,
+        surviving_slot: impl Fn(&ExecutorId) -> Option<&'a SlotId>,
     ) -> Self {
         let all = || self.places.keys().chain(self.unplaced.keys());
         // If the goal has the same executors, it already co-locates them.
-        let heads = if all().all(|it| goal.has(it)) { BTreeMap::new() } else { self.heads(topology) };
+        let unit_roots = if all().all(|it| goal.has(it)) { BTreeMap::new() } else { self.unit_roots(topology) };
         let (mut places, mut unplaced) = (BTreeMap::new(), BTreeMap::new());
         for executor in all() {
-            match lives(executor).or_else(|| goal.home_of(heads.get(executor).unwrap_or(executor))) {
+            match surviving_slot(executor)
+                .or_else(|| goal.slot_of_first_task(unit_roots.get(executor).unwrap_or(executor)))
+            {
                 Some(slot) => _ = places.insert(*executor, slot.clone()),
                 None => {
                     let why = goal.unplaced.get(executor).or_else(|| self.unplaced.get(executor));
@@ -78,20 +80,20 @@ impl Assignment {
     }
 
     /// Maps each executor to the first executor of the unit that must share its slot.
-    fn heads(&self, topology: &Checked) -> BTreeMap<ExecutorId, ExecutorId> {
+    fn unit_roots(&self, topology: &Checked) -> BTreeMap<ExecutorId, ExecutorId> {
         let parallelism = self.parallelism(topology);
         let topology = topology.with_parallelism(&parallelism);
-        let head = |component| {
+        let root = |component| {
             std::iter::successors(Some(component), |it| topology.local_parent(*it).map(|source| source.component))
                 .last()
         };
         let executors =
             (0..).zip(&parallelism).flat_map(|(component, count)| (0..*count).map(move |it| (component, it)));
-        let with_head = |(component, number)| {
-            let head = head(component).unwrap_or(component);
-            (topology.executor(component, number), topology.executor(head, number))
+        let with_root = |(component, number)| {
+            let root = root(component).unwrap_or(component);
+            (topology.executor(component, number), topology.executor(root, number))
         };
-        executors.map(with_head).collect()
+        executors.map(with_root).collect()
     }
 }
 

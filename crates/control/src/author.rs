@@ -22,7 +22,7 @@ pub struct Author {
 /// The current encoding version.
 const FORMAT: u8 = 1;
 /// The maximum encoded size that `decode` accepts, in bytes.
-const LONGEST: usize = 1_024;
+const MAX_BYTES: usize = 1_024;
 
 impl Author {
     /// The first feature level at which membership changes record their author.
@@ -35,7 +35,7 @@ impl Author {
 
     /// Decodes an author, or returns `None` if the bytes are invalid. Never panics.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (format, body) = bytes.split_first().filter(|_| bytes.len() <= LONGEST)?;
+        let (format, body) = bytes.split_first().filter(|_| bytes.len() <= MAX_BYTES)?;
         (*format == FORMAT).then(|| postcard::from_bytes(body).ok()).flatten()
     }
 }
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn an_author_is_read_back_and_a_change_without_one_has_none() {
+    fn an_author_round_trips_and_invalid_bytes_decode_to_none() {
         assert_eq!(Author::decode(&author().encode()), Some(author()));
         let mut newer = author().encode();
         newer[0] = FORMAT + 1;
@@ -62,7 +62,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic_the_reader(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let _ = Author::decode(&bytes);
         }
     }

@@ -20,9 +20,9 @@ const FORMAT: u8 = 1;
 const HEADER: usize = 21;
 
 /// The maximum size of an encoded command, in bytes.
-pub const LONGEST_COMMAND: usize = 16 << 20;
+pub const MAX_COMMAND_BYTES: usize = 16 << 20;
 /// The maximum size of an encoded state, in bytes.
-pub const LONGEST_STATE: usize = 1 << 30;
+pub const MAX_STATE_BYTES: usize = 1 << 30;
 
 /// An error decoding a command or state. A master stops if this happens in its log or a snapshot, because skipping the
 /// data would make its state diverge.
@@ -116,23 +116,28 @@ impl DecodeError {
 struct Kind {
     what: &'static str,
     magic: [u8; 4],
-    longest: usize,
+    max_bytes: usize,
 }
 
-const COMMANDS: Kind = Kind { what: "command", magic: COMMAND, longest: LONGEST_COMMAND };
-const STATES: Kind = Kind { what: "state", magic: STATE, longest: LONGEST_STATE };
+const COMMANDS: Kind = Kind { what: "command", magic: COMMAND, max_bytes: MAX_COMMAND_BYTES };
+const STATES: Kind = Kind { what: "state", magic: STATE, max_bytes: MAX_STATE_BYTES };
 
 impl Kind {
     /// Encodes the header, `value` and any trailing sections.
-    fn encode<T: Serialize, L: Serialize>(&self, level: FeatureLevel, value: &T, later: Option<&L>) -> Vec<u8> {
+    fn encode<T: Serialize, L: Serialize>(
+        &self,
+        level: FeatureLevel,
+        value: &T,
+        trailing_sections: Option<&L>,
+    ) -> Vec<u8> {
         let mut bytes = self.magic.to_vec();
         bytes.push(FORMAT);
         bytes.extend(level.get().to_le_bytes());
         bytes.extend([0; 8]);
         const PLAIN: &str = "commands and states are plain data of known lengths";
         let bytes = postcard::to_extend(value, bytes).expect(PLAIN);
-        let mut bytes = match later {
-            Some(later) => postcard::to_extend(later, bytes).expect(PLAIN),
+        let mut bytes = match trailing_sections {
+            Some(trailing_sections) => postcard::to_extend(trailing_sections, bytes).expect(PLAIN),
             None => bytes,
         };
         let sum = xxh3_64(&bytes[HEADER..]);
@@ -141,20 +146,20 @@ impl Kind {
     }
 
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8], supported: Supported) -> Result<T, DecodeError> {
-        match self.first(self.open(bytes, supported)?)? {
+        match self.decode_prefix(self.validate(bytes, supported)?)? {
             (value, []) => Ok(value),
             (_, _) => Err(self.malformed(postcard::Error::DeserializeBadEncoding)),
         }
     }
 
     /// Validates the header and checksum, and returns the body.
-    fn open<'b>(&self, bytes: &'b [u8], supported: Supported) -> Result<&'b [u8], DecodeError> {
+    fn validate<'b>(&self, bytes: &'b [u8], supported: Supported) -> Result<&'b [u8], DecodeError> {
         let what = self.what;
         if !bytes.starts_with(&self.magic) {
             return Err(DecodeError::Foreign { what });
         }
-        if !(HEADER..=self.longest).contains(&bytes.len()) {
-            return Err(DecodeError::Length { what, bytes: bytes.len(), most: self.longest });
+        if !(HEADER..=self.max_bytes).contains(&bytes.len()) {
+            return Err(DecodeError::Length { what, bytes: bytes.len(), most: self.max_bytes });
         }
         let number = |at: usize| {
             let mut word = [0; 8];
@@ -168,11 +173,11 @@ impl Kind {
         if found != expected {
             return Err(DecodeError::Damaged { what, found, expected });
         }
-        self.understands(level, supported)?;
+        self.check_level(level, supported)?;
         Ok(&bytes[HEADER..])
     }
 
-    fn understands(&self, level: FeatureLevel, supported: Supported) -> Result<(), DecodeError> {
+    fn check_level(&self, level: FeatureLevel, supported: Supported) -> Result<(), DecodeError> {
         if level > supported.get() {
             return Err(DecodeError::NewerLevel { what: self.what, level, supported: supported.get() });
         }
@@ -184,13 +189,17 @@ impl Kind {
     }
 
     /// Decodes a value from the start of `body`, and returns it with the remaining bytes.
-    fn first<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(T, &'b [u8]), DecodeError> {
+    fn decode_prefix<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(T, &'b [u8]), DecodeError> {
         postcard::take_from_bytes(body).map_err(|source| self.malformed(source))
     }
 
     /// Decodes a trailing section that earlier feature levels do not write.
     fn optional<'b, T: DeserializeOwned>(&self, body: &'b [u8]) -> Result<(Option<T>, &'b [u8]), DecodeError> {
-        if body.is_empty() { Ok((None, body)) } else { self.first(body).map(|(value, rest)| (Some(value), rest)) }
+        if body.is_empty() {
+            Ok((None, body))
+        } else {
+            self.decode_prefix(body).map(|(value, rest)| (Some(value), rest))
+        }
     }
 }
 
@@ -198,13 +207,13 @@ impl Envelope {
     /// Encodes the command.
     ///
     /// # Errors
-    /// Fails if the result exceeds [`LONGEST_COMMAND`], because no master could decode it.
+    /// Fails if the result exceeds [`MAX_COMMAND_BYTES`], because no master could decode it.
     pub fn encode(&self) -> Result<Vec<u8>, Refusal> {
         let bytes = COMMANDS.encode(self.command.level(), self, None::<&()>);
-        if bytes.len() <= LONGEST_COMMAND {
+        if bytes.len() <= MAX_COMMAND_BYTES {
             Ok(bytes)
         } else {
-            Err(Refusal::TooMuch { what: Limit::Command, most: LONGEST_COMMAND as u64 })
+            Err(Refusal::TooMuch { what: Limit::Command, most: MAX_COMMAND_BYTES as u64 })
         }
     }
 
@@ -220,7 +229,7 @@ impl Envelope {
 impl State {
     /// Encodes the whole state. All masters produce the same bytes at the same revision.
     pub fn encode(&self) -> Vec<u8> {
-        STATES.encode(self.level(), self, self.later().as_ref())
+        STATES.encode(self.level(), self, self.trailing_sections().as_ref())
     }
 
     /// Decodes a state. Never panics.
@@ -228,22 +237,25 @@ impl State {
     /// # Errors
     /// Fails if the bytes are invalid, or require a newer format or a higher level than `supported`.
     pub fn decode(bytes: &[u8], supported: Supported) -> Result<Self, DecodeError> {
-        let (mut state, rest): (Self, _) = STATES.first(STATES.open(bytes, supported)?)?;
+        let (mut state, rest): (Self, _) = STATES.decode_prefix(STATES.validate(bytes, supported)?)?;
         // The checksum does not cover the level in the header, so check the level in the body too.
-        STATES.understands(state.level(), supported)?;
+        STATES.check_level(state.level(), supported)?;
         if rest.is_empty() {
             return Ok(state);
         }
-        let (changes, rest) = STATES.first(rest)?;
+        let (changes, rest) = STATES.decode_prefix(rest)?;
         let (upgrades, rest) = STATES.optional(rest)?;
-        let (begun, rest) = STATES.optional(rest)?;
+        let (slot_history, rest) = STATES.optional(rest)?;
         let (cells, rest) = STATES.optional(rest)?;
         let needs = match (&upgrades, &cells) {
             (_, Some(_)) => Supported::CELLS,
             (Some(_), None) => Supported::UPGRADES,
             (None, None) => Supported::MOVES,
         };
-        if rest.is_empty() && state.level() >= needs && state.with_later(changes, upgrades, begun, cells) {
+        if rest.is_empty()
+            && state.level() >= needs
+            && state.add_trailing_sections(changes, upgrades, slot_history, cells)
+        {
             Ok(state)
         } else {
             Err(STATES.malformed(postcard::Error::DeserializeBadEncoding))

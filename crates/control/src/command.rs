@@ -99,8 +99,8 @@ pub enum Command {
         /// The masters that hold the package.
         held_by: BTreeSet<RaftId>,
     },
-    /// Atomically removes packages that have been unreferenced for [`UNUSED_BLOBS_KEPT`](crate::UNUSED_BLOBS_KEPT).
-    /// Proposed by the leader.
+    /// Atomically removes packages that have been unreferenced for
+    /// [`UNUSED_BLOB_RETENTION`](crate::UNUSED_BLOB_RETENTION). Proposed by the leader.
     CollectBlobs(BTreeSet<BlobId>),
     /// Creates an access token.
     CreateToken(NewToken),

@@ -376,7 +376,7 @@ impl fmt::Display for EventKind {
                 write!(f, "{executors} {noun} of {name} {step} (assignment {version})")
             }
             Self::TopologyUpgrading { name, from, version, to, ran_ms } => {
-                upgrading(f, name, *from, *version, to.as_ref(), *ran_ms)
+                fmt_upgrade_step(f, name, *from, *version, to.as_ref(), *ran_ms)
             }
             Self::MasterJoined { name, voter: true, .. } => write!(f, "{name} joined as a voter"),
             Self::MasterJoined { name, voter: false, .. } => write!(f, "{name} joined as a learner"),
@@ -407,13 +407,13 @@ impl fmt::Display for EventKind {
             | Self::WorkerForgotten(_)
             | Self::WorkerFate { .. }
             | Self::WorkerQuarantined { .. }
-            | Self::WorkerReleased(_) => self.of_worker(f),
+            | Self::WorkerReleased(_) => self.fmt_worker_event(f),
         }
     }
 }
 
 /// Formats a step of an upgrade.
-fn upgrading(
+fn fmt_upgrade_step(
     f: &mut fmt::Formatter<'_>,
     name: &TopologyName,
     from: TopologyVersion,
@@ -456,15 +456,15 @@ fn upgrading(
 
 impl fmt::Display for RollbackReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ends = |said: &Line| if said.as_str().is_empty() { String::new() } else { format!(" ({said})") };
+        let suffix = |said: &Line| if said.as_str().is_empty() { String::new() } else { format!(" ({said})") };
         match self {
-            Self::Late { slot, said } => write!(f, "slot {slot} wasn't ready in time{}", ends(said)),
+            Self::Late { slot, said } => write!(f, "slot {slot} wasn't ready in time{}", suffix(said)),
             Self::Failing { slot, said } => {
-                write!(f, "the new version's process in slot {slot} keeps failing{}", ends(said))
+                write!(f, "the new version's process in slot {slot} keeps failing{}", suffix(said))
             }
             Self::Lost(slot) => write!(f, "slot {slot} was lost before the keyed state transfer finished"),
             Self::Unreadable { slot, said } => {
-                write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", ends(said))
+                write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", suffix(said))
             }
             Self::Degraded(said) => {
                 write!(f, "the new version does not process tuples as well as the old one ({said})")
@@ -476,7 +476,7 @@ impl fmt::Display for RollbackReason {
 }
 
 impl EventKind {
-    fn of_worker(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt_worker_event(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WorkerRegistered { name, incarnation } => {
                 write!(f, "{name} registered with incarnation {incarnation}")

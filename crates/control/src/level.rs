@@ -47,7 +47,7 @@ impl Supported {
 
     /// The first level at which a leader's timestamp is capped by the request's creation time plus
     /// [`WINDOW`](crate::WINDOW).
-    pub const TWO_CLOCKS: FeatureLevel = FeatureLevel::new(3);
+    pub const CAPPED_TIMESTAMPS: FeatureLevel = FeatureLevel::new(3);
 
     /// Returns support for all of this build's levels.
     pub const fn newest() -> Self {
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_build_claims_no_level_that_it_does_not_understand() {
+    fn the_supported_level_is_clamped_to_the_builds_range() {
         assert_eq!(Supported::level(FeatureLevel::new(99)), Supported::newest());
         assert_eq!(Supported::level(FeatureLevel::new(1)).get(), FeatureLevel::new(1));
         assert_eq!(Supported::level(FeatureLevel::ZERO).get(), Supported::OLDEST);

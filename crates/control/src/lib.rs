@@ -26,7 +26,7 @@ mod token;
 
 pub use assignment::{Assignment, Unplaced};
 pub use author::Author;
-pub use codec::{DecodeError, LONGEST_COMMAND, LONGEST_STATE};
+pub use codec::{DecodeError, MAX_COMMAND_BYTES, MAX_STATE_BYTES};
 pub use command::{
     Advance, Assign, Audit, Capacity, Command, Envelope, LivenessChange, NewToken, Options, Rebalance, RecoveryKind,
     Registration, RollbackReason, SecretHash, Submit, SwapCell, Target, Upgrade, UpgradeStep, WorkerRecord,
@@ -34,13 +34,14 @@ pub use command::{
 pub use event::{Event, EventKind, Subject};
 pub use level::Supported;
 pub use lifecycle::{Lifecycle, Phase, Step, diagram};
-pub use line::{InvalidLine, LONGEST_LINE, Line};
-pub use log::{Compacted, EVENTS_KEPT};
+pub use line::{InvalidLine, Line, MAX_LINE_BYTES};
+pub use log::{Compacted, MAX_RETAINED_EVENTS};
 pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
-    Admin, Blob, Cell, CellScope, Change, Counts, Deployed, Member, NewEpoch, Outcome, Quarantine, RaftMember, Reply,
-    Seed, Stage, StandbyVersion, State, UNUSED_BLOBS_KEPT, VERSIONS_KEPT, Version, Worker, takes_over,
+    Admin, Blob, Cell, CellScope, Change, Counts, Deployed, MAX_RETAINED_VERSIONS, Member, NewEpoch, Outcome,
+    Quarantine, RaftMember, Reply, Seed, Stage, StandbyVersion, State, UNUSED_BLOB_RETENTION, Version, Worker,
+    takes_over,
 };
 pub use token::{InvalidTokenId, Token, TokenId};

@@ -9,16 +9,16 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The maximum length of a [`Line`], in bytes.
-pub const LONGEST_LINE: usize = 256;
+pub const MAX_LINE_BYTES: usize = 256;
 
-/// A string of at most [`LONGEST_LINE`] bytes without control characters, such as an address, zone, tag or request
+/// A string of at most [`MAX_LINE_BYTES`] bytes without control characters, such as an address, zone, tag or request
 /// origin.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Line(Arc<str>);
 
 /// The text is too long, or has a control character.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid text of {bytes} bytes: expected at most {LONGEST_LINE} bytes and no control characters")]
+#[error("invalid text of {bytes} bytes: expected at most {MAX_LINE_BYTES} bytes and no control characters")]
 pub struct InvalidLine {
     bytes: usize,
 }
@@ -29,7 +29,7 @@ impl Line {
     /// # Errors
     /// Fails if the text is too long or contains a control character.
     pub fn new(text: &str) -> Result<Self, InvalidLine> {
-        if text.len() <= LONGEST_LINE && !text.chars().any(char::is_control) {
+        if text.len() <= MAX_LINE_BYTES && !text.chars().any(char::is_control) {
             Ok(Self(text.into()))
         } else {
             Err(InvalidLine { bytes: text.len() })
@@ -41,7 +41,7 @@ impl Line {
         let mut kept = String::new();
         let spaced = text.chars().map(|character| if matches!(character, '\n' | '\t') { ' ' } else { character });
         for character in spaced.filter(|character| !character.is_control()) {
-            if kept.len() + character.len_utf8() > LONGEST_LINE {
+            if kept.len() + character.len_utf8() > MAX_LINE_BYTES {
                 break;
             }
             kept.push(character);
@@ -109,16 +109,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_kept_of_any_text_is_a_line(text: String) {
+        fn lossy_conversion_always_gives_a_valid_line(text: String) {
             let kept = Line::lossy(&text);
             prop_assert_eq!(Line::new(kept.as_str()), Ok(kept.clone()));
             prop_assert!(Line::new(&text).is_err() || kept.as_str() == text);
         }
 
         #[test]
-        fn a_character_is_never_cut_in_two(text in "[é€𝄞]{130,200}") {
+        fn truncation_never_splits_a_character(text in "[é€𝄞]{130,200}") {
             prop_assert!(text.starts_with(Line::lossy(&text).as_str()));
-            prop_assert!(Line::lossy(&text).as_str().len() > LONGEST_LINE - 4);
+            prop_assert!(Line::lossy(&text).as_str().len() > MAX_LINE_BYTES - 4);
         }
     }
 }

@@ -9,7 +9,7 @@ use squall_types::{Code, Retry, codes};
 use crate::{Event, EventKind};
 
 /// The maximum number of retained events.
-pub const EVENTS_KEPT: usize = 8_192;
+pub const MAX_RETAINED_EVENTS: usize = 8_192;
 
 /// The error returned when some of the requested events are no longer retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +50,7 @@ impl EventLog {
     /// Adds the events of one revision.
     pub(crate) fn add(&mut self, events: &[Event]) {
         self.events.extend(events.iter().cloned());
-        while self.events.len() > EVENTS_KEPT
+        while self.events.len() > MAX_RETAINED_EVENTS
             && let Some(oldest) = self.events.pop_front()
         {
             self.dropped = oldest.revision;
@@ -67,7 +67,7 @@ impl EventLog {
 
     /// Returns an epoch's first revision if `from` lies in the gap between the previous epoch's last known event and
     /// that revision. Such a revision belongs to a history that this state does not have.
-    fn another_life(&self, start: usize, from: Revision) -> Option<Revision> {
+    fn epoch_after_gap(&self, start: usize, from: Revision) -> Option<Revision> {
         let began = self.events.get(start)?.revision;
         let before = start.checked_sub(1).and_then(|last| self.events.get(last)).map_or(self.dropped, |it| it.revision);
         // An epoch's first revision sets the membership, and its second emits `EpochBegun`.
@@ -82,7 +82,7 @@ impl EventLog {
             return Err(Compacted { from, oldest: self.oldest() });
         }
         let start = self.events.partition_point(|event| event.revision < from);
-        if let Some(oldest) = self.another_life(start, from) {
+        if let Some(oldest) = self.epoch_after_gap(start, from) {
             return Err(Compacted { from, oldest });
         }
         Ok(self.events.range(start..))

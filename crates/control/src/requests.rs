@@ -18,7 +18,7 @@ pub const WINDOW: Duration = Duration::from_secs(120);
 
 /// The cached response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct CachedResponse {
     /// The cluster time at which the request was applied.
     at: UnixMillis,
     /// The revision at which the request was applied.
@@ -29,36 +29,36 @@ pub(crate) struct Answer {
 /// Cached responses by request ID. IDs sort by creation time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Requests(BTreeMap<RequestId, Answer>);
+pub(crate) struct Requests(BTreeMap<RequestId, CachedResponse>);
 
 /// The result of checking a request for duplicates.
-pub(crate) enum Verdict {
+pub(crate) enum RequestStatus {
     /// The request is new and can be applied.
-    Run,
+    New,
     /// The request was already applied, with this response.
-    Repeat(Answer),
+    Duplicate(CachedResponse),
     /// The request is outside the window and must not be applied.
     Refuse(Refusal),
 }
 
 impl Requests {
     /// Checks whether a request is new, a duplicate or outside the window at `now`.
-    pub(crate) fn judge(&self, request: RequestId, now: UnixMillis) -> Verdict {
+    pub(crate) fn check(&self, request: RequestId, now: UnixMillis) -> RequestStatus {
         let made_at = request.made_at();
-        if let Some(answer) = self.0.get(&request).filter(|answer| now <= answer.at.plus(WINDOW)) {
-            Verdict::Repeat(answer.clone())
+        if let Some(response) = self.0.get(&request).filter(|response| now <= response.at.plus(WINDOW)) {
+            RequestStatus::Duplicate(response.clone())
         } else if self.0.contains_key(&request) || made_at.plus(WINDOW) < now {
-            Verdict::Refuse(Refusal::RequestTooOld { made_at, now })
+            RequestStatus::Refuse(Refusal::RequestTooOld { made_at, now })
         } else if now.plus(WINDOW) < made_at {
-            Verdict::Refuse(Refusal::RequestFromTheFuture { made_at, now })
+            RequestStatus::Refuse(Refusal::RequestFromTheFuture { made_at, now })
         } else {
-            Verdict::Run
+            RequestStatus::New
         }
     }
 
     /// Caches a response. A retryable refusal is not cached: it changed nothing, and the client may retry with the same
     /// ID.
-    pub(crate) fn remember(
+    pub(crate) fn insert(
         &mut self,
         request: RequestId,
         now: UnixMillis,
@@ -67,12 +67,12 @@ impl Requests {
     ) {
         if reply.as_ref().err().is_none_or(|refusal| refusal.retry() == Retry::No) {
             let reply = reply.clone().map_err(Box::new);
-            self.0.insert(request, Answer { at: now, revision, reply });
+            self.0.insert(request, CachedResponse { at: now, revision, reply });
         }
     }
 
     /// Evicts the responses that are outside the window.
-    pub(crate) fn forget(&mut self, now: UnixMillis) {
+    pub(crate) fn evict_expired(&mut self, now: UnixMillis) {
         while let Some(oldest) = self.0.first_entry() {
             let until = oldest.get().at.max(oldest.key().made_at()).plus(WINDOW);
             if now <= until {
@@ -90,10 +90,10 @@ impl Requests {
         to: UnixMillis,
         applied: impl Iterator<Item = (RequestId, Revision)>,
     ) {
-        self.0.values_mut().for_each(|answer| answer.at = answer.at.min(to));
+        self.0.values_mut().for_each(|response| response.at = response.at.min(to));
         for (request, revision) in applied.filter(|(request, _)| request.made_at().plus(WINDOW) >= to) {
             let expired = || Err(Box::new(Refusal::RequestTooOld { made_at: request.made_at(), now: from }));
-            self.0.entry(request).or_insert_with(|| Answer { at: to, revision, reply: expired() });
+            self.0.entry(request).or_insert_with(|| CachedResponse { at: to, revision, reply: expired() });
         }
     }
 

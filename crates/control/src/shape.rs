@@ -44,14 +44,14 @@ pub struct Shape {
     executors: BTreeMap<ExecutorId, usize>,
     attachments: Attachments,
     platform: Option<Platform>,
-    described: Described,
+    cached_description: CachedDescription,
 }
 
 /// The cached result of [`Shape::description`]. It is derived from the other fields, so it never affects equality.
 #[derive(Clone, Debug, Default)]
-struct Described(OnceLock<String>);
+struct CachedDescription(OnceLock<String>);
 
-impl PartialEq for Described {
+impl PartialEq for CachedDescription {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -71,7 +71,7 @@ impl Shape {
         let mut topology = read(name, description)?;
         topology.name = name.as_str().into();
         for (key, value) in config {
-            let (component, key) = place(&topology, key);
+            let (component, key) = split_key(&topology, key);
             let value = serde_json::from_str(value).unwrap_or_else(|_| Value::from(value.as_str()));
             topology.set_config(component.as_ref(), key, value).map_err(|it| unknown(name, it.id, it.nearest))?;
         }
@@ -88,7 +88,13 @@ impl Shape {
         // A version submitted before level 6 may use the key for anything, and must stay readable.
         let attachments = Attachments::of(description).unwrap_or_default();
         let platform = Platform::of(description).unwrap_or_default();
-        Ok(Self { executors: executors(&checked), checked, attachments, platform, described: Described::default() })
+        Ok(Self {
+            executors: executors(&checked),
+            checked,
+            attachments,
+            platform,
+            cached_description: CachedDescription::default(),
+        })
     }
 
     /// Returns the validated topology, with its submitted name and all overrides applied.
@@ -115,7 +121,7 @@ impl Shape {
 
     /// Returns the description that slots receive. It is cached, because every desired state repeats it.
     pub fn description(&self) -> &str {
-        self.described.0.get_or_init(|| self.describe(&self.checked))
+        self.cached_description.0.get_or_init(|| self.describe(&self.checked))
     }
 
     /// Returns all executors, each with its component's index.
@@ -134,7 +140,7 @@ fn read(name: &TopologyName, description: &str) -> Result<Topology, Refusal> {
 
 /// Splits a setting's key into a component and a key within it. Component IDs may contain dots, so the longest matching
 /// ID wins.
-fn place<'k>(topology: &Topology, key: &'k str) -> (Option<ComponentId>, &'k str) {
+fn split_key<'k>(topology: &Topology, key: &'k str) -> (Option<ComponentId>, &'k str) {
     let known = |component: &str| topology.components.iter().any(|it| it.id.as_str() == component);
     let splits = key.rmatch_indices('.').map(|(at, _)| (&key[..at], &key[at + 1..]));
     match splits.clone().find(|(component, _)| known(component)).or_else(|| key.split_once('.')) {

@@ -129,20 +129,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_that_is_no_id_is_refused_and_shown() {
+    fn an_invalid_token_id_is_rejected_with_its_text() {
         for text in ["", "1", "+000000000000001", "000000000000000g", "00000000000000001"] {
             assert_eq!(text.parse::<TokenId>(), Err(InvalidTokenId(text.to_owned())));
         }
     }
 
     #[test]
-    fn a_hash_is_not_shown() {
+    fn debug_output_redacts_a_hash() {
         assert_eq!(format!("{:?}", SecretHash::from_bytes([7; 32])), "SecretHash(…)");
     }
 
     proptest! {
         #[test]
-        fn an_id_is_read_back_from_its_text(number: u64) {
+        fn a_token_id_round_trips_through_text(number: u64) {
             let id = TokenId::new(number);
             prop_assert_eq!(id.to_string().parse(), Ok(id));
             prop_assert_eq!(id.get(), number);

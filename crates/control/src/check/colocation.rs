@@ -7,7 +7,7 @@ use squall_types::cluster::{ExecutorId, SlotId, TopologyName, WorkerName};
 use squall_types::topology::Resources;
 
 use super::usage::{ClusterUsage, Demand};
-use super::{Violation, lasting_slots};
+use super::{Violation, counted_slots};
 use crate::Assignment;
 use crate::plan::{Input, Plan, Topology};
 
@@ -51,11 +51,11 @@ impl Tree<'_> {
             let place = match was_whole || all_move {
                 // All units of a tree have the same requirements, so one search is enough.
                 true if std::mem::replace(&mut searched, true) => None,
-                true => self.taker(number).map(|worker| (first, worker)),
-                false => self.mate_with_room(number),
+                true => self.worker_for_unit(number).map(|worker| (first, worker)),
+                false => self.neighbour_with_room(number),
             };
             if let Some((executor, worker)) = place {
-                return Some(Violation::Torn(self.name.clone(), executor, worker.clone()));
+                return Some(Violation::SplitUnit(self.name.clone(), executor, worker.clone()));
             }
         }
         None
@@ -76,52 +76,53 @@ impl Tree<'_> {
     }
 
     /// Returns a worker that could take the whole unit.
-    fn taker(&self, number: usize) -> Option<&WorkerName> {
+    fn worker_for_unit(&self, number: usize) -> Option<&WorkerName> {
         let tags: BTreeSet<String> =
             self.members.iter().flat_map(|&it| &self.topology.components[it].tags).cloned().collect();
-        let mut there: BTreeMap<&WorkerName, Resources> = BTreeMap::new();
-        let nothing = Resources { cpu_percent: 0, memory_mib: 0 };
+        let mut already_placed: BTreeMap<&WorkerName, Resources> = BTreeMap::new();
+        let zero = Resources { cpu_percent: 0, memory_mib: 0 };
         for &member in self.members {
             if let Some(slot) = self.slot(member, number, true) {
-                let sum = there.entry(&slot.worker).or_insert(nothing);
+                let sum = already_placed.entry(&slot.worker).or_insert(zero);
                 add(sum, self.topology.components[member].needs);
             }
         }
-        let mut all = nothing;
+        let mut all = zero;
         self.members.iter().for_each(|&it| add(&mut all, self.topology.components[it].needs));
-        let may_open = lasting_slots(self.usage.input, self.next.places.values()).len() < self.topology.ceiling();
+        let may_open = counted_slots(self.usage.input, self.next.places.values()).len() < self.topology.ceiling();
         self.usage.input.workers.keys().find(|worker| {
             // Members already on this worker are counted in its usage, so do not count them twice.
-            let has = there.get(*worker).unwrap_or(&nothing);
+            let has = already_placed.get(*worker).unwrap_or(&zero);
             let cpu_percent = all.cpu_percent.saturating_sub(has.cpu_percent);
             let memory_mib = all.memory_mib.saturating_sub(has.memory_mib);
-            let wants = Demand { needs: Resources { cpu_percent, memory_mib }, tags: &tags };
-            self.usage.takes(self.name, self.topology, wants, worker, may_open)
+            let demand = Demand { needs: Resources { cpu_percent, memory_mib }, tags: &tags };
+            self.usage.can_take(self.name, self.topology, demand, worker, may_open)
         })
     }
 
     /// Returns a newly placed executor, and the worker of an unmoved neighbour in its unit that has room for it.
-    fn mate_with_room(&self, number: usize) -> Option<(ExecutorId, &WorkerName)> {
+    fn neighbour_with_room(&self, number: usize) -> Option<(ExecutorId, &WorkerName)> {
         let before: BTreeSet<_> = self.slots(number, false).into_iter().flatten().collect();
-        if before.len() > 1 && *self.rejoined.get_or_init(|| self.topology.is_rejoined()) {
+        if before.len() > 1 && *self.rejoined.get_or_init(|| self.topology.should_rejoin_units()) {
             return None;
         }
         self.members.iter().find_map(|&member| {
             let after = self.slot(member, number, true).filter(|it| self.slot(member, number, false) != Some(*it))?;
-            let beside = || {
+            let neighbours = || {
                 let joined = |one: usize, other: usize| self.topology.local_parent(one) == Some(other);
                 self.members.iter().copied().filter(move |&it| joined(it, member) || joined(member, it))
             };
-            if beside().any(|mate| self.slot(mate, number, true) == Some(after)) {
+            if neighbours().any(|peer| self.slot(peer, number, true) == Some(after)) {
                 return None;
             }
-            let stays = |&mate: &usize| self.slot(mate, number, true) == self.slot(mate, number, false);
-            let slots = beside().filter(stays).filter_map(|mate| self.slot(mate, number, true));
+            let stays = |&peer: &usize| self.slot(peer, number, true) == self.slot(peer, number, false);
+            let slots = neighbours().filter(stays).filter_map(|peer| self.slot(peer, number, true));
             let component = &self.topology.components[member];
             let mut slots = slots.filter(|slot| slot.worker != after.worker);
-            let takes =
-                |slot: &&SlotId| self.usage.takes(self.name, self.topology, Demand::of(component), &slot.worker, false);
-            slots.find(takes).map(|slot| (self.executor(member, number), &slot.worker))
+            let can_take = |slot: &&SlotId| {
+                self.usage.can_take(self.name, self.topology, Demand::of(component), &slot.worker, false)
+            };
+            slots.find(can_take).map(|slot| (self.executor(member, number), &slot.worker))
         })
     }
 }

@@ -28,13 +28,13 @@ pub enum Violation {
     Missing(TopologyName, ExecutorId),
     /// An executor is listed as both placed and unplaced.
     #[error("{0} {1} is listed twice")]
-    Twice(TopologyName, ExecutorId),
+    Duplicate(TopologyName, ExecutorId),
     /// The assignment lists an executor that the topology does not have.
     #[error("{0} has no executor {1}")]
-    Stray(TopologyName, ExecutorId),
+    UnknownExecutor(TopologyName, ExecutorId),
     /// The assignment is not the successor of the current one.
     #[error("{0}: version {1} with parent {2} doesn't follow the current assignment")]
-    Chain(TopologyName, AssignmentVersion, AssignmentVersion),
+    BrokenChain(TopologyName, AssignmentVersion, AssignmentVersion),
     /// The assignment is for another version of the topology.
     #[error("the assignment of {0} is not for its current version")]
     WrongVersion(TopologyName),
@@ -46,10 +46,10 @@ pub enum Violation {
     SharedSlot(TopologyName, TopologyName, SlotId),
     /// An executor is on a worker that is dead or has left, or in a slot that is lost or held by another process.
     #[error("{0} {1} is on {2}, where it can't run")]
-    Gone(TopologyName, ExecutorId, SlotId),
+    SlotUnavailable(TopologyName, ExecutorId, SlotId),
     /// An executor moves to a worker that does not accept work.
     #[error("{0} {1} moves to {2}, which does not accept work")]
-    Closed(TopologyName, ExecutorId, WorkerName),
+    NotAcceptingWork(TopologyName, ExecutorId, WorkerName),
     /// A worker lacks a required tag.
     #[error("{0} {1} is on {2}, which lacks a tag")]
     Tags(TopologyName, ExecutorId, WorkerName),
@@ -67,13 +67,13 @@ pub enum Violation {
     Cpu(WorkerName),
     /// An executor leaves a valid placement for no reason.
     #[error("{0} {1} leaves {2} for no reason")]
-    Needless(TopologyName, ExecutorId, SlotId),
+    UnnecessaryMove(TopologyName, ExecutorId, SlotId),
     /// An executor is unplaced or stays on a draining worker, although another worker could take it.
     #[error("{0} {1} is unplaced, although {2} could take it")]
-    Idle(TopologyName, ExecutorId, WorkerName),
+    UnnecessarilyUnplaced(TopologyName, ExecutorId, WorkerName),
     /// An executor is separated from its unit, although one worker could take the whole unit.
     #[error("{0} {1} is separated from its co-located executors, although {2} could take them all")]
-    Torn(TopologyName, ExecutorId, WorkerName),
+    SplitUnit(TopologyName, ExecutorId, WorkerName),
 }
 
 /// Returns every rule that the plan violates. A topology that the plan does not assign is checked against its current
@@ -84,7 +84,7 @@ pub fn check(input: &Input, plan: &Plan) -> Vec<Violation> {
     let mut found: Vec<_> = chains.collect();
     let after = after(input, &plan.assignments);
     let usage = ClusterUsage::new(input, &after, |_, _, _| true);
-    found.extend(forbidden(input, &plan.assignments, &after, &usage));
+    found.extend(constraint_violations(input, &plan.assignments, &after, &usage));
     found.extend(needless::needless(input, plan));
     found.extend(unplaced::needlessly_unplaced(&after, &usage));
     found.extend(colocation::needlessly_split(input, plan, &usage));
@@ -95,53 +95,53 @@ pub fn check(input: &Input, plan: &Plan) -> Vec<Violation> {
 /// whether a better plan exists.
 pub fn check_places(input: &Input, assignments: &BTreeMap<TopologyName, Assignment>) -> Vec<Violation> {
     let after = after(input, assignments);
-    forbidden(input, assignments, &after, &ClusterUsage::new(input, &after, |_, _, _| true))
+    constraint_violations(input, assignments, &after, &ClusterUsage::new(input, &after, |_, _, _| true))
 }
 
-fn forbidden(
+fn constraint_violations(
     input: &Input,
     assignments: &BTreeMap<TopologyName, Assignment>,
-    after: &Places<'_>,
+    after: &Assignments<'_>,
     usage: &ClusterUsage<'_>,
 ) -> Vec<Violation> {
-    let strangers = assignments.keys().filter(|name| !input.topologies.contains_key(*name));
-    let mut found: Vec<_> = strangers.cloned().map(Violation::UnknownTopology).collect();
+    let unknown_topologies = assignments.keys().filter(|name| !input.topologies.contains_key(*name));
+    let mut found: Vec<_> = unknown_topologies.cloned().map(Violation::UnknownTopology).collect();
     for (name, topology) in &input.topologies {
         match after.get(name) {
-            Some(assignment) => found.extend(misassigned(input, name, topology, assignment)),
+            Some(assignment) => found.extend(assignment_violations(input, name, topology, assignment)),
             None => found.extend(topology.executors().map(|(_, id)| Violation::Missing(name.clone(), id))),
         }
     }
     found.extend(shared_slots(after));
-    found.extend(usage.overfull());
+    found.extend(usage.overcommitted());
     found.extend(usage.conflicts());
     found
 }
 
 /// The assignment of each topology.
-type Places<'a> = BTreeMap<&'a TopologyName, &'a Assignment>;
+type Assignments<'a> = BTreeMap<&'a TopologyName, &'a Assignment>;
 
 /// Returns each topology's assignment after `assignments` are applied.
-fn after<'a>(input: &'a Input, assignments: &'a BTreeMap<TopologyName, Assignment>) -> Places<'a> {
-    let mut places: Places<'a> =
+fn after<'a>(input: &'a Input, assignments: &'a BTreeMap<TopologyName, Assignment>) -> Assignments<'a> {
+    let mut places: Assignments<'a> =
         input.topologies.iter().filter_map(|(name, it)| Some((name, it.current.as_ref()?))).collect();
     places.extend(assignments);
     places
 }
 
 /// Returns an executor's previous slot. For an executor created by a rebalance, returns the slot of its first task.
-fn was_at<'a>(current: &'a Assignment, next: &Assignment, executor: &ExecutorId) -> Option<&'a SlotId> {
-    if current.topology == next.topology { current.home_of(executor) } else { current.places.get(executor) }
+fn previous_slot<'a>(current: &'a Assignment, next: &Assignment, executor: &ExecutorId) -> Option<&'a SlotId> {
+    if current.topology == next.topology { current.slot_of_first_task(executor) } else { current.places.get(executor) }
 }
 
 fn broken_chain(name: &TopologyName, topology: &Topology, next: &Assignment) -> Option<Violation> {
     let parent = topology.current.as_ref().map_or(AssignmentVersion::ZERO, |current| current.version);
     let follows = next.parent == parent && next.version == parent.next();
-    (!follows).then(|| Violation::Chain(name.clone(), next.version, next.parent))
+    (!follows).then(|| Violation::BrokenChain(name.clone(), next.version, next.parent))
 }
 
 /// Returns the violations within one topology's assignment, ignoring other topologies.
-fn misassigned(input: &Input, name: &TopologyName, topology: &Topology, next: &Assignment) -> Vec<Violation> {
+fn assignment_violations(input: &Input, name: &TopologyName, topology: &Topology, next: &Assignment) -> Vec<Violation> {
     let mut found = Vec::new();
     if next.topology != topology.version {
         found.push(Violation::WrongVersion(name.clone()));
@@ -150,19 +150,20 @@ fn misassigned(input: &Input, name: &TopologyName, topology: &Topology, next: &A
     for executor in component_of.keys() {
         match (next.places.contains_key(executor), next.unplaced.contains_key(executor)) {
             (false, false) => found.push(Violation::Missing(name.clone(), *executor)),
-            (true, true) => found.push(Violation::Twice(name.clone(), *executor)),
+            (true, true) => found.push(Violation::Duplicate(name.clone(), *executor)),
             _ => {}
         }
     }
-    let strays = next.places.keys().chain(next.unplaced.keys()).filter(|executor| !component_of.contains_key(executor));
-    found.extend(strays.map(|executor| Violation::Stray(name.clone(), *executor)));
+    let unknown_executors =
+        next.places.keys().chain(next.unplaced.keys()).filter(|executor| !component_of.contains_key(executor));
+    found.extend(unknown_executors.map(|executor| Violation::UnknownExecutor(name.clone(), *executor)));
     let current = topology.current.as_ref();
     for (executor, slot) in &next.places {
         let Some(component) = component_of.get(executor) else { continue };
-        let before = current.and_then(|current| was_at(current, next, executor));
-        found.extend(misplaced(input, name, *executor, component, slot, before));
+        let before = current.and_then(|current| previous_slot(current, next, executor));
+        found.extend(placement_violation(input, name, *executor, component, slot, before));
     }
-    let slots = lasting_slots(input, next.places.values()).len();
+    let slots = counted_slots(input, next.places.values()).len();
     if slots > topology.ceiling() {
         found.push(Violation::Ceiling(name.clone(), slots, topology.ceiling()));
     }
@@ -176,15 +177,15 @@ fn components(topology: &Topology) -> BTreeMap<ExecutorId, &Component> {
 
 /// Returns the slots that count towards the slot limit. Slots on draining workers do not count, because their executors
 /// are about to leave.
-fn lasting_slots<'a>(input: &Input, slots: impl Iterator<Item = &'a SlotId>) -> BTreeSet<&'a SlotId> {
-    slots.filter(|slot| !is_drained(input, &slot.worker)).collect()
+fn counted_slots<'a>(input: &Input, slots: impl Iterator<Item = &'a SlotId>) -> BTreeSet<&'a SlotId> {
+    slots.filter(|slot| !is_draining(input, &slot.worker)).collect()
 }
 
-fn is_drained(input: &Input, worker: &WorkerName) -> bool {
+fn is_draining(input: &Input, worker: &WorkerName) -> bool {
     input.workers.get(worker).is_some_and(|it| it.standing == WorkerStatus::Draining)
 }
 
-fn misplaced(
+fn placement_violation(
     input: &Input,
     name: &TopologyName,
     executor: ExecutorId,
@@ -196,17 +197,17 @@ fn misplaced(
         return Some(Violation::NoSuchSlot(name.clone(), executor, slot.clone()));
     };
     if !worker.standing.keeps() || !worker.can_run(slot.number) {
-        return Some(Violation::Gone(name.clone(), executor, slot.clone()));
+        return Some(Violation::SlotUnavailable(name.clone(), executor, slot.clone()));
     }
     if before != Some(slot) && !worker.standing.takes() {
-        return Some(Violation::Closed(name.clone(), executor, slot.worker.clone()));
+        return Some(Violation::NotAcceptingWork(name.clone(), executor, slot.worker.clone()));
     }
     let lacks = !component.tags.is_subset(&worker.tags);
     (lacks && worker.standing != WorkerStatus::Draining)
         .then(|| Violation::Tags(name.clone(), executor, slot.worker.clone()))
 }
 
-fn shared_slots(after: &Places<'_>) -> Vec<Violation> {
+fn shared_slots(after: &Assignments<'_>) -> Vec<Violation> {
     let mut owners: BTreeMap<&SlotId, &TopologyName> = BTreeMap::new();
     let mut shared = BTreeSet::new();
     for (name, assignment) in after {

@@ -7,7 +7,7 @@ use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 use squall_types::topology::Resources;
 
 use super::usage::{ClusterUsage, Demand};
-use super::{Places, Violation, after, components, lasting_slots, was_at};
+use super::{Assignments, Violation, after, components, counted_slots, previous_slot};
 use crate::Assignment;
 use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 
@@ -16,14 +16,14 @@ use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 /// A move is justified only if the slot itself is unsuitable, or if the executors that stay leave no room. Making room
 /// for a newly placed executor is not a reason. If a unit shares one slot, a reason for one member applies to all.
 pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
-    let before: Places<'_> =
+    let before: Assignments<'_> =
         input.topologies.iter().filter_map(|(name, it)| Some((name, it.current.as_ref()?))).collect();
     let stays = |name: &TopologyName, executor: ExecutorId, slot: &SlotId| {
         plan.assignments.get(name).is_none_or(|next| next.places.get(&executor) == Some(slot))
     };
     let after = after(input, &plan.assignments);
     let stayed = |name: &TopologyName, executor: ExecutorId, slot: &SlotId| {
-        before.get(name).is_some_and(|current| was_at(current, after[name], &executor) == Some(slot))
+        before.get(name).is_some_and(|current| previous_slot(current, after[name], &executor) == Some(slot))
     };
     let staying = ClusterUsage::new(input, &after, stayed);
     let mut found = Vec::new();
@@ -35,7 +35,7 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
         }
         let component_of = components(topology);
         let kept = current.places.iter().filter(|(id, slot)| component_of.contains_key(id) && stays(name, **id, slot));
-        let slots = lasting_slots(input, kept.map(|(_, slot)| slot));
+        let slots = counted_slots(input, kept.map(|(_, slot)| slot));
         let units = units(topology, current, |id, slot| !stays(name, id, slot));
         for (executor, slot) in current.places.iter().filter(|(id, slot)| !stays(name, **id, slot)) {
             let Some(component) = component_of.get(executor) else { continue };
@@ -43,9 +43,9 @@ pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
             if units.rejoined.contains(executor) {
                 continue;
             }
-            let wants = units.whole.get(executor).map_or_else(|| Demand::of(component), Unit::wants);
-            if could_stay(&staying, (name, topology), wants, slot, &slots) {
-                found.push(Violation::Needless((*name).clone(), *executor, slot.clone()));
+            let demand = units.whole.get(executor).map_or_else(|| Demand::of(component), Unit::demand);
+            if could_stay(&staying, (name, topology), demand, slot, &slots) {
+                found.push(Violation::UnnecessaryMove((*name).clone(), *executor, slot.clone()));
             }
         }
     }
@@ -59,7 +59,7 @@ struct Unit {
 }
 
 impl Unit {
-    fn wants(self: &Rc<Self>) -> Demand<'_> {
+    fn demand(self: &Rc<Self>) -> Demand<'_> {
         Demand { needs: self.needs, tags: &self.tags }
     }
 }
@@ -81,7 +81,7 @@ fn units(topology: &Topology, current: &Assignment, leaves: impl Fn(ExecutorId, 
         for number in 0..members[0].executors.len() {
             let ids = members.iter().map(|it| it.executors[number]);
             let slots: BTreeSet<_> = ids.clone().filter_map(|id| current.places.get(&id)).collect();
-            if slots.len() > 1 && *rejoins.get_or_insert_with(|| topology.is_rejoined()) {
+            if slots.len() > 1 && *rejoins.get_or_insert_with(|| topology.should_rejoin_units()) {
                 units.rejoined.extend(ids);
                 continue;
             }
@@ -105,7 +105,7 @@ fn units(topology: &Topology, current: &Assignment, leaves: impl Fn(ExecutorId, 
 fn could_stay(
     staying: &ClusterUsage<'_>,
     (name, topology): (&TopologyName, &Topology),
-    wants: Demand<'_>,
+    demand: Demand<'_>,
     slot: &SlotId,
     slots: &BTreeSet<&SlotId>,
 ) -> bool {
@@ -114,6 +114,6 @@ fn could_stay(
         && worker.standing != WorkerStatus::Draining
         && worker.can_run(slot.number)
         && staying.on(&slot.worker).owner(slot.number).is_none_or(|owner| owner == name)
-        && staying.fits(name, topology, wants, &slot.worker)
+        && staying.fits(name, topology, demand, &slot.worker)
         && (slots.contains(slot) || slots.len() < topology.ceiling())
 }

@@ -23,7 +23,7 @@ fn change(plan: &mut Plan, name: &str, change: impl FnOnce(&mut Assignment)) {
 }
 
 #[test]
-fn an_executor_without_place_or_reason_is_found() {
+fn a_missing_executor_is_found() {
     let (world, mut plan) = placed();
     let (name, executor, _) = first(&plan, "a");
     change(&mut plan, "a", |it| drop(it.places.remove(&executor)));
@@ -31,27 +31,27 @@ fn an_executor_without_place_or_reason_is_found() {
 }
 
 #[test]
-fn an_executor_that_is_there_twice_is_found() {
+fn an_executor_listed_twice_is_found() {
     let (world, mut plan) = placed();
     let (name, executor, _) = first(&plan, "a");
     change(&mut plan, "a", |it| drop(it.unplaced.insert(executor, crate::Unplaced::NoWorkers)));
-    assert_eq!(check(&world.input, &plan), [Violation::Twice(name, executor)]);
+    assert_eq!(check(&world.input, &plan), [Violation::Duplicate(name, executor)]);
 }
 
 #[test]
-fn a_stray_executor_is_found() {
+fn an_unknown_executor_is_found() {
     let (world, mut plan) = placed();
     let (name, executor, slot) = first(&plan, "a");
-    let stray = ExecutorId { first: squall_types::TaskId::new(900), last: executor.last };
-    change(&mut plan, "a", |it| drop(it.places.insert(stray, slot)));
-    assert!(check(&world.input, &plan).contains(&Violation::Stray(name, stray)));
+    let unknown = ExecutorId { first: squall_types::TaskId::new(900), last: executor.last };
+    change(&mut plan, "a", |it| drop(it.places.insert(unknown, slot)));
+    assert!(check(&world.input, &plan).contains(&Violation::UnknownExecutor(name, unknown)));
 }
 
 #[test]
 fn a_gap_in_the_chain_of_versions_is_found() {
     let (world, mut plan) = placed();
     change(&mut plan, "a", |it| it.version = AssignmentVersion::new(7));
-    let chain = Violation::Chain("a".parse().unwrap(), AssignmentVersion::new(7), AssignmentVersion::ZERO);
+    let chain = Violation::BrokenChain("a".parse().unwrap(), AssignmentVersion::new(7), AssignmentVersion::ZERO);
     assert_eq!(check(&world.input, &plan), [chain]);
 }
 
@@ -65,28 +65,31 @@ fn a_slot_that_two_topologies_share_is_found() {
 }
 
 #[test]
-fn work_on_what_is_gone_or_was_never_there_is_found() {
+fn placement_on_a_dead_or_unknown_worker_is_found() {
     let (mut world, mut plan) = placed();
     let (name, executor, slot) = first(&plan, "b");
-    world.stand(slot.worker.as_str(), WorkerStatus::Dead);
-    assert!(check(&world.input, &plan).contains(&Violation::Gone(name.clone(), executor, slot)));
+    world.set_status(slot.worker.as_str(), WorkerStatus::Dead);
+    assert!(check(&world.input, &plan).contains(&Violation::SlotUnavailable(name.clone(), executor, slot)));
     let nowhere = SlotId { worker: "nobody".parse().unwrap(), number: 0 };
     change(&mut plan, "b", |it| drop(it.places.insert(executor, nowhere.clone())));
     assert!(check(&world.input, &plan).contains(&Violation::NoSuchSlot(name, executor, nowhere)));
 }
 
 #[test]
-fn new_work_for_a_worker_that_takes_none_is_found() {
+fn placement_on_a_worker_that_accepts_no_work_is_found() {
     for standing in [WorkerStatus::Draining, WorkerStatus::CutOff, WorkerStatus::Suspect, WorkerStatus::Unheard] {
         let (mut world, plan) = placed();
         let (name, executor, slot) = first(&plan, "b");
-        world.stand(slot.worker.as_str(), standing);
-        assert!(check(&world.input, &plan).contains(&Violation::Closed(name, executor, slot.worker)), "{standing:?}");
+        world.set_status(slot.worker.as_str(), standing);
+        assert!(
+            check(&world.input, &plan).contains(&Violation::NotAcceptingWork(name, executor, slot.worker)),
+            "{standing:?}"
+        );
     }
 }
 
 #[test]
-fn a_missing_tag_too_many_slots_and_foes_on_one_worker_are_found() {
+fn tag_slot_limit_and_anti_affinity_violations_are_found() {
     let (mut world, plan) = placed();
     let (name, executor, slot) = first(&plan, "b");
     world.edit("b", |it| {
@@ -107,7 +110,7 @@ fn a_missing_tag_too_many_slots_and_foes_on_one_worker_are_found() {
 }
 
 #[test]
-fn hard_limits_that_do_not_hold_are_found() {
+fn exceeded_hard_limits_are_found() {
     let (mut world, plan) = placed();
     world.edit("a", |it| it.options.hard_memory = true);
     world.edit("a", |it| it.options.hard_cpu = true);
@@ -120,7 +123,7 @@ fn hard_limits_that_do_not_hold_are_found() {
 }
 
 /// Returns a plan that needlessly moves one executor of `a` to another of its slots, and the expected violation.
-fn moved_for_nothing(world: &World, before: &Plan) -> (Plan, Violation) {
+fn unnecessary_move(world: &World, before: &Plan) -> (Plan, Violation) {
     let (name, executor, slot) = first(before, "a");
     let mut assignment = before.assignments[&name].clone();
     (assignment.parent, assignment.version) = (assignment.version, assignment.version.next());
@@ -130,11 +133,11 @@ fn moved_for_nothing(world: &World, before: &Plan) -> (Plan, Violation) {
     let moved = Move { topology: name.clone(), component: None, executor, from, to, reason: Reason::Evenly };
     assert_eq!(world.input.topologies[&name].current.as_ref().unwrap().version, assignment.parent);
     let plan = Plan { assignments: [(name.clone(), assignment)].into(), moves: vec![moved], stuck: Vec::new() };
-    (plan, Violation::Needless(name, executor, slot))
+    (plan, Violation::UnnecessaryMove(name, executor, slot))
 }
 
 #[test]
-fn a_move_for_no_reason_is_found_whatever_limits_there_are() {
+fn an_unnecessary_move_is_found_under_any_constraints() {
     let edits: [fn(&mut Topology); 5] = [
         |_| {},
         |it| (it.options.hard_cpu, it.options.hard_memory) = (true, true),
@@ -146,16 +149,16 @@ fn a_move_for_no_reason_is_found_whatever_limits_there_are() {
         let (mut world, before) = placed();
         world.adopt(&before);
         world.edit("a", edit);
-        let (needless, violation) = moved_for_nothing(&world, &before);
+        let (needless, violation) = unnecessary_move(&world, &before);
         assert_eq!(check(&world.input, &needless), [violation]);
     }
 }
 
 #[test]
-fn a_move_that_had_to_be_is_none_for_nothing() {
+fn a_necessary_move_is_not_reported() {
     let reasons: [fn(&mut World, &SlotId); 6] = [
-        |world, slot| world.stand(slot.worker.as_str(), WorkerStatus::Dead),
-        |world, slot| world.stand(slot.worker.as_str(), WorkerStatus::Draining),
+        |world, slot| world.set_status(slot.worker.as_str(), WorkerStatus::Dead),
+        |world, slot| world.set_status(slot.worker.as_str(), WorkerStatus::Draining),
         |world, slot| world.input.workers.get_mut(&slot.worker).unwrap().lost.extend([slot.number]),
         |world, slot| world.input.workers.get_mut(&slot.worker).unwrap().kept.extend([slot.number]),
         |world, slot| {
@@ -168,13 +171,13 @@ fn a_move_that_had_to_be_is_none_for_nothing() {
         let (mut world, before) = placed();
         world.adopt(&before);
         reason(&mut world, &first(&before, "a").2);
-        let (moved, violation) = moved_for_nothing(&world, &before);
+        let (moved, violation) = unnecessary_move(&world, &before);
         assert!(!check(&world.input, &moved).contains(&violation), "{:?}", world.input);
     }
 }
 
 #[test]
-fn one_that_makes_room_for_another_moves_for_nothing() {
+fn moving_to_make_room_for_another_topology_is_unnecessary() {
     let mut world = world().workers(1, 1).topology("a", &[("spout", 1)]);
     world.adopt(&plan(&world.input));
     let mut world = world.workers(1, 1).topology("b", &[("spout", 1)]);
@@ -187,14 +190,14 @@ fn one_that_makes_room_for_another_moves_for_nothing() {
     let (version, places) = (before.version.next(), [(executor, free)].into());
     let away = Assignment { version, parent: before.version, places, ..before };
     swapped.assignments.insert("a".parse().unwrap(), away);
-    assert_eq!(check(&world.input, &swapped), [Violation::Needless("a".parse().unwrap(), executor, taken)]);
+    assert_eq!(check(&world.input, &swapped), [Violation::UnnecessaryMove("a".parse().unwrap(), executor, taken)]);
     world.edit("a", |it| it.evenly = true);
     assert_eq!(check(&world.input, &swapped), []);
     assert_eq!(b.as_str(), "b");
 }
 
 #[test]
-fn a_topology_that_is_left_as_it_is_and_cant_stay_so_is_found() {
+fn an_invalid_assignment_that_the_plan_leaves_unchanged_is_found() {
     let (mut world, made) = placed();
     let nothing = Plan::default();
     let never = check(&world.input, &nothing);
@@ -209,12 +212,12 @@ fn a_topology_that_is_left_as_it_is_and_cant_stay_so_is_found() {
     world.edit("a", |it| it.options.max_slots = 1);
     assert!(matches!(check(&world.input, &nothing)[..], [Violation::Ceiling(..)]));
     let mut world = whole;
-    world.stand(slot.worker.as_str(), WorkerStatus::Dead);
-    assert!(check(&world.input, &nothing).contains(&Violation::Gone(name, executor, slot)));
+    world.set_status(slot.worker.as_str(), WorkerStatus::Dead);
+    assert!(check(&world.input, &nothing).contains(&Violation::SlotUnavailable(name, executor, slot)));
 }
 
 #[test]
-fn an_executor_that_waits_though_there_is_a_place_is_found() {
+fn an_unnecessarily_unplaced_executor_is_found() {
     let (mut world, mut made) = placed();
     let (name, executor, slot) = first(&made, "a");
     let whole = made.clone();
@@ -224,14 +227,17 @@ fn an_executor_that_waits_though_there_is_a_place_is_found() {
     });
     let found = check(&world.input, &made);
     assert!(
-        matches!(&found[..], [Violation::Idle(topology, which, _)] if (topology, which) == (&name, &executor)),
+        matches!(&found[..], [Violation::UnnecessarilyUnplaced(topology, which, _)] if (topology, which) == (&name, &executor)),
         "{found:?}"
     );
 
     world.adopt(&whole);
-    world.stand(slot.worker.as_str(), WorkerStatus::Draining);
+    world.set_status(slot.worker.as_str(), WorkerStatus::Draining);
     let found = check(&world.input, &Plan::default());
-    assert!(!found.is_empty() && found.iter().all(|it| matches!(it, Violation::Idle(..))), "{found:?}");
+    assert!(
+        !found.is_empty() && found.iter().all(|it| matches!(it, Violation::UnnecessarilyUnplaced(..))),
+        "{found:?}"
+    );
 }
 
 /// Returns two workers, two spout-and-bolt units, and a plan that puts one unit on each worker.
@@ -251,23 +257,23 @@ fn swap_bolts(plan: &mut Plan) {
 }
 
 #[test]
-fn a_unit_that_a_plan_parts_though_there_is_a_place_for_it_is_found() {
+fn an_unnecessarily_split_unit_is_found() {
     let (mut world, mut made) = joined();
     swap_bolts(&mut made);
-    assert!(matches!(check(&world.input, &made)[..], [Violation::Torn(..)]));
+    assert!(matches!(check(&world.input, &made)[..], [Violation::SplitUnit(..)]));
     world.edit("a", |it| it.components[1].tags = ["gpu".to_owned()].into());
     world.input.workers.get_mut(&"w1".parse().unwrap()).unwrap().tags = ["gpu".to_owned()].into();
     change(&mut made, "a", |it| {
         it.places.values_mut().zip(["w0", "w0", "w1", "w1"]).for_each(|(slot, on)| slot.worker = on.parse().unwrap());
     });
-    assert!(matches!(&check(&world.input, &made)[..], [Violation::Torn(_, _, worker)] if worker.as_str() == "w1"));
+    assert!(matches!(&check(&world.input, &made)[..], [Violation::SplitUnit(_, _, worker)] if worker.as_str() == "w1"));
     world.edit("a", |it| it.components[0].tags = ["ssd".to_owned()].into());
     world.input.workers.get_mut(&"w0".parse().unwrap()).unwrap().tags = ["ssd".to_owned()].into();
     assert_eq!(check(&world.input, &made), []);
 }
 
 #[test]
-fn a_unit_that_was_parted_before_may_stay_so_and_what_comes_new_joins_the_rest() {
+fn a_split_unit_may_stay_split_but_newly_placed_members_must_join_it() {
     let (mut world, mut made) = joined();
     swap_bolts(&mut made);
     world.adopt(&made);
@@ -278,11 +284,11 @@ fn a_unit_that_was_parted_before_may_stay_so_and_what_comes_new_joins_the_rest()
     let mut apart = plan(&world.input);
     assert_eq!(check(&world.input, &apart), []);
     swap_bolts(&mut apart);
-    assert!(matches!(check(&world.input, &apart)[..], [Violation::Torn(..)]));
+    assert!(matches!(check(&world.input, &apart)[..], [Violation::SplitUnit(..)]));
 }
 
 #[test]
-fn what_leaves_with_its_unit_doesnt_leave_for_nothing() {
+fn moving_with_a_unit_is_not_unnecessary() {
     let (mut world, made) = joined();
     world.adopt(&made);
     world.edit("a", |it| it.components[1].tags = ["gpu".to_owned()].into());
@@ -294,5 +300,5 @@ fn what_leaves_with_its_unit_doesnt_leave_for_nothing() {
     // Without the tag, the same moves are unnecessary.
     world.edit("a", |it| it.components[1].tags.clear());
     let found = check(&world.input, &moved);
-    assert!(found.len() == 4 && found.iter().all(|it| matches!(it, Violation::Needless(..))), "{found:?}");
+    assert!(found.len() == 4 && found.iter().all(|it| matches!(it, Violation::UnnecessaryMove(..))), "{found:?}");
 }

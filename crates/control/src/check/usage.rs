@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_types::cluster::{ExecutorId, SlotId, TopologyName, WorkerName};
 use squall_types::topology::Resources;
 
-use super::{Places, Violation, components, is_drained};
+use super::{Assignments, Violation, components, is_draining};
 use crate::plan::{Component, Input, Topology};
 
 /// The requirements that a worker must meet.
@@ -37,14 +37,14 @@ pub(super) struct WorkerUsage<'a> {
 pub(super) struct ClusterUsage<'a> {
     pub input: &'a Input,
     usage: BTreeMap<&'a WorkerName, WorkerUsage<'a>>,
-    nobody: WorkerUsage<'a>,
+    empty: WorkerUsage<'a>,
 }
 
 impl<'a> ClusterUsage<'a> {
     /// Sums the usage of the placed executors for which `counts` returns `true`.
     pub fn new(
         input: &'a Input,
-        places: &Places<'a>,
+        places: &Assignments<'a>,
         counts: impl Fn(&TopologyName, ExecutorId, &SlotId) -> bool,
     ) -> Self {
         let mut usage: BTreeMap<&'a WorkerName, WorkerUsage<'a>> = BTreeMap::new();
@@ -58,53 +58,53 @@ impl<'a> ClusterUsage<'a> {
                 usage.entry(&slot.worker).or_default().put(name, topology, slot, component.needs);
             }
         }
-        Self { input, usage, nobody: WorkerUsage::default() }
+        Self { input, usage, empty: WorkerUsage::default() }
     }
 
     /// Returns a worker's usage.
     pub fn on(&self, worker: &WorkerName) -> &WorkerUsage<'a> {
-        self.usage.get(worker).unwrap_or(&self.nobody)
+        self.usage.get(worker).unwrap_or(&self.empty)
     }
 
     /// Returns `true` if the worker meets the tags, anti-affinity and hard limits for an additional demand. Ignores
     /// slots and the worker's status.
-    pub fn fits(&self, name: &TopologyName, topology: &Topology, wants: Demand<'_>, worker: &WorkerName) -> bool {
-        let (Some(has), room) = (self.input.workers.get(worker), self.on(worker)) else { return false };
+    pub fn fits(&self, name: &TopologyName, topology: &Topology, demand: Demand<'_>, worker: &WorkerName) -> bool {
+        let (Some(worker_info), worker_usage) = (self.input.workers.get(worker), self.on(worker)) else { return false };
         let left = |capacity: u64, used: u64, needed: u32| used.saturating_add(u64::from(needed)) <= capacity;
-        let cpu = left(has.cpu_percent, room.cpu, wants.needs.cpu_percent);
-        let memory = left(has.memory_mib, room.memory, wants.needs.memory_mib);
-        wants.tags.is_subset(&has.tags)
-            && (memory || !(room.hard_memory || topology.options.hard_memory))
-            && (cpu || !(room.hard_cpu || topology.options.hard_cpu))
-            && self.conflict_of(name, room).is_none()
+        let cpu = left(worker_info.cpu_percent, worker_usage.cpu, demand.needs.cpu_percent);
+        let memory = left(worker_info.memory_mib, worker_usage.memory, demand.needs.memory_mib);
+        demand.tags.is_subset(&worker_info.tags)
+            && (memory || !(worker_usage.hard_memory || topology.options.hard_memory))
+            && (cpu || !(worker_usage.hard_cpu || topology.options.hard_cpu))
+            && self.conflict_of(name, worker_usage).is_none()
     }
 
     /// Returns `true` if the worker can take an additional demand, either in one of the topology's slots or, if
     /// `may_open` is set, in a free slot.
-    pub fn takes(
+    pub fn can_take(
         &self,
         name: &TopologyName,
         topology: &Topology,
-        wants: Demand<'_>,
+        demand: Demand<'_>,
         worker: &WorkerName,
         may_open: bool,
     ) -> bool {
-        let (Some(it), room) = (self.input.workers.get(worker), self.on(worker)) else { return false };
-        let free = |number: u16| room.owner(number).is_none() && it.can_run(number);
+        let (Some(it), worker_usage) = (self.input.workers.get(worker), self.on(worker)) else { return false };
+        let free = |number: u16| worker_usage.owner(number).is_none() && it.can_run(number);
         it.standing.takes()
-            && self.fits(name, topology, wants, worker)
-            && (room.runs(name) || (may_open && (0..it.slots).any(free)))
+            && self.fits(name, topology, demand, worker)
+            && (worker_usage.runs(name) || (may_open && (0..it.slots).any(free)))
     }
 
     /// Finds workers that exceed a hard resource limit. Ignores draining workers, whose executors are about to leave.
-    pub fn overfull(&self) -> Vec<Violation> {
+    pub fn overcommitted(&self) -> Vec<Violation> {
         let mut found = Vec::new();
-        for (worker, room) in self.lasting() {
-            let Some(has) = self.input.workers.get(*worker) else { continue };
-            if room.hard_memory && room.memory > has.memory_mib {
+        for (worker, worker_usage) in self.non_draining() {
+            let Some(worker_info) = self.input.workers.get(*worker) else { continue };
+            if worker_usage.hard_memory && worker_usage.memory > worker_info.memory_mib {
                 found.push(Violation::Memory((*worker).clone()));
             }
-            if room.hard_cpu && room.cpu > has.cpu_percent {
+            if worker_usage.hard_cpu && worker_usage.cpu > worker_info.cpu_percent {
                 found.push(Violation::Cpu((*worker).clone()));
             }
         }
@@ -114,10 +114,10 @@ impl<'a> ClusterUsage<'a> {
     /// Finds topologies that share a worker despite anti-affinity. Reports each pair once for each worker.
     pub fn conflicts(&self) -> Vec<Violation> {
         let mut found = Vec::new();
-        for (worker, room) in self.lasting() {
-            let names: BTreeSet<_> = room.slots.values().copied().collect();
+        for (worker, worker_usage) in self.non_draining() {
+            let names: BTreeSet<_> = worker_usage.slots.values().copied().collect();
             for one in &names {
-                let others = names.iter().filter(|other| one < other && self.keep_apart(one, other));
+                let others = names.iter().filter(|other| one < other && self.have_anti_affinity(one, other));
                 found.extend(
                     others.map(|other| Violation::AntiAffinity((*one).clone(), (*other).clone(), (*worker).clone())),
                 );
@@ -126,19 +126,19 @@ impl<'a> ClusterUsage<'a> {
         found
     }
 
-    fn lasting(&self) -> impl Iterator<Item = (&&'a WorkerName, &WorkerUsage<'a>)> {
-        self.usage.iter().filter(|(worker, _)| !is_drained(self.input, worker))
+    fn non_draining(&self) -> impl Iterator<Item = (&&'a WorkerName, &WorkerUsage<'a>)> {
+        self.usage.iter().filter(|(worker, _)| !is_draining(self.input, worker))
     }
 
-    fn conflict_of(&self, name: &TopologyName, room: &WorkerUsage<'a>) -> Option<&'a TopologyName> {
-        room.slots.values().copied().find(|other| self.keep_apart(name, other))
+    fn conflict_of(&self, name: &TopologyName, worker_usage: &WorkerUsage<'a>) -> Option<&'a TopologyName> {
+        worker_usage.slots.values().copied().find(|other| self.have_anti_affinity(name, other))
     }
 
-    fn keep_apart(&self, one: &TopologyName, other: &TopologyName) -> bool {
-        let asks = |who: &TopologyName, whom: &TopologyName| {
-            self.input.topologies.get(who).is_some_and(|it| it.options.anti_affinity.contains(whom))
+    fn have_anti_affinity(&self, one: &TopologyName, other: &TopologyName) -> bool {
+        let excludes = |topology: &TopologyName, excluded: &TopologyName| {
+            self.input.topologies.get(topology).is_some_and(|it| it.options.anti_affinity.contains(excluded))
         };
-        one != other && (asks(one, other) || asks(other, one))
+        one != other && (excludes(one, other) || excludes(other, one))
     }
 }
 

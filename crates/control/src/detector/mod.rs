@@ -51,7 +51,7 @@ impl Default for Settings {
 
 impl Settings {
     /// Returns the probe timeout, which is also the interval between rounds of probes.
-    pub const fn answer_within(&self) -> Duration {
+    pub const fn probe_timeout(&self) -> Duration {
         Duration::from_nanos(self.dead_after.as_nanos() as u64 / 6)
     }
 }
@@ -177,7 +177,7 @@ pub struct Stalls {
 /// The maximum number of workers that probe a silent worker in one round.
 const WITNESSES: usize = 3;
 /// An offset added to all times, so that times before the election can be represented.
-const BEFORE: Duration = Duration::from_secs(24 * 60 * 60);
+const TIME_OFFSET: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Monitors all workers for the duration of one leadership term.
 #[derive(Clone, Debug)]
@@ -185,7 +185,7 @@ pub struct Detector {
     settings: Settings,
     monitors: BTreeMap<WorkerName, MonitoredWorker>,
     probes: Probes,
-    called: Duration,
+    last_call: Duration,
     stalls: Stalls,
 }
 
@@ -193,17 +193,17 @@ impl Detector {
     /// Starts monitoring the `known` workers. Their leases start at `now`, the time at which the first entry of this
     /// leader's term was applied. All times are relative to an origin that the caller chooses.
     pub fn new(settings: Settings, now: Duration, known: impl IntoIterator<Item = (WorkerName, Known)>) -> Self {
-        let called = now + BEFORE;
-        let monitor = |(name, known): (WorkerName, Known)| (name, MonitoredWorker::leased(called, &known));
+        let last_call = now + TIME_OFFSET;
+        let monitor = |(name, known): (WorkerName, Known)| (name, MonitoredWorker::leased(last_call, &known));
         let monitors = known.into_iter().map(monitor).collect();
-        Self { settings, monitors, probes: Probes::default(), called, stalls: Stalls::default() }
+        Self { settings, monitors, probes: Probes::default(), last_call, stalls: Stalls::default() }
     }
 
     /// Handles an event and returns the actions to perform.
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
-        let at = self.felt(now + BEFORE);
+        let at = self.active_time(now + TIME_OFFSET);
         match event {
-            Event::Heard { worker, incarnation, slots } => self.heard(at, worker, incarnation, slots),
+            Event::Heard { worker, incarnation, slots } => self.on_heartbeat(at, worker, incarnation, slots),
             Event::Registered(worker, known) => self.registered(at, worker, &known),
             Event::Left(worker) => self.left(&worker),
             Event::Closed(worker) => self.closed(at, &worker),
@@ -226,8 +226,8 @@ impl Detector {
 
     /// Returns how long a worker has been silent.
     pub fn silent(&self, now: Duration, worker: &WorkerName) -> Option<Duration> {
-        let felt = (now + BEFORE).saturating_sub(self.stalls.total);
-        self.monitors.get(worker).map(|monitor| monitor.silent(felt))
+        let active_time = (now + TIME_OFFSET).saturating_sub(self.stalls.total);
+        self.monitors.get(worker).map(|monitor| monitor.silent(active_time))
     }
 
     /// Returns the worker's slots whose process is lost and has no daemon to restart it.
@@ -242,18 +242,18 @@ impl Detector {
 
     /// Records a call at `now`, and returns the time excluding stalls. Heartbeats sent during a stall may still be
     /// queued, so a stall must not count as silence.
-    fn felt(&mut self, now: Duration) -> Duration {
-        let gap = now.saturating_sub(self.called);
-        self.called = self.called.max(now);
+    fn active_time(&mut self, now: Duration) -> Duration {
+        let gap = now.saturating_sub(self.last_call);
+        self.last_call = self.last_call.max(now);
         // Without workers to monitor, the caller need not tick, so a gap is not a stall.
         if gap > self.settings.tick * 2 && !self.monitors.is_empty() {
             self.stalls.count += 1;
             self.stalls.total += gap - self.settings.tick;
         }
-        self.called - self.stalls.total
+        self.last_call - self.stalls.total
     }
 
-    fn heard(
+    fn on_heartbeat(
         &mut self,
         at: Duration,
         worker: WorkerName,
@@ -268,13 +268,13 @@ impl Detector {
         if incarnation < monitor.incarnation() {
             return effects;
         }
-        let (stood, lost) = (monitor.standing(), !monitor.lost().is_empty());
-        let quarantine = monitor.heard(at, incarnation, slots);
-        if matches!(stood, WorkerStatus::CutOff | WorkerStatus::Dead | WorkerStatus::Left) {
+        let (previous_status, lost) = (monitor.standing(), !monitor.lost().is_empty());
+        let quarantine = monitor.on_heartbeat(at, incarnation, slots);
+        if matches!(previous_status, WorkerStatus::CutOff | WorkerStatus::Dead | WorkerStatus::Left) {
             effects.push(Effect::Became { worker: worker.clone(), incarnation, fate: LivenessChange::Back });
         }
-        if stood != monitor.standing() || lost {
-            self.probes.drop_of(&worker);
+        if previous_status != monitor.standing() || lost {
+            self.probes.cancel_for(&worker);
             effects.push(Effect::Changed(worker.clone()));
         }
         let quarantine = quarantine.map(|(lasting, strikes)| Effect::Quarantine { worker, lasting, strikes });
@@ -295,10 +295,10 @@ impl Detector {
         if !monitor.leave() {
             return Vec::new();
         }
-        self.probes.drop_of(worker);
-        let became =
+        self.probes.cancel_for(worker);
+        let liveness_change =
             Effect::Became { worker: worker.clone(), incarnation: monitor.incarnation(), fate: LivenessChange::Left };
-        vec![became, Effect::Changed(worker.clone())]
+        vec![liveness_change, Effect::Changed(worker.clone())]
     }
 
     fn closed(&mut self, at: Duration, worker: &WorkerName) -> Vec<Effect> {
@@ -309,7 +309,7 @@ impl Detector {
     }
 
     fn forgotten(&mut self, worker: &WorkerName) -> Vec<Effect> {
-        self.probes.drop_of(worker);
+        self.probes.cancel_for(worker);
         self.monitors.remove(worker).map(|_| Effect::Changed(worker.clone())).into_iter().collect()
     }
 
@@ -322,8 +322,8 @@ impl Detector {
         };
         if let Some(monitor) = self.monitors.get_mut(&worker) {
             match (answered, credible) {
-                (true, _) => monitor.answered(at, target),
-                (false, true) => monitor.denied(target),
+                (true, _) => monitor.probe_succeeded(at, target),
+                (false, true) => monitor.probe_failed(target),
                 (false, false) => {}
             }
         }
@@ -342,11 +342,11 @@ impl Detector {
     fn tick(&mut self, at: Duration) -> Vec<Effect> {
         self.probes.expire(at, self.settings.dead_after);
         let mut effects = Vec::new();
-        let mut to_ask = Vec::new();
+        let mut to_probe = Vec::new();
         for (name, monitor) in &mut self.monitors {
-            let (stood, lost) = (monitor.standing(), monitor.lost().clone());
+            let (previous_status, lost) = (monitor.standing(), monitor.lost().clone());
             let fate = match monitor.tick(at, &self.settings) {
-                Verdict::Nothing => None,
+                Verdict::Unchanged => None,
                 Verdict::CutOff => Some(LivenessChange::CutOff),
                 Verdict::Dead => {
                     let silent_ms = u64::try_from(monitor.silent(at).as_millis()).unwrap_or(u64::MAX);
@@ -355,11 +355,11 @@ impl Detector {
             };
             let incarnation = monitor.incarnation();
             effects.extend(fate.map(|fate| Effect::Became { worker: name.clone(), incarnation, fate }));
-            if stood != monitor.standing() || lost != *monitor.lost() {
+            if previous_status != monitor.standing() || lost != *monitor.lost() {
                 effects.push(Effect::Changed(name.clone()));
             }
-            if let Some(round) = monitor.round(at, &self.settings) {
-                to_ask.push((name.clone(), round, monitor.targets()));
+            if let Some(round) = monitor.start_probe_round(at, &self.settings) {
+                to_probe.push((name.clone(), round, monitor.targets()));
             }
         }
         let live: Vec<_> = self
@@ -368,11 +368,12 @@ impl Detector {
             .filter(|(_, it)| it.standing() == WorkerStatus::Open)
             .map(|(name, _)| name.clone())
             .collect();
-        for (worker, round, targets) in to_ask {
+        for (worker, round, targets) in to_probe {
             let witnesses = probes::witnesses(&live, &worker, round, WITNESSES).map(Prober::Worker);
             for by in [Prober::Leader].into_iter().chain(witnesses) {
-                let within = self.settings.answer_within();
-                effects.extend(targets.iter().filter_map(|target| self.probes.ask(at, &by, &worker, *target, within)));
+                let within = self.settings.probe_timeout();
+                effects
+                    .extend(targets.iter().filter_map(|target| self.probes.start(at, &by, &worker, *target, within)));
             }
         }
         effects

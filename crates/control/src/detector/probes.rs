@@ -10,7 +10,7 @@ use super::{Effect, ProbeId, Prober, Target};
 
 /// The maximum number of probes in flight for one prober. The limit slows the detection of a mass failure, but keeps
 /// the surviving workers from being overloaded.
-const MOST_EACH: usize = 256;
+const MAX_PROBES_PER_PROBER: usize = 256;
 
 /// A probe in flight.
 #[derive(Clone, Debug)]
@@ -25,13 +25,13 @@ pub(super) struct PendingProbe {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Probes {
     last: u64,
-    asked: BTreeMap<ProbeId, PendingProbe>,
+    pending: BTreeMap<ProbeId, PendingProbe>,
     loads: BTreeMap<Prober, usize>,
 }
 
 impl Probes {
     /// Starts a probe, or returns `None` if the prober is at its limit.
-    pub fn ask(
+    pub fn start(
         &mut self,
         at: Duration,
         by: &Prober,
@@ -40,40 +40,40 @@ impl Probes {
         within: Duration,
     ) -> Option<Effect> {
         let load = self.loads.entry(by.clone()).or_default();
-        if *load >= MOST_EACH {
+        if *load >= MAX_PROBES_PER_PROBER {
             return None;
         }
         *load += 1;
         self.last += 1;
         let id = ProbeId(self.last);
-        self.asked.insert(id, PendingProbe { by: by.clone(), worker: worker.clone(), target, at });
+        self.pending.insert(id, PendingProbe { by: by.clone(), worker: worker.clone(), target, at });
         Some(Effect::Probe { id, by: by.clone(), worker: worker.clone(), target, within })
     }
 
     /// Removes and returns a probe, if it is still pending.
     pub fn take(&mut self, id: ProbeId) -> Option<PendingProbe> {
-        let asked = self.asked.remove(&id)?;
-        if let Some(load) = self.loads.get_mut(&asked.by) {
+        let probe = self.pending.remove(&id)?;
+        if let Some(load) = self.loads.get_mut(&probe.by) {
             *load = load.saturating_sub(1);
             if *load == 0 {
-                self.loads.remove(&asked.by);
+                self.loads.remove(&probe.by);
             }
         }
-        Some(asked)
+        Some(probe)
     }
 
     /// Cancels all pending probes of a worker.
-    pub fn drop_of(&mut self, worker: &WorkerName) {
-        self.drop_if(|asked| asked.worker == *worker);
+    pub fn cancel_for(&mut self, worker: &WorkerName) {
+        self.cancel_if(|probe| probe.worker == *worker);
     }
 
     /// Cancels the probes that are older than `after`.
     pub fn expire(&mut self, now: Duration, after: Duration) {
-        self.drop_if(|asked| now.saturating_sub(asked.at) > after);
+        self.cancel_if(|probe| now.saturating_sub(probe.at) > after);
     }
 
-    fn drop_if(&mut self, over: impl Fn(&PendingProbe) -> bool) {
-        let over: Vec<_> = self.asked.iter().filter(|(_, asked)| over(asked)).map(|(id, _)| *id).collect();
+    fn cancel_if(&mut self, over: impl Fn(&PendingProbe) -> bool) {
+        let over: Vec<_> = self.pending.iter().filter(|(_, probe)| over(probe)).map(|(id, _)| *id).collect();
         for id in over {
             self.take(id);
         }
@@ -86,12 +86,12 @@ pub(super) fn witnesses(
     live: &[WorkerName],
     worker: &WorkerName,
     round: u64,
-    most: usize,
+    limit: usize,
 ) -> impl Iterator<Item = WorkerName> {
     let count = live.len().max(1);
     let hash = xxh3_64_with_seed(worker.as_str().as_bytes(), round);
     let first = usize::try_from(hash % count as u64).unwrap_or(0);
-    live.iter().cycle().skip(first).take(most.min(live.len())).cloned()
+    live.iter().cycle().skip(first).take(limit.min(live.len())).cloned()
 }
 
 #[cfg(test)]
@@ -104,33 +104,33 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn ask(probes: &mut Probes, at: Duration, worker: &str) -> Option<ProbeId> {
-        match probes.ask(at, &Prober::Leader, &name(worker), Target::Daemon, SECOND)? {
+    fn start(probes: &mut Probes, at: Duration, worker: &str) -> Option<ProbeId> {
+        match probes.start(at, &Prober::Leader, &name(worker), Target::Daemon, SECOND)? {
             Effect::Probe { id, .. } => Some(id),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn an_answer_is_taken_once() {
+    fn a_probe_completes_only_once() {
         let mut probes = Probes::default();
-        let id = ask(&mut probes, SECOND, "w1").unwrap();
-        assert_eq!(probes.take(id).map(|asked| asked.worker), Some(name("w1")));
+        let id = start(&mut probes, SECOND, "w1").unwrap();
+        assert_eq!(probes.take(id).map(|probe| probe.worker), Some(name("w1")));
         assert!(probes.take(id).is_none());
     }
 
     #[test]
-    fn a_prober_has_room_again_when_answers_come_or_are_given_up() {
+    fn completed_and_cancelled_probes_free_the_probers_capacity() {
         let mut probes = Probes::default();
-        let ids: Vec<_> = (0..MOST_EACH).filter_map(|_| ask(&mut probes, SECOND, "w1")).collect();
-        assert_eq!(ask(&mut probes, SECOND, "w1"), None);
+        let ids: Vec<_> = (0..MAX_PROBES_PER_PROBER).filter_map(|_| start(&mut probes, SECOND, "w1")).collect();
+        assert_eq!(start(&mut probes, SECOND, "w1"), None);
         probes.take(ids[0]);
-        assert!(ask(&mut probes, SECOND * 9, "w2").is_some());
-        assert_eq!(ask(&mut probes, SECOND, "w1"), None);
+        assert!(start(&mut probes, SECOND * 9, "w2").is_some());
+        assert_eq!(start(&mut probes, SECOND, "w1"), None);
         probes.expire(SECOND * 9, SECOND);
-        assert_eq!(probes.asked.len(), 1);
-        probes.drop_of(&name("w2"));
-        assert!(probes.asked.is_empty() && probes.loads.is_empty());
+        assert_eq!(probes.pending.len(), 1);
+        probes.cancel_for(&name("w2"));
+        assert!(probes.pending.is_empty() && probes.loads.is_empty());
     }
 
     #[test]

@@ -25,7 +25,7 @@ struct World {
     now: Duration,
     effects: Vec<(Duration, Effect)>,
     /// The time of each worker's last heartbeat or probe response.
-    signs: BTreeMap<WorkerName, Duration>,
+    last_activity: BTreeMap<WorkerName, Duration>,
     pending: Vec<Event>,
 }
 
@@ -52,7 +52,7 @@ impl World {
             machines: names.into_iter().map(|name| (name, machine)).collect(),
             now: Duration::ZERO,
             effects: Vec::new(),
-            signs: BTreeMap::new(),
+            last_activity: BTreeMap::new(),
             pending: Vec::new(),
         }
     }
@@ -65,7 +65,7 @@ impl World {
         self.edit(worker, |it| (it.daemon, it.slots) = (false, false));
     }
 
-    fn say(&mut self, event: Event) {
+    fn send(&mut self, event: Event) {
         let effects = self.detector.handle(self.now, event);
         self.take(effects);
     }
@@ -75,7 +75,7 @@ impl World {
             match &effect {
                 Effect::Probe { id, by, worker, target, .. } => self.probe(*id, by, worker, *target),
                 Effect::Became { worker, fate: LivenessChange::Dead { .. }, .. } => {
-                    let silent = self.signs.get(worker).map(|sign| self.now - *sign);
+                    let silent = self.last_activity.get(worker).map(|last| self.now - *last);
                     let dead_after = Settings::default().dead_after;
                     assert!(silent.is_none_or(|silent| silent >= dead_after), "{worker} is dead after {silent:?}");
                 }
@@ -111,25 +111,25 @@ impl World {
                         Effect::Probe { id: it, worker, .. } if *it == id => Some(worker.clone()),
                         _ => None,
                     });
-                    self.signs.insert(asked.unwrap(), self.now);
+                    self.last_activity.insert(asked.unwrap(), self.now);
                 }
-                self.say(event);
+                self.send(event);
             }
             if self.now.as_millis().is_multiple_of(500) {
                 let up: Vec<_> = self.machines.iter().filter(|(_, it)| it.daemon && it.masters).collect();
                 for (worker, machine) in up.into_iter().map(|(name, it)| (name.clone(), *it)).collect::<Vec<_>>() {
-                    self.beat(&worker, machine);
+                    self.send_heartbeat(&worker, machine);
                 }
             }
-            self.say(Event::Tick);
+            self.send(Event::Tick);
         }
     }
 
-    fn beat(&mut self, worker: &WorkerName, machine: Machine) {
-        self.signs.insert(worker.clone(), self.now);
+    fn send_heartbeat(&mut self, worker: &WorkerName, machine: Machine) {
+        self.last_activity.insert(worker.clone(), self.now);
         let slots = if machine.slots { BTreeSet::from([0, 1]) } else { BTreeSet::new() };
         let incarnation = WorkerIncarnation::new(machine.incarnation);
-        self.say(Event::Heard { worker: worker.clone(), incarnation, slots });
+        self.send(Event::Heard { worker: worker.clone(), incarnation, slots });
     }
 
     fn standing(&self, worker: &str) -> WorkerStatus {
@@ -137,7 +137,7 @@ impl World {
     }
 
     /// Returns the liveness changes so far, in order.
-    fn fates(&self) -> Vec<(String, LivenessChange)> {
+    fn liveness_changes(&self) -> Vec<(String, LivenessChange)> {
         let fate = |(_, effect): &(Duration, Effect)| match effect {
             Effect::Became { worker, fate, .. } => Some((worker.to_string(), *fate)),
             _ => None,
@@ -146,7 +146,7 @@ impl World {
     }
 
     fn dead(&self) -> BTreeSet<String> {
-        self.fates()
+        self.liveness_changes()
             .into_iter()
             .filter(|(_, fate)| matches!(fate, LivenessChange::Dead { .. }))
             .map(|(worker, _)| worker)
@@ -167,7 +167,7 @@ const fn secs(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_dead_worker_is_suspect_at_half_the_time_and_dead_at_the_full() {
+fn a_dead_worker_is_suspect_at_half_the_timeout_and_dead_at_the_timeout() {
     let mut world = World::new(3);
     world.kill("w1");
     world.run(Duration::from_millis(1_400));
@@ -175,12 +175,12 @@ fn a_dead_worker_is_suspect_at_half_the_time_and_dead_at_the_full() {
     world.run(Duration::from_millis(1_200));
     assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(400));
-    assert_eq!(world.fates(), [("w1".to_owned(), LivenessChange::Dead { silent_ms: 3_000 })]);
+    assert_eq!(world.liveness_changes(), [("w1".to_owned(), LivenessChange::Dead { silent_ms: 3_000 })]);
     assert_eq!([world.standing("w0"), world.standing("w2")], [WorkerStatus::Open; 2]);
 }
 
 #[test]
-fn a_suspect_is_asked_by_the_leader_and_three_live_workers_daemon_and_slots() {
+fn the_leader_and_three_live_workers_probe_a_suspects_daemon_and_slots() {
     let mut world = World::new(6);
     world.kill("w1");
     world.run(Duration::from_millis(1_500));
@@ -207,7 +207,7 @@ fn two_dead_of_three_are_found_by_the_third() {
 }
 
 #[test]
-fn a_worker_that_only_the_masters_dont_reach_is_cut_off_then_back() {
+fn a_worker_partitioned_from_the_masters_is_unreachable_then_returns() {
     let mut world = World::new(3);
     world.edit("w1", |it| it.masters = false);
     world.run(secs(30));
@@ -215,12 +215,15 @@ fn a_worker_that_only_the_masters_dont_reach_is_cut_off_then_back() {
     assert_eq!(world.detector.lost(&name("w1")), BTreeSet::new());
     world.edit("w1", |it| it.masters = true);
     world.run(secs(1));
-    assert_eq!(world.fates(), [("w1".to_owned(), LivenessChange::CutOff), ("w1".to_owned(), LivenessChange::Back)]);
+    assert_eq!(
+        world.liveness_changes(),
+        [("w1".to_owned(), LivenessChange::CutOff), ("w1".to_owned(), LivenessChange::Back)]
+    );
     assert_eq!(world.standing("w1"), WorkerStatus::Open);
 }
 
 #[test]
-fn slots_outlive_their_daemon_until_they_too_are_silent() {
+fn a_worker_without_a_daemon_is_dead_only_once_its_slots_are_silent() {
     let mut world = World::new(3);
     world.edit("w1", |it| it.daemon = false);
     world.run(secs(20));
@@ -231,7 +234,7 @@ fn slots_outlive_their_daemon_until_they_too_are_silent() {
 }
 
 #[test]
-fn a_lost_slot_of_a_worker_without_daemon_is_named() {
+fn a_silent_slot_without_a_daemon_is_reported_lost() {
     let mut world = World::new(3);
     let mut detector = world.detector.clone();
     world.edit("w1", |it| it.daemon = false);
@@ -258,71 +261,74 @@ fn a_lost_slot_of_a_worker_without_daemon_is_named() {
 }
 
 #[test]
-fn the_last_worker_is_cut_off_and_its_death_waits_for_a_witness() {
+fn the_last_worker_is_unreachable_until_a_witness_confirms_its_death() {
     let mut world = World::new(2);
     world.kill("w0");
     world.kill("w1");
     world.run(secs(4));
-    assert_eq!(world.standing("w0"), WorkerStatus::Suspect, "there might be a witness yet");
+    assert_eq!(world.standing("w0"), WorkerStatus::Suspect, "a witness may still confirm the death");
     world.run(secs(1));
     let cut_off = ["w0", "w1"].map(|it| (it.to_owned(), LivenessChange::CutOff));
     assert_eq!((world.standing("w0"), world.standing("w1")), (WorkerStatus::CutOff, WorkerStatus::CutOff));
     world.run(secs(60));
-    assert_eq!(world.fates(), cut_off, "silence alone is no death, however long");
+    assert_eq!(world.liveness_changes(), cut_off, "silence alone never makes a worker dead");
     world.edit("w1", |it| (it.daemon, it.incarnation) = (true, 2));
     world.run(secs(2));
     assert_eq!(world.dead(), BTreeSet::from(["w0".to_owned()]));
 }
 
 #[test]
-fn a_last_worker_that_comes_back_has_never_been_dead() {
+fn the_last_worker_returns_without_being_declared_dead() {
     let mut world = World::new(1);
     world.kill("w0");
     world.run(secs(20));
     world.edit("w0", |it| (it.daemon, it.slots, it.incarnation) = (true, true, 2));
     world.run(secs(1));
-    assert_eq!(world.fates(), [("w0".to_owned(), LivenessChange::CutOff), ("w0".to_owned(), LivenessChange::Back)]);
+    assert_eq!(
+        world.liveness_changes(),
+        [("w0".to_owned(), LivenessChange::CutOff), ("w0".to_owned(), LivenessChange::Back)]
+    );
     assert_eq!(world.standing("w0"), WorkerStatus::Open);
 }
 
 #[test]
-fn who_says_goodbye_has_not_failed() {
+fn a_graceful_shutdown_is_not_a_failure() {
     let mut world = World::new(2);
-    world.say(Event::Left(name("w1")));
+    world.send(Event::Left(name("w1")));
     world.edit("w1", |it| (it.daemon, it.slots) = (false, false));
     world.run(secs(10));
-    assert_eq!(world.fates(), [("w1".to_owned(), LivenessChange::Left)]);
+    assert_eq!(world.liveness_changes(), [("w1".to_owned(), LivenessChange::Left)]);
     for incarnation in 2..8 {
         world.edit("w1", |it| (it.daemon, it.incarnation) = (true, incarnation));
         world.run(secs(1));
         world.edit("w1", |it| it.daemon = false);
-        world.say(Event::Left(name("w1")));
+        world.send(Event::Left(name("w1")));
     }
     assert_eq!(world.quarantines(), []);
 }
 
 #[test]
-fn a_stream_that_ends_is_looked_into_before_half_the_time() {
+fn a_closed_stream_triggers_probes_before_half_the_timeout() {
     let mut world = World::new(2);
     world.kill("w1");
-    world.say(Event::Closed(name("w1")));
+    world.send(Event::Closed(name("w1")));
     world.run(Duration::from_millis(600));
     assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
-    assert_eq!(world.fates(), []);
+    assert_eq!(world.liveness_changes(), []);
 }
 
 #[test]
-fn a_detector_that_stalled_distrusts_itself_first() {
+fn a_detector_stall_does_not_count_as_worker_silence() {
     let mut world = World::new(3);
     world.now += secs(20);
     world.run(secs(5));
-    assert_eq!(world.fates(), []);
+    assert_eq!(world.liveness_changes(), []);
     assert!(world.effects.iter().all(|(_, effect)| !matches!(effect, Effect::Probe { .. })));
     assert_eq!(world.detector.stalls(), Stalls { count: 1, total: secs(20) });
 }
 
 #[test]
-fn a_detector_that_has_nobody_to_watch_over_does_not_stall() {
+fn a_detector_without_workers_records_no_stall() {
     let mut detector = Detector::new(Settings::default(), Duration::ZERO, []);
     let heard = Event::Heard { worker: name("w0"), incarnation: WorkerIncarnation::new(1), slots: BTreeSet::new() };
     detector.handle(secs(3_600), heard);
@@ -344,14 +350,14 @@ fn a_lease_runs_for_the_full_time_after_an_election() {
 }
 
 #[test]
-fn witnessed_silence_shortens_the_lease_by_the_latest_sign() {
+fn the_latest_witnessed_activity_shortens_the_lease() {
     let mut world = World::elected(3);
     world.kill("w1");
     world.run(Duration::from_millis(500));
     let silence =
         |by: &str, millis| Event::Witnessed { by: name(by), worker: name("w1"), silent: Duration::from_millis(millis) };
-    world.say(silence("w0", 9_000));
-    world.say(silence("w2", 2_000));
+    world.send(silence("w0", 9_000));
+    world.send(silence("w2", 2_000));
     world.run(Duration::from_millis(900));
     assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(200));
@@ -359,12 +365,12 @@ fn witnessed_silence_shortens_the_lease_by_the_latest_sign() {
 }
 
 #[test]
-fn streams_that_flow_show_life() {
+fn stream_traffic_prevents_a_worker_from_being_declared_dead() {
     let mut world = World::new(2);
     world.kill("w1");
     for _ in 0..20 {
         world.run(secs(1));
-        world.say(Event::Witnessed { by: name("w0"), worker: name("w1"), silent: Duration::from_millis(50) });
+        world.send(Event::Witnessed { by: name("w0"), worker: name("w1"), silent: Duration::from_millis(50) });
     }
     assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
     world.run(secs(4));
@@ -382,7 +388,7 @@ fn flapping_is_quarantined_for_longer_each_time() {
 }
 
 #[test]
-fn a_daemon_of_the_past_is_not_heard() {
+fn heartbeats_from_a_stale_incarnation_are_ignored() {
     let mut world = World::new(2);
     world.edit("w1", |it| it.incarnation = 5);
     world.run(secs(1));
@@ -392,26 +398,26 @@ fn a_daemon_of_the_past_is_not_heard() {
 }
 
 #[test]
-fn who_is_on_record_and_was_never_heard_gets_a_lease() {
+fn a_registered_worker_without_heartbeats_gets_a_lease() {
     let mut world = World::new(2);
     let known = Known { incarnation: WorkerIncarnation::new(1), strikes: 0 };
     let machine = Machine { daemon: false, slots: false, masters: true, incarnation: 1 };
     world.machines.insert(name("w9"), machine);
-    world.say(Event::Registered(name("w9"), known));
+    world.send(Event::Registered(name("w9"), known));
     assert_eq!(world.standing("w9"), WorkerStatus::Unheard);
     world.run(Duration::from_millis(3_200));
     assert_eq!(world.standing("w9"), WorkerStatus::Dead);
 }
 
 #[test]
-fn who_is_forgotten_is_watched_no_more() {
+fn a_removed_worker_is_no_longer_monitored() {
     let mut world = World::new(2);
-    world.say(Event::Forgotten(name("w1")));
+    world.send(Event::Forgotten(name("w1")));
     assert_eq!(world.detector.workers().collect::<Vec<_>>(), [&name("w0")]);
 }
 
 #[test]
-fn a_mass_death_asks_no_prober_for_more_than_it_can_do() {
+fn a_mass_failure_respects_the_probe_limit() {
     let mut world = World::new(400);
     for number in 1..400 {
         world.kill(&format!("w{number}"));
@@ -440,7 +446,7 @@ enum Fault {
     Stall(u64),
 }
 
-fn blow() -> impl Strategy<Value = Fault> {
+fn fault() -> impl Strategy<Value = Fault> {
     prop_oneof![
         3 => Just(Fault::Kill),
         2 => Just(Fault::KillDaemon),
@@ -452,8 +458,8 @@ fn blow() -> impl Strategy<Value = Fault> {
     ]
 }
 
-fn strike(world: &mut World, worker: &str, blow: &Fault) {
-    match blow {
+fn inject(world: &mut World, worker: &str, fault: &Fault) {
+    match fault {
         Fault::Kill => world.kill(worker),
         Fault::KillDaemon => world.edit(worker, |it| it.daemon = false),
         Fault::Cut => world.edit(worker, |it| it.masters = false),
@@ -463,9 +469,9 @@ fn strike(world: &mut World, worker: &str, blow: &Fault) {
         }),
         Fault::Leave => {
             world.kill(worker);
-            world.say(Event::Left(name(worker)));
+            world.send(Event::Left(name(worker)));
         }
-        Fault::Close => world.say(Event::Closed(name(worker))),
+        Fault::Close => world.send(Event::Closed(name(worker))),
         Fault::Stall(millis) => world.now += Duration::from_millis(millis / 100 * 100),
     }
 }
@@ -473,16 +479,16 @@ fn strike(world: &mut World, worker: &str, blow: &Fault) {
 proptest! {
     /// [`World::take`] checks each death against the last heartbeat or probe response that the detector received.
     #[test]
-    fn whoever_gave_a_sign_is_not_declared_dead(
-        blows in proptest::collection::vec((0_usize..4, blow(), 1_u64..40), 1..30),
+    fn a_responding_worker_is_never_declared_dead(
+        faults in proptest::collection::vec((0_usize..4, fault(), 1_u64..40), 1..30),
     ) {
         let mut world = World::new(4);
-        for (worker, blow, steps) in blows {
-            strike(&mut world, &format!("w{worker}"), &blow);
+        for (worker, fault, steps) in faults {
+            inject(&mut world, &format!("w{worker}"), &fault);
             world.run(STEP * u32::try_from(steps).unwrap());
         }
         for worker in 0..4 {
-            strike(&mut world, &format!("w{worker}"), &Fault::Heal);
+            inject(&mut world, &format!("w{worker}"), &Fault::Heal);
         }
         world.run(secs(2));
         for worker in 0..4 {
@@ -491,13 +497,13 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_between_the_masters_and_all_workers_moves_nothing(count in 1_usize..8, seconds in 1_u64..60) {
+    fn a_partition_between_the_masters_and_all_workers_kills_no_worker(count in 1_usize..8, seconds in 1_u64..60) {
         let mut world = World::new(count);
         world.machines.values_mut().for_each(|machine| machine.masters = false);
         world.run(secs(seconds));
         prop_assert_eq!(world.dead(), BTreeSet::new());
-        let stands = |it| matches!(world.detector.standing(it), Some(WorkerStatus::Open | WorkerStatus::Suspect | WorkerStatus::CutOff));
-        prop_assert!(world.machines.keys().all(stands));
+        let is_not_dead = |it| matches!(world.detector.standing(it), Some(WorkerStatus::Open | WorkerStatus::Suspect | WorkerStatus::CutOff));
+        prop_assert!(world.machines.keys().all(is_not_dead));
         prop_assert!(seconds < 6 || world.machines.keys().all(|it| world.detector.standing(it) == Some(WorkerStatus::CutOff)));
         world.machines.values_mut().for_each(|machine| machine.masters = true);
         world.run(secs(1));
@@ -505,7 +511,7 @@ proptest! {
     }
 
     #[test]
-    fn who_dies_beside_a_living_worker_is_found_in_time(
+    fn deaths_are_detected_in_time_if_a_live_worker_remains(
         dead in proptest::collection::btree_set(1_usize..6, 1..5),
         lead_in in 0_u32..20,
     ) {
@@ -540,7 +546,7 @@ fn any_event() -> impl Strategy<Value = Event> {
 
 proptest! {
     #[test]
-    fn the_same_events_have_the_same_effects_whatever_they_are(
+    fn the_detector_is_deterministic_and_never_reuses_a_probe_id(
         events in proptest::collection::vec((0_u64..400, any_event()), 0..200),
     ) {
         let run = || {
@@ -558,7 +564,7 @@ proptest! {
             Effect::Probe { id, .. } => Some(*id),
             _ => None,
         }).collect();
-        prop_assert!(ids.is_sorted_by(|one, other| one < other), "a probe's number came twice");
+        prop_assert!(ids.is_sorted_by(|one, other| one < other), "a probe ID was reused");
         prop_assert_eq!(run(), (effects, stalls));
     }
 }

@@ -13,7 +13,7 @@ use crate::plan::WorkerStatus;
 #[derive(Clone, Debug)]
 enum Liveness {
     /// The worker is not suspected.
-    Quiet,
+    Healthy,
     /// The worker has missed heartbeats and is being probed.
     Suspect(ProbeResults),
     /// The worker was silent for the whole timeout, but it answers probes or no live worker can confirm its death.
@@ -31,42 +31,49 @@ struct ProbeResults {
     next: Duration,
     rounds: u64,
     /// The time of each target's last response.
-    answers: BTreeMap<Target, Duration>,
+    responses: BTreeMap<Target, Duration>,
     /// The targets that failed a live worker's probe since their last response.
-    denied: BTreeSet<Target>,
+    failed: BTreeSet<Target>,
     /// The last time that a live worker received stream data from this worker.
-    streamed: Option<Duration>,
+    last_stream_data: Option<Duration>,
 }
 
 impl ProbeResults {
     const fn new(now: Duration) -> Self {
-        Self { began: now, next: now, rounds: 0, answers: BTreeMap::new(), denied: BTreeSet::new(), streamed: None }
+        Self {
+            began: now,
+            next: now,
+            rounds: 0,
+            responses: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            last_stream_data: None,
+        }
     }
 
-    fn last_sign(&self) -> Option<Duration> {
-        self.answers.values().copied().chain(self.streamed).max()
+    fn last_activity(&self) -> Option<Duration> {
+        self.responses.values().copied().chain(self.last_stream_data).max()
     }
 
-    fn shows_life(&self, now: Duration, within: Duration) -> bool {
-        self.last_sign().is_some_and(|sign| now.saturating_sub(sign) < within)
+    fn has_recent_activity(&self, now: Duration, within: Duration) -> bool {
+        self.last_activity().is_some_and(|last| now.saturating_sub(last) < within)
     }
 
     /// Returns `true` if probing has lasted the whole timeout without a verdict, as happens to the last worker in a
     /// cluster. Such a worker is not dead: probing continues until a live worker confirms the death.
-    fn is_in_vain(&self, now: Duration, settings: &Settings) -> bool {
+    fn is_inconclusive(&self, now: Duration, settings: &Settings) -> bool {
         now.saturating_sub(self.began) >= settings.dead_after
     }
 
     fn silent_target(&self, target: Target, now: Duration, within: Duration) -> bool {
-        let last = self.answers.get(&target).copied().unwrap_or(self.began);
-        self.denied.contains(&target) && now.saturating_sub(last) >= within
+        let last = self.responses.get(&target).copied().unwrap_or(self.began);
+        self.failed.contains(&target) && now.saturating_sub(last) >= within
     }
 }
 
 /// The liveness change that a tick detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    Nothing,
+    Unchanged,
     CutOff,
     Dead,
 }
@@ -77,7 +84,7 @@ pub(super) struct MonitoredWorker {
     incarnation: WorkerIncarnation,
     slots: BTreeSet<u16>,
     /// The time of the last heartbeat or, before the first one, the start of the lease.
-    heard: Duration,
+    last_heartbeat: Duration,
     /// Whether the worker has sent no heartbeat since the election.
     leased: bool,
     /// The latest time at which a live worker received data from this worker. Only recorded during the lease, which it
@@ -99,11 +106,11 @@ impl MonitoredWorker {
         Self {
             incarnation: known.incarnation,
             slots: BTreeSet::new(),
-            heard: now,
+            last_heartbeat: now,
             leased: true,
             witnessed: None,
             closed: None,
-            liveness: Liveness::Quiet,
+            liveness: Liveness::Healthy,
             lost: BTreeSet::new(),
             flaps: Flaps::new(now, known.strikes),
         }
@@ -119,8 +126,8 @@ impl MonitoredWorker {
 
     pub const fn standing(&self) -> WorkerStatus {
         match self.liveness {
-            Liveness::Quiet if self.leased => WorkerStatus::Unheard,
-            Liveness::Quiet => WorkerStatus::Open,
+            Liveness::Healthy if self.leased => WorkerStatus::Unheard,
+            Liveness::Healthy => WorkerStatus::Open,
             Liveness::Suspect(_) => WorkerStatus::Suspect,
             Liveness::CutOff(_) => WorkerStatus::CutOff,
             Liveness::Dead => WorkerStatus::Dead,
@@ -129,12 +136,12 @@ impl MonitoredWorker {
     }
 
     pub fn silent(&self, now: Duration) -> Duration {
-        let since = self.witnessed.map_or(self.heard, |witnessed| witnessed.min(self.heard));
+        let since = self.witnessed.map_or(self.last_heartbeat, |witnessed| witnessed.min(self.last_heartbeat));
         now.saturating_sub(since)
     }
 
     /// Records a heartbeat. Returns a quarantine if the worker has flapped too often.
-    pub fn heard(
+    pub fn on_heartbeat(
         &mut self,
         now: Duration,
         incarnation: WorkerIncarnation,
@@ -144,8 +151,8 @@ impl MonitoredWorker {
         let restarted = incarnation > self.incarnation && !self.leased && !matches!(self.liveness, Liveness::Left);
         self.incarnation = incarnation;
         self.slots = slots;
-        (self.heard, self.leased, self.witnessed, self.closed) = (now, false, None, None);
-        self.liveness = Liveness::Quiet;
+        (self.last_heartbeat, self.leased, self.witnessed, self.closed) = (now, false, None, None);
+        self.liveness = Liveness::Healthy;
         self.lost.clear();
         if died || restarted { self.flaps.count(now) } else { None }
     }
@@ -160,16 +167,16 @@ impl MonitoredWorker {
         self.closed.get_or_insert(now);
     }
 
-    pub fn answered(&mut self, now: Duration, target: Target) {
-        if let Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) = &mut self.liveness {
-            inquiry.answers.insert(target, now);
-            inquiry.denied.remove(&target);
+    pub fn probe_succeeded(&mut self, now: Duration, target: Target) {
+        if let Liveness::Suspect(results) | Liveness::CutOff(results) = &mut self.liveness {
+            results.responses.insert(target, now);
+            results.failed.remove(&target);
         }
     }
 
-    pub fn denied(&mut self, target: Target) {
-        if let Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) = &mut self.liveness {
-            inquiry.denied.insert(target);
+    pub fn probe_failed(&mut self, target: Target) {
+        if let Liveness::Suspect(results) | Liveness::CutOff(results) = &mut self.liveness {
+            results.failed.insert(target);
         }
     }
 
@@ -178,52 +185,52 @@ impl MonitoredWorker {
         if self.leased {
             self.witnessed = self.witnessed.max(Some(moment));
         }
-        if let Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) = &mut self.liveness
-            && moment >= inquiry.began
+        if let Liveness::Suspect(results) | Liveness::CutOff(results) = &mut self.liveness
+            && moment >= results.began
         {
-            inquiry.streamed = inquiry.streamed.max(Some(moment));
+            results.last_stream_data = results.last_stream_data.max(Some(moment));
         }
     }
 
     pub fn tick(&mut self, now: Duration, settings: &Settings) -> Verdict {
         let silent = self.silent(now);
         let overdue = silent >= settings.dead_after;
-        let cut = self.closed.is_some_and(|closed| now.saturating_sub(closed) >= settings.heartbeat);
+        let disconnected = self.closed.is_some_and(|closed| now.saturating_sub(closed) >= settings.heartbeat);
         match &self.liveness {
-            Liveness::Quiet if silent >= settings.dead_after / 2 || cut => {
+            Liveness::Healthy if silent >= settings.dead_after / 2 || disconnected => {
                 self.liveness = Liveness::Suspect(ProbeResults::new(now));
-                Verdict::Nothing
+                Verdict::Unchanged
             }
-            Liveness::Suspect(inquiry) if overdue && inquiry.shows_life(now, settings.dead_after) => {
-                self.liveness = Liveness::CutOff(inquiry.clone());
+            Liveness::Suspect(results) if overdue && results.has_recent_activity(now, settings.dead_after) => {
+                self.liveness = Liveness::CutOff(results.clone());
                 Verdict::CutOff
             }
-            Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry) if overdue && is_dead(inquiry, now, settings) => {
+            Liveness::Suspect(results) | Liveness::CutOff(results) if overdue && is_dead(results, now, settings) => {
                 self.liveness = Liveness::Dead;
                 self.lost.clear();
                 Verdict::Dead
             }
-            Liveness::Suspect(inquiry) if overdue && inquiry.is_in_vain(now, settings) => {
-                self.liveness = Liveness::CutOff(inquiry.clone());
+            Liveness::Suspect(results) if overdue && results.is_inconclusive(now, settings) => {
+                self.liveness = Liveness::CutOff(results.clone());
                 Verdict::CutOff
             }
-            Liveness::CutOff(inquiry) => {
-                self.lost = lost(inquiry, &self.slots, now, settings);
-                Verdict::Nothing
+            Liveness::CutOff(results) => {
+                self.lost = lost(results, &self.slots, now, settings);
+                Verdict::Unchanged
             }
-            Liveness::Quiet | Liveness::Suspect(_) | Liveness::Dead | Liveness::Left => Verdict::Nothing,
+            Liveness::Healthy | Liveness::Suspect(_) | Liveness::Dead | Liveness::Left => Verdict::Unchanged,
         }
     }
 
     /// Starts a round of probes if one is due, and returns its number.
-    pub fn round(&mut self, now: Duration, settings: &Settings) -> Option<u64> {
-        let (Liveness::Suspect(inquiry) | Liveness::CutOff(inquiry)) = &mut self.liveness else { return None };
-        if now < inquiry.next {
+    pub fn start_probe_round(&mut self, now: Duration, settings: &Settings) -> Option<u64> {
+        let (Liveness::Suspect(results) | Liveness::CutOff(results)) = &mut self.liveness else { return None };
+        if now < results.next {
             return None;
         }
-        inquiry.next = now + settings.answer_within();
-        inquiry.rounds += 1;
-        Some(inquiry.rounds)
+        results.next = now + settings.probe_timeout();
+        results.rounds += 1;
+        Some(results.rounds)
     }
 
     /// Returns the processes to probe: the daemon and each slot.
@@ -234,17 +241,17 @@ impl MonitoredWorker {
 
 /// Returns `true` if nothing responded for the whole timeout, a live worker's probe of the daemon failed, and the
 /// probes have had time to complete.
-fn is_dead(inquiry: &ProbeResults, now: Duration, settings: &Settings) -> bool {
-    !inquiry.shows_life(now, settings.dead_after)
-        && inquiry.denied.contains(&Target::Daemon)
-        && now.saturating_sub(inquiry.began) > settings.answer_within()
+fn is_dead(results: &ProbeResults, now: Duration, settings: &Settings) -> bool {
+    !results.has_recent_activity(now, settings.dead_after)
+        && results.failed.contains(&Target::Daemon)
+        && now.saturating_sub(results.began) > settings.probe_timeout()
 }
 
 /// Returns the slots whose process is gone. Returns none while the daemon responds, because it restarts them itself.
-fn lost(inquiry: &ProbeResults, slots: &BTreeSet<u16>, now: Duration, settings: &Settings) -> BTreeSet<u16> {
+fn lost(results: &ProbeResults, slots: &BTreeSet<u16>, now: Duration, settings: &Settings) -> BTreeSet<u16> {
     let within = settings.dead_after;
-    if !inquiry.silent_target(Target::Daemon, now, within) {
+    if !results.silent_target(Target::Daemon, now, within) {
         return BTreeSet::new();
     }
-    slots.iter().copied().filter(|slot| inquiry.silent_target(Target::Slot(*slot), now, within)).collect()
+    slots.iter().copied().filter(|slot| results.silent_target(Target::Slot(*slot), now, within)).collect()
 }

@@ -86,7 +86,7 @@ pub(super) struct CapacityTable<'a> {
     /// For each topology, the topologies that it must not share a worker with. The relation is symmetric.
     conflicts: Vec<BTreeSet<usize>>,
     /// The number of workers that accept work and have slots.
-    pub takers: usize,
+    pub available_workers: usize,
 }
 
 impl<'a> CapacityTable<'a> {
@@ -96,7 +96,7 @@ impl<'a> CapacityTable<'a> {
             let next = zones.len();
             zones.entry(&worker.zone).or_insert(next);
         }
-        let room = |(name, worker): (&'a WorkerName, &'a Worker)| {
+        let capacity = |(name, worker): (&'a WorkerName, &'a Worker)| {
             let zone = zones[worker.zone.as_str()];
             WorkerCapacity {
                 name,
@@ -110,12 +110,16 @@ impl<'a> CapacityTable<'a> {
             }
         };
         Self {
-            workers: input.workers.iter().map(room).collect(),
+            workers: input.workers.iter().map(capacity).collect(),
             topologies: input.topologies.iter().collect(),
             zones: zones.len(),
             by_name: input.workers.keys().zip(0..).collect(),
             conflicts: conflicts(input),
-            takers: input.workers.values().filter(|worker| worker.standing.takes() && worker.slots > 0).count(),
+            available_workers: input
+                .workers
+                .values()
+                .filter(|worker| worker.standing.takes() && worker.slots > 0)
+                .count(),
         }
     }
 
@@ -125,18 +129,19 @@ impl<'a> CapacityTable<'a> {
     }
 
     /// Allocates a slot and resources to a topology.
-    pub fn put(&mut self, (room, number): (usize, u16), topology: usize, needs: Resources) {
+    pub fn put(&mut self, (worker_index, number): (usize, u16), topology: usize, needs: Resources) {
         let options = &self.topologies[topology].1.options;
-        self.workers[room].put(number, topology, needs, options);
+        self.workers[worker_index].put(number, topology, needs, options);
     }
 
     /// Returns a topology on the worker that has anti-affinity with `topology`, in either direction.
-    pub fn conflict(&self, room: &WorkerCapacity<'a>, topology: usize) -> Option<&'a TopologyName> {
+    pub fn conflict(&self, capacity: &WorkerCapacity<'a>, topology: usize) -> Option<&'a TopologyName> {
         let conflicts = &self.conflicts[topology];
         if conflicts.is_empty() {
             return None;
         }
-        room.slots
+        capacity
+            .slots
             .iter()
             .map(|(_, owner)| *owner)
             .filter(|owner| conflicts.contains(owner))
@@ -145,27 +150,38 @@ impl<'a> CapacityTable<'a> {
     }
 
     /// Returns `true` if the worker meets all constraints for `piece`, ignoring slots.
-    pub fn fits(&self, room: &WorkerCapacity<'a>, topology: usize, piece: &Piece) -> bool {
-        self.shut(room, topology, &piece.tags).is_none() && self.full(room, topology, piece.needs).is_none()
+    pub fn fits(&self, capacity: &WorkerCapacity<'a>, topology: usize, piece: &Piece) -> bool {
+        self.static_obstacle(capacity, topology, &piece.tags).is_none()
+            && self.resource_obstacle(capacity, topology, piece.needs).is_none()
     }
 
     /// Returns the constraint that excludes a worker regardless of its capacity: status, tags or anti-affinity.
-    pub fn shut(&self, room: &WorkerCapacity<'a>, topology: usize, tags: &BTreeSet<String>) -> Option<Obstacle> {
-        if !room.worker.standing.takes() {
+    pub fn static_obstacle(
+        &self,
+        capacity: &WorkerCapacity<'a>,
+        topology: usize,
+        tags: &BTreeSet<String>,
+    ) -> Option<Obstacle> {
+        if !capacity.worker.standing.takes() {
             Some(Obstacle::WorkerStatus)
-        } else if !tags.is_subset(&room.worker.tags) {
+        } else if !tags.is_subset(&capacity.worker.tags) {
             Some(Obstacle::Tags)
         } else {
-            self.conflict(room, topology).map(|_| Obstacle::AntiAffinity)
+            self.conflict(capacity, topology).map(|_| Obstacle::AntiAffinity)
         }
     }
 
     /// Returns the hard resource limit that `needs` would exceed on the worker.
-    pub fn full(&self, room: &WorkerCapacity<'a>, topology: usize, needs: Resources) -> Option<Obstacle> {
+    pub fn resource_obstacle(
+        &self,
+        capacity: &WorkerCapacity<'a>,
+        topology: usize,
+        needs: Resources,
+    ) -> Option<Obstacle> {
         let options = &self.topologies[topology].1.options;
-        if !room.has_memory(needs, options) {
+        if !capacity.has_memory(needs, options) {
             Some(Obstacle::Memory)
-        } else if !room.has_cpu(needs, options) {
+        } else if !capacity.has_cpu(needs, options) {
             Some(Obstacle::Cpu)
         } else {
             None
@@ -200,7 +216,7 @@ fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
 }
 
 /// Returns the rank of a worker's status. Lower is preferred, so quarantined workers come last.
-pub(super) const fn reluctance(standing: WorkerStatus) -> u8 {
+pub(super) const fn status_rank(standing: WorkerStatus) -> u8 {
     match standing {
         WorkerStatus::Open => 0,
         _ => 1,

@@ -4,12 +4,12 @@ use squall_types::cluster::{ExecutorId, SlotId, TopologyName};
 
 use super::capacity::{CapacityTable, Obstacle, WorkerCapacity};
 use super::explanation::{Candidate, Comparison, Drawback, Exclusion, Explanation, Refused, Unit, UnitMember};
-use super::keep::{Retained, keep, stay, together};
-use super::place::Placing;
+use super::keep::{Retained, check_stay, keep, shared_slot};
+use super::place::Placer;
 use super::placements::SlotIndex;
 use super::pool::{Score, entry, opened};
 use super::units::{Piece, Pieces};
-use super::unplaced::why_not;
+use super::unplaced::unplaced_reason;
 use super::{Input, Reason, Topology};
 use crate::Unplaced;
 
@@ -26,18 +26,18 @@ pub fn explain(input: &Input, name: &TopologyName, executor: ExecutorId) -> Opti
     if !unit.is_unit() {
         return query.explain(unit);
     }
-    let mates = query.mates(unit);
+    let peers = query.peers(unit);
     let placed = unit.members.iter().any(|&it| query.place(it).is_some());
-    let is_together = together(topology, unit, number).is_some();
+    let is_together = shared_slot(topology, unit, number).is_some();
     let whole = query.explain(unit)?;
     if is_together && whole.leaves.is_none() || (is_together || !placed) && !whole.candidates.is_empty() {
-        return Some(Explanation { unit: Some(Unit::Together(mates)), ..whole });
+        return Some(Explanation { unit: Some(Unit::Together(peers)), ..whole });
     }
     let apart = query.explain(&pieces.alone[component])?;
     if !placed {
         return Some(apart);
     }
-    Some(Explanation { unit: Some(Unit::Parted { mates, nowhere: whole.nowhere }), ..apart })
+    Some(Explanation { unit: Some(Unit::Split { peers, nowhere: whole.nowhere }), ..apart })
 }
 
 /// The executor to explain.
@@ -60,12 +60,12 @@ impl Query<'_> {
         let mut kept = kept.swap_remove(topology);
         keep_draining(&table, &mut kept);
         let at = self.place(self.component).cloned();
-        let leaves = at.as_ref().and_then(|slot| stay(&table, topology, &kept.placements, piece, slot).err());
-        let placing = Placing::new(&table, topology, &pieces[topology], kept);
-        let refused = table.workers.iter().filter_map(|room| refused(&table, &placing, piece, room)).collect();
-        let beside = placing.beside(&table, piece, self.number);
-        let candidates = candidates(&table, &placing, piece, beside.filter(|_| !piece.is_unit()));
-        let nowhere = candidates.is_empty().then(|| why_not(&table, &placing, piece));
+        let leaves = at.as_ref().and_then(|slot| check_stay(&table, topology, &kept.placements, piece, slot).err());
+        let placer = Placer::new(&table, topology, &pieces[topology], kept);
+        let refused = table.workers.iter().filter_map(|capacity| refused(&table, &placer, piece, capacity)).collect();
+        let neighbour_slot = placer.neighbour_slot(&table, piece, self.number);
+        let candidates = candidates(&table, &placer, piece, neighbour_slot.filter(|_| !piece.is_unit()));
+        let nowhere = candidates.is_empty().then(|| unplaced_reason(&table, &placer, piece));
         Some(Explanation { at, leaves, candidates, nowhere, refused, unit: None })
     }
 
@@ -89,13 +89,13 @@ impl Query<'_> {
     }
 
     /// Returns the other members of the executor's unit.
-    fn mates(&self, unit: &Piece) -> Vec<UnitMember> {
-        let mate = |&member: &usize| UnitMember {
+    fn peers(&self, unit: &Piece) -> Vec<UnitMember> {
+        let peer = |&member: &usize| UnitMember {
             component: self.topology.components[member].id.clone(),
             executor: self.topology.components[member].executors[self.number],
             at: self.place(member).cloned(),
         };
-        unit.members.iter().filter(|member| **member != self.component).map(mate).collect()
+        unit.members.iter().filter(|member| **member != self.component).map(peer).collect()
     }
 }
 
@@ -112,14 +112,14 @@ fn keep_draining(table: &CapacityTable<'_>, kept: &mut Retained) {
 /// Returns the candidate slots, best first. A slot that holds the rest of the unit ranks above all others.
 fn candidates(
     table: &CapacityTable<'_>,
-    placing: &Placing<'_>,
+    placer: &Placer<'_>,
     piece: &Piece,
-    beside: Option<SlotIndex>,
+    neighbour_slot: Option<SlotIndex>,
 ) -> Vec<Candidate> {
-    let own = (0..placing.placements.slots.len()).filter_map(|slot| placing.own(table, piece, slot));
-    let own = own.map(|(score, slot)| (score, placing.placements.slots[slot].at, false));
-    let new = (0..table.workers.len()).filter_map(|room| new(table, placing, piece, room));
-    let apart = |at: SlotIndex| beside.is_some_and(|beside| beside != at);
+    let own = (0..placer.placements.slots.len()).filter_map(|slot| placer.own(table, piece, slot));
+    let own = own.map(|(score, slot)| (score, placer.placements.slots[slot].at, false));
+    let new = (0..table.workers.len()).filter_map(|worker_index| score_new_slot(table, placer, piece, worker_index));
+    let apart = |at: SlotIndex| neighbour_slot.is_some_and(|neighbour_slot| neighbour_slot != at);
     let mut all: Vec<(bool, Score, SlotIndex, bool)> =
         own.chain(new).map(|(score, at, opens)| (apart(at), score, at, opens)).collect();
     all.sort_unstable();
@@ -130,40 +130,40 @@ fn candidates(
         Some((best, _)) => Some(drawback(&score, &best)),
         None => None,
     };
-    let candidate = |(apart, score, (room, number), opens): (bool, Score, SlotIndex, bool)| Candidate {
-        slot: SlotId { worker: table.workers[room].name.clone(), number },
+    let candidate = |(apart, score, (worker_index, number), opens): (bool, Score, SlotIndex, bool)| Candidate {
+        slot: SlotId { worker: table.workers[worker_index].name.clone(), number },
         opens,
-        behind: behind(apart, score, (room, number)),
+        behind: behind(apart, score, (worker_index, number)),
     };
     all.into_iter().map(candidate).collect()
 }
 
 /// Scores the slot that would be opened on a worker where the topology has none.
-fn new(
+fn score_new_slot(
     table: &CapacityTable<'_>,
-    placing: &Placing<'_>,
+    placer: &Placer<'_>,
     piece: &Piece,
     number: usize,
 ) -> Option<(Score, SlotIndex, bool)> {
-    let room = &table.workers[number];
-    let free = room.free_slot().filter(|_| !placing.placements.on(number))?;
-    if placing.obstacle(table, piece, room).is_some() {
+    let capacity = &table.workers[number];
+    let free = capacity.free_slot().filter(|_| !placer.placements.on(number))?;
+    if placer.obstacle(table, piece, capacity).is_some() {
         return None;
     }
-    let score = opened(entry(table, number, piece.needs, placing.seed), placing.placements.zones[room.zone]);
+    let score = opened(entry(table, number, piece.needs, placer.seed), placer.placements.zones[capacity.zone]);
     Some((score, (number, free), true))
 }
 
 /// Returns the first field, in comparison order, in which two scores differ.
 fn drawback(score: &Score, best: &Score) -> Drawback {
     let small = |here: u32, best: u32| Comparison { here, best };
-    if score.reluctance != best.reluctance {
+    if score.status_rank != best.status_rank {
         Drawback::Quarantined
     } else if score.overloaded != best.overloaded {
         Drawback::Overloaded
     } else if score.over_share != best.over_share {
         Drawback::Share
-    } else if score.strangers != best.strangers {
+    } else if score.neighbour_rank != best.neighbour_rank {
         Drawback::Neighbours
     } else if score.own != best.own {
         Drawback::Component(small(score.own, best.own))
@@ -180,24 +180,24 @@ fn drawback(score: &Score, best: &Score) -> Drawback {
 
 fn refused(
     table: &CapacityTable<'_>,
-    placing: &Placing<'_>,
+    placer: &Placer<'_>,
     piece: &Piece,
-    room: &WorkerCapacity<'_>,
+    capacity: &WorkerCapacity<'_>,
 ) -> Option<Refused> {
-    let obstacle = placing.obstacle(table, piece, room)?;
+    let obstacle = placer.obstacle(table, piece, capacity)?;
     let why = match obstacle {
-        Obstacle::WorkerStatus => Exclusion::WorkerStatus(room.worker.standing),
-        Obstacle::Tags => Exclusion::Tags(piece.tags.difference(&room.worker.tags).cloned().collect()),
+        Obstacle::WorkerStatus => Exclusion::WorkerStatus(capacity.worker.standing),
+        Obstacle::Tags => Exclusion::Tags(piece.tags.difference(&capacity.worker.tags).cloned().collect()),
         // The conflict exists, because it is the reported obstacle.
-        Obstacle::AntiAffinity => Exclusion::AntiAffinity(table.conflict(room, placing.number)?.clone()),
-        Obstacle::NoFreeSlot => Exclusion::NoFreeSlot { slots: room.worker.slots },
-        Obstacle::Ceiling => Exclusion::Ceiling { max_slots: placing.topology.options.max_slots },
+        Obstacle::AntiAffinity => Exclusion::AntiAffinity(table.conflict(capacity, placer.number)?.clone()),
+        Obstacle::NoFreeSlot => Exclusion::NoFreeSlot { slots: capacity.worker.slots },
+        Obstacle::Ceiling => Exclusion::Ceiling { max_slots: placer.topology.options.max_slots },
         Obstacle::Memory => {
-            Exclusion::Memory { needed_mib: piece.needs.memory_mib.into(), left_mib: room.memory_left() }
+            Exclusion::Memory { needed_mib: piece.needs.memory_mib.into(), left_mib: capacity.memory_left() }
         }
         Obstacle::Cpu => {
-            Exclusion::Cpu { needed_percent: piece.needs.cpu_percent.into(), left_percent: room.cpu_left() }
+            Exclusion::Cpu { needed_percent: piece.needs.cpu_percent.into(), left_percent: capacity.cpu_left() }
         }
     };
-    Some(Refused { worker: room.name.clone(), why })
+    Some(Refused { worker: capacity.name.clone(), why })
 }

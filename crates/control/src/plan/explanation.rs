@@ -31,9 +31,9 @@ pub enum Unit {
     /// The unit is in one slot, or will be placed in one.
     Together(Vec<UnitMember>),
     /// The unit is split across slots.
-    Parted {
+    Split {
         /// The other members.
-        mates: Vec<UnitMember>,
+        peers: Vec<UnitMember>,
         /// The reason no worker can take the whole unit, or `None` if one could.
         nowhere: Option<Unplaced>,
     },
@@ -223,8 +223,8 @@ impl Explanation {
 /// Formats a phrase to follow the executor's name.
 impl fmt::Display for Unit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |f: &mut fmt::Formatter<'_>, mates: &[UnitMember], places: bool| {
-            mates.iter().enumerate().try_for_each(|(index, UnitMember { component, executor, at })| {
+        let list = |f: &mut fmt::Formatter<'_>, peers: &[UnitMember], places: bool| {
+            peers.iter().enumerate().try_for_each(|(index, UnitMember { component, executor, at })| {
                 write!(f, "{}{component} {executor}", if index == 0 { "" } else { ", " })?;
                 match at {
                     Some(at) if places => write!(f, " on {at}"),
@@ -234,14 +234,14 @@ impl fmt::Display for Unit {
             })
         };
         match self {
-            Self::Together(mates) => {
+            Self::Together(peers) => {
                 write!(f, "it shares its slot with ")?;
-                list(f, mates, false)?;
+                list(f, peers, false)?;
                 write!(f, ": rows between them stay in the process")
             }
-            Self::Parted { mates, nowhere } => {
+            Self::Split { peers, nowhere } => {
                 write!(f, "it is separated from ")?;
-                list(f, mates, true)?;
+                list(f, peers, true)?;
                 write!(f, ", so rows between their components cross slots: ")?;
                 match nowhere {
                     Some(why) => write!(f, "they cannot be placed together: {why}"),

@@ -203,15 +203,15 @@ impl Topology {
     }
 
     /// Returns `true` if the executors differ from those in the current assignment.
-    pub fn is_reshaped(&self) -> bool {
+    pub fn executors_changed(&self) -> bool {
         let Some(current) = &self.current else { return false };
         let executors = || self.components.iter().flat_map(|it| &it.executors);
         executors().count() != current.places.len() + current.unplaced.len() || !executors().all(|it| current.has(it))
     }
 
     /// Returns `true` if split units should be rejoined, because an operator has just requested a new placement.
-    pub fn is_rejoined(&self) -> bool {
-        self.evenly || self.is_reshaped()
+    pub fn should_rejoin_units(&self) -> bool {
+        self.evenly || self.executors_changed()
     }
 
     /// Returns the slot limit, or `usize::MAX` if there is none.

@@ -31,11 +31,11 @@ pub(super) struct Retained {
     /// For each component, the indexes in `leaving` of executors whose unit is partly retained.
     pub parts: BTreeMap<usize, Vec<usize>>,
     /// The slot index of each retained member of such units, by component and executor index.
-    pub seated: BTreeMap<(usize, usize), usize>,
+    pub member_slots: BTreeMap<(usize, usize), usize>,
     /// Whether split units are moved to rejoin them. Unset if no unit is split.
     pub rejoined: OnceCell<bool>,
     /// New executors that were placed in the slot where their tasks already run.
-    pub homes: Vec<Leaving>,
+    pub kept_with_tasks: Vec<Leaving>,
     /// Whether the executors differ from those in the current assignment.
     reshaped: OnceCell<bool>,
 }
@@ -47,14 +47,14 @@ pub(super) fn keep(table: &mut CapacityTable<'_>, topology: usize, pieces: &Piec
         leaving: Vec::new(),
         units: vec![Vec::new(); pieces.whole.len()],
         parts: BTreeMap::new(),
-        seated: BTreeMap::new(),
+        member_slots: BTreeMap::new(),
         rejoined: OnceCell::new(),
-        homes: Vec::new(),
+        kept_with_tasks: Vec::new(),
         reshaped: OnceCell::new(),
     };
     let it = table.topologies[topology].1;
     for (whole, piece) in pieces.whole.iter().enumerate() {
-        for number in 0..it.components[piece.lead()].executors.len() {
+        for number in 0..it.components[piece.root()].executors.len() {
             kept.keep(table, topology, pieces, (whole, number));
         }
     }
@@ -74,9 +74,9 @@ impl Retained {
         let it = table.topologies[topology].1;
         let piece = &pieces.whole[whole];
         let begin = self.leaving.len();
-        if let Some(slot) = together(it, piece, number) {
-            match stay(table, topology, &self.placements, piece, slot) {
-                Ok(room) => drop(self.assign(table, topology, piece, number, (room, slot.number))),
+        if let Some(slot) = shared_slot(it, piece, number) {
+            match check_stay(table, topology, &self.placements, piece, slot) {
+                Ok(worker_index) => drop(self.assign(table, topology, piece, number, (worker_index, slot.number))),
                 Err(reason) => {
                     self.leave(table, topology, pieces, (piece, number), (slot, reason));
                     self.units[whole].push(begin);
@@ -84,46 +84,52 @@ impl Retained {
             }
             return;
         }
-        let rejoins = is_torn(it, piece, number) && *self.rejoined.get_or_init(|| it.is_rejoined());
+        let rejoins = is_split(it, piece, number) && *self.rejoined.get_or_init(|| it.should_rejoin_units());
         let rejoins = rejoins.then_some(if it.evenly { Reason::Evenly } else { Reason::Joins });
-        let mut seated = Vec::new();
+        let mut member_slots = Vec::new();
         for &component in &piece.members {
             let alone = &pieces.alone[component];
-            if let Some(at) = self.home(table, topology, piece, number) {
+            if let Some(at) = self.slot_with_tasks(table, topology, piece, number) {
                 let executor = it.components[component].executors[number];
-                self.homes.push(Leaving { component, number, executor, from: None, reason: Reason::Home });
-                seated.push(((component, number), self.assign(table, topology, alone, number, at)));
+                self.kept_with_tasks.push(Leaving { component, number, executor, from: None, reason: Reason::Home });
+                member_slots.push(((component, number), self.assign(table, topology, alone, number, at)));
                 continue;
             }
-            match judge(table, topology, &self.placements, alone, number, rejoins.as_ref()) {
-                Ok(at) => seated.push(((component, number), self.assign(table, topology, alone, number, at))),
+            match keep_or_release(table, topology, &self.placements, alone, number, rejoins.as_ref()) {
+                Ok(at) => member_slots.push(((component, number), self.assign(table, topology, alone, number, at))),
                 Err((from, reason)) => {
                     let executor = it.components[component].executors[number];
                     self.leaving.push(Leaving { component, number, executor, from, reason });
                 }
             }
         }
-        if seated.is_empty() {
+        if member_slots.is_empty() {
             return self.units[whole].push(begin);
         }
         for index in begin..self.leaving.len() {
             self.parts.entry(self.leaving[index].component).or_default().push(index);
         }
-        self.seated.extend(seated);
+        self.member_slots.extend(member_slots);
     }
 
     /// Returns the slot that already runs a new executor's tasks and holds their state, if using it keeps the spread
     /// even. Does not apply to units, for which co-location takes priority.
-    fn home(&self, table: &CapacityTable<'_>, topology: usize, alone: &Piece, number: usize) -> Option<SlotIndex> {
+    fn slot_with_tasks(
+        &self,
+        table: &CapacityTable<'_>,
+        topology: usize,
+        alone: &Piece,
+        number: usize,
+    ) -> Option<SlotIndex> {
         let it = table.topologies[topology].1;
-        let (component, current) = (alone.lead(), it.current.as_ref().filter(|_| !alone.is_unit())?);
+        let (component, current) = (alone.root(), it.current.as_ref().filter(|_| !alone.is_unit())?);
         let executor = it.components[component].executors[number];
         let same = current.topology == it.version;
-        if !same || !*self.reshaped.get_or_init(|| it.is_reshaped()) || current.places.contains_key(&executor) {
+        if !same || !*self.reshaped.get_or_init(|| it.executors_changed()) || current.places.contains_key(&executor) {
             return None;
         }
-        let slot = current.home_of(&executor)?;
-        let at = (stay(table, topology, &self.placements, alone, slot).ok()?, slot.number);
+        let slot = current.slot_of_first_task(&executor)?;
+        let at = (check_stay(table, topology, &self.placements, alone, slot).ok()?, slot.number);
         self.placements.is_even_with(at, component).then_some(at)
     }
 
@@ -153,7 +159,7 @@ impl Retained {
             true => {
                 let alone = |&component: &usize| &pieces.alone[component];
                 let own = piece.members.iter().map(alone);
-                own.map(|alone| stay(table, topology, &self.placements, alone, slot).err()).collect()
+                own.map(|alone| check_stay(table, topology, &self.placements, alone, slot).err()).collect()
             }
             false => vec![None],
         };
@@ -171,7 +177,7 @@ impl Retained {
 }
 
 /// Returns the slot that holds all executors of a piece, if they share one.
-pub(super) fn together<'a>(topology: &'a Topology, piece: &Piece, number: usize) -> Option<&'a SlotId> {
+pub(super) fn shared_slot<'a>(topology: &'a Topology, piece: &Piece, number: usize) -> Option<&'a SlotId> {
     let current = topology.current.as_ref()?;
     let place = |&component: &usize| current.places.get(&topology.components[component].executors[number]);
     let (first, rest) = piece.members.split_first()?;
@@ -179,7 +185,7 @@ pub(super) fn together<'a>(topology: &'a Topology, piece: &Piece, number: usize)
 }
 
 /// Returns `true` if the executors of a piece are in different slots.
-fn is_torn(topology: &Topology, piece: &Piece, number: usize) -> bool {
+fn is_split(topology: &Topology, piece: &Piece, number: usize) -> bool {
     let place =
         |&component: &usize| topology.current.as_ref()?.places.get(&topology.components[component].executors[number]);
     let mut slots = piece.members.iter().filter_map(place);
@@ -187,7 +193,7 @@ fn is_torn(topology: &Topology, piece: &Piece, number: usize) -> bool {
 }
 
 /// Returns the slot that an executor keeps, or its previous slot and the reason it needs a new one.
-fn judge(
+fn keep_or_release(
     table: &CapacityTable<'_>,
     topology: usize,
     placements: &Placements,
@@ -196,21 +202,21 @@ fn judge(
     rejoins: Option<&Reason>,
 ) -> Result<SlotIndex, (Option<SlotId>, Reason)> {
     let it = table.topologies[topology].1;
-    let executor = it.components[alone.lead()].executors[number];
+    let executor = it.components[alone.root()].executors[number];
     let current = it.current.as_ref();
     let Some(slot) = current.and_then(|current| current.places.get(&executor)) else {
         let known = current.is_some_and(|current| current.unplaced.contains_key(&executor));
         return Err((None, if known { Reason::Found } else { Reason::New }));
     };
-    match (stay(table, topology, placements, alone, slot), rejoins) {
+    match (check_stay(table, topology, placements, alone, slot), rejoins) {
         (Ok(_), Some(reason)) => Err((Some(slot.clone()), reason.clone())),
-        (Ok(room), None) => Ok((room, slot.number)),
+        (Ok(worker_index), None) => Ok((worker_index, slot.number)),
         (Err(reason), _) => Err((Some(slot.clone()), reason)),
     }
 }
 
 /// Returns the worker's index if `piece` can stay in `slot`, or the reason it cannot.
-pub(super) fn stay(
+pub(super) fn check_stay(
     table: &CapacityTable<'_>,
     number: usize,
     placements: &Placements,
@@ -220,37 +226,37 @@ pub(super) fn stay(
     let topology = table.topologies[number].1;
     let worker = || slot.worker.clone();
     let at = table.worker_index(&slot.worker).ok_or_else(|| Reason::Forgotten(worker()))?;
-    let room = &table.workers[at];
-    let refused = match room.worker.standing {
+    let capacity = &table.workers[at];
+    let refused = match capacity.worker.standing {
         WorkerStatus::Dead => Some(Reason::Died(worker())),
         WorkerStatus::Left => Some(Reason::Left(worker())),
-        _ if slot.number >= room.worker.slots => Some(Reason::SlotGone(slot.clone())),
-        _ if room.worker.lost.contains(&slot.number) => Some(Reason::SlotLost(slot.clone())),
-        _ if room.worker.kept.contains(&slot.number) => Some(Reason::SlotKept(slot.clone())),
-        _ if room.owner(slot.number).is_some_and(|owner| owner != number) => Some(Reason::SlotTaken(slot.clone())),
-        _ if !piece.tags.is_subset(&room.worker.tags) => Some(Reason::Tags(worker())),
+        _ if slot.number >= capacity.worker.slots => Some(Reason::SlotGone(slot.clone())),
+        _ if capacity.worker.lost.contains(&slot.number) => Some(Reason::SlotLost(slot.clone())),
+        _ if capacity.worker.kept.contains(&slot.number) => Some(Reason::SlotKept(slot.clone())),
+        _ if capacity.owner(slot.number).is_some_and(|owner| owner != number) => Some(Reason::SlotTaken(slot.clone())),
+        _ if !piece.tags.is_subset(&capacity.worker.tags) => Some(Reason::Tags(worker())),
         _ => None,
     };
     if let Some(reason) = refused {
         return Err(reason);
     }
-    if let Some(conflict) = table.conflict(room, number) {
+    if let Some(conflict) = table.conflict(capacity, number) {
         return Err(Reason::AntiAffinity { worker: worker(), topology: conflict.clone() });
     }
-    if !room.has_memory(piece.needs, &topology.options) {
+    if !capacity.has_memory(piece.needs, &topology.options) {
         return Err(Reason::Memory(worker()));
     }
-    if !room.has_cpu(piece.needs, &topology.options) {
+    if !capacity.has_cpu(piece.needs, &topology.options) {
         return Err(Reason::Cpu(worker()));
     }
     // Check draining before the slot limit, because slots on draining workers do not count towards it.
-    if room.worker.standing == WorkerStatus::Draining {
+    if capacity.worker.standing == WorkerStatus::Draining {
         return Err(Reason::Drained(worker()));
     }
     if !placements.has((at, slot.number)) && !placements.may_open(topology) {
         return Err(Reason::Ceiling(topology.options.max_slots));
     }
-    if topology.evenly && !placements.is_even_with((at, slot.number), piece.lead()) {
+    if topology.evenly && !placements.is_even_with((at, slot.number), piece.root()) {
         return Err(Reason::Evenly);
     }
     Ok(at)

@@ -6,9 +6,9 @@ use squall_types::cluster::{AssignmentVersion, ExecutorId, SlotId, TopologyName}
 
 use super::capacity::CapacityTable;
 use super::keep::{Leaving, keep};
-use super::place::Placing;
+use super::place::Placer;
 use super::units::Pieces;
-use super::unplaced::why_not;
+use super::unplaced::unplaced_reason;
 use super::{Input, Move, Plan, Reason, Stuck, Topology};
 use crate::{Assignment, Unplaced};
 
@@ -19,31 +19,33 @@ pub fn plan(input: &Input) -> Plan {
     // Allocate all retained placements first, so that new executors cannot displace them.
     let keep = |(number, pieces): (usize, &Pieces)| keep(&mut table, number, pieces);
     let kept: Vec<_> = pieces.iter().enumerate().map(keep).collect();
-    let placing = |(number, (pieces, kept))| Placing::new(&table, number, pieces, kept);
-    let mut placings: Vec<Placing<'_>> = pieces.iter().zip(kept).enumerate().map(placing).collect();
+    let placer = |(number, (pieces, kept))| Placer::new(&table, number, pieces, kept);
+    let mut placers: Vec<Placer<'_>> = pieces.iter().zip(kept).enumerate().map(placer).collect();
     // Place topologies with rejoining units first, so that those can return to their slots if nothing is better.
     for rejoins in [true, false] {
-        placings.iter_mut().filter(|it| it.rejoins == rejoins).for_each(|placing| placing.run(&mut table));
+        placers.iter_mut().filter(|it| it.rejoins == rejoins).for_each(|placer| placer.run(&mut table));
     }
     let mut plan = Plan::default();
     // Compute reasons last, because another topology's executors may be the obstacle.
-    for placing in placings {
-        write_down(&table, placing, &mut plan);
+    for placer in placers {
+        add_to_plan(&table, placer, &mut plan);
     }
     plan
 }
 
-fn write_down(table: &CapacityTable<'_>, mut placing: Placing<'_>, plan: &mut Plan) {
+fn add_to_plan(table: &CapacityTable<'_>, mut placer: Placer<'_>, plan: &mut Plan) {
     // Sort by component, because units were placed across components.
-    placing.leaving.append(&mut placing.homes);
-    placing.leaving.sort_by_key(|it| (it.component, it.number));
-    placing.homeless.sort_by_key(|(component, executor, _)| (*component, *executor));
-    let (name, topology) = table.topologies[placing.number];
+    placer.leaving.append(&mut placer.kept_with_tasks);
+    placer.leaving.sort_by_key(|it| (it.component, it.number));
+    placer.without_slot.sort_by_key(|(component, executor, _)| (*component, *executor));
+    let (name, topology) = table.topologies[placer.number];
     let mut reasons: BTreeMap<usize, Unplaced> = BTreeMap::new();
     let mut unplaced = BTreeMap::new();
-    for (place, executor, stays) in &placing.homeless {
-        let why =
-            reasons.entry(*place).or_insert_with(|| why_not(table, &placing, &placing.pieces.alone[*place])).clone();
+    for (place, executor, stays) in &placer.without_slot {
+        let why = reasons
+            .entry(*place)
+            .or_insert_with(|| unplaced_reason(table, &placer, &placer.pieces.alone[*place]))
+            .clone();
         match stays {
             Some(slot) => {
                 let slot = slot.clone();
@@ -54,14 +56,14 @@ fn write_down(table: &CapacityTable<'_>, mut placing: Placing<'_>, plan: &mut Pl
     }
     let current = topology.current.as_ref();
     let parent = current.map_or(AssignmentVersion::ZERO, |current| current.version);
-    let places = placing.placements.into_places(table);
+    let places = placer.placements.into_places(table);
     let next = Assignment { version: parent.next(), parent, topology: topology.version, places, unplaced };
     let same = current
         .is_some_and(|it| it.places == next.places && it.unplaced == next.unplaced && it.topology == next.topology);
     if same && !topology.evenly {
         return;
     }
-    let moved = placing.leaving.into_iter().filter_map(|leaving| moved(name, topology, leaving, &next));
+    let moved = placer.leaving.into_iter().filter_map(|leaving| moved(name, topology, leaving, &next));
     plan.moves.extend(moved);
     let ended = current.into_iter().flat_map(|it| &it.places).filter(|(id, _)| !next.has(id));
     plan.moves.extend(ended.map(|(executor, slot)| end(name, *executor, slot)));

@@ -109,8 +109,8 @@ impl fmt::Display for Reason {
             Self::SlotGone(slot) => write!(f, "{} no longer has slot {}", slot.worker, slot.number),
             Self::SlotTaken(slot) => write!(f, "{slot} is held by another topology"),
             Self::Tags(worker) => write!(f, "{worker} lacks a required tag"),
-            Self::Colocated(mate) => {
-                write!(f, "it is co-located with {mate}, which requires a tag that the worker lacks")
+            Self::Colocated(peer) => {
+                write!(f, "it is co-located with {peer}, which requires a tag that the worker lacks")
             }
             Self::AntiAffinity { worker, topology } => {
                 write!(f, "anti-affinity with {topology}, which runs on {worker}")

@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use squall_types::cluster::{ExecutorId, SlotId};
 
-use super::capacity::{CapacityTable, Obstacle, WorkerCapacity, reluctance};
-use super::keep::{Leaving, Retained, stay};
+use super::capacity::{CapacityTable, Obstacle, WorkerCapacity, status_rank};
+use super::keep::{Leaving, Retained, check_stay};
 use super::placements::{Placements, SlotIndex};
 use super::pool::{Pool, Score, hash, seed};
 use super::units::{Piece, Pieces};
 use super::{Reason, Topology};
 
 /// The working state for placing one topology's executors.
-pub(super) struct Placing<'a> {
+pub(super) struct Placer<'a> {
     pub number: usize,
     pub topology: &'a Topology,
     pub pieces: &'a Pieces,
     pub placements: Placements,
     pub leaving: Vec<Leaving>,
     /// New executors that were placed in the slot where their tasks already run.
-    pub homes: Vec<Leaving>,
+    pub kept_with_tasks: Vec<Leaving>,
     /// The executors that found no new slot, each with its component's index and the slot in which it may stay for now.
-    pub homeless: Vec<(usize, ExecutorId, Option<SlotId>)>,
+    pub without_slot: Vec<(usize, ExecutorId, Option<SlotId>)>,
     units: Vec<Vec<usize>>,
     parts: BTreeMap<usize, Vec<usize>>,
-    seated: BTreeMap<(usize, usize), usize>,
+    member_slots: BTreeMap<(usize, usize), usize>,
     /// Whether the executors to place include split units that could have stayed in their slots.
     pub rejoins: bool,
     pools: Vec<Pool<'a>>,
@@ -33,23 +33,23 @@ pub(super) struct Placing<'a> {
     pub seed: u64,
 }
 
-impl<'a> Placing<'a> {
+impl<'a> Placer<'a> {
     pub fn new(table: &CapacityTable<'a>, number: usize, pieces: &'a Pieces, kept: Retained) -> Self {
         let (topology, seed) = (table.topologies[number].1, seed(table, number));
-        let Retained { placements, leaving, units, parts, seated, rejoined, homes, .. } = kept;
+        let Retained { placements, leaving, units, parts, member_slots, rejoined, kept_with_tasks, .. } = kept;
         let rejoins = rejoined.into_inner().unwrap_or(false);
-        let (homeless, pools) = (Vec::new(), Vec::new());
+        let (without_slot, pools) = (Vec::new(), Vec::new());
         Self {
             number,
             topology,
             pieces,
             placements,
             leaving,
-            homes,
-            homeless,
+            kept_with_tasks,
+            without_slot,
             units,
             parts,
-            seated,
+            member_slots,
             rejoins,
             pools,
             seed,
@@ -71,7 +71,7 @@ impl<'a> Placing<'a> {
 
     /// Places all leaving executors of one piece. A slot's score changes only when executors are placed, so the
     /// topology's existing slots are kept in a heap with the best on top.
-    fn place_all(&mut self, table: &mut CapacityTable<'a>, piece: &'a Piece, leaving: &[usize], parted: bool) {
+    fn place_all(&mut self, table: &mut CapacityTable<'a>, piece: &'a Piece, leaving: &[usize], is_split_unit: bool) {
         if leaving.is_empty() {
             return;
         }
@@ -79,16 +79,16 @@ impl<'a> Placing<'a> {
             (0..self.placements.slots.len()).filter_map(|slot| self.own(table, piece, slot)).map(Reverse).collect();
         let pool = self.pool(table, piece);
         for &index in leaving {
-            let preferred = if parted { self.preferred(table, piece, index) } else { None };
+            let preferred = if is_split_unit { self.preferred(table, piece, index) } else { None };
             let Some(at) = preferred.or_else(|| self.best(table, piece, pool, &mut own)) else {
-                self.give_up(table, piece, index);
+                self.split_or_leave_unplaced(table, piece, index);
                 continue;
             };
             table.put(at, self.number, piece.needs);
             let number = self.leaving[index].number;
             let slot = self.placements.assign_all(table, at, piece, number);
-            if parted {
-                self.seated.insert((piece.lead(), number), slot);
+            if is_split_unit {
+                self.member_slots.insert((piece.root(), number), slot);
             }
             own.extend(self.own(table, piece, slot).map(Reverse));
         }
@@ -99,16 +99,16 @@ impl<'a> Placing<'a> {
     fn preferred(&self, table: &CapacityTable<'a>, piece: &Piece, index: usize) -> Option<SlotIndex> {
         let leaving = &self.leaving[index];
         let stays = leaving.from.as_ref().and_then(|slot| {
-            let room = stay(table, self.number, &self.placements, piece, slot).ok()?;
-            Some((room, slot.number))
+            let worker_index = check_stay(table, self.number, &self.placements, piece, slot).ok()?;
+            Some((worker_index, slot.number))
         });
-        stays.or_else(|| self.beside(table, piece, leaving.number))
+        stays.or_else(|| self.neighbour_slot(table, piece, leaving.number))
     }
 
     /// Returns a slot in which a member of a split unit can join a neighbour.
-    pub fn beside(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<SlotIndex> {
-        let mates = self.pieces.mates(piece.lead()).filter_map(|mate| self.seated.get(&(mate, number)));
-        let slot = mates.copied().find(|slot| self.own(table, piece, *slot).is_some())?;
+    pub fn neighbour_slot(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<SlotIndex> {
+        let peers = self.pieces.peers(piece.root()).filter_map(|peer| self.member_slots.get(&(peer, number)));
+        let slot = peers.copied().find(|slot| self.own(table, piece, *slot).is_some())?;
         Some(self.placements.slots[slot].at)
     }
 
@@ -134,8 +134,8 @@ impl<'a> Placing<'a> {
             let known = own.peek().map(|Reverse(it)| *it);
             let better = known.filter(|(score, _)| opened.is_none_or(|(other, _)| *score < other));
             let Some((score, slot)) = better else {
-                let (_, room) = opened?;
-                return table.workers[room].free_slot().map(|number| (room, number));
+                let (_, worker_index) = opened?;
+                return table.workers[worker_index].free_slot().map(|number| (worker_index, number));
             };
             own.pop();
             match self.own(table, piece, slot) {
@@ -149,31 +149,31 @@ impl<'a> Placing<'a> {
     /// Scores one of the topology's existing slots, or returns `None` if it cannot take `piece`.
     pub fn own(&self, table: &CapacityTable<'a>, piece: &Piece, number: usize) -> Option<(Score, usize)> {
         let slot = &self.placements.slots[number];
-        let room = &table.workers[slot.at.0];
-        if !table.fits(room, self.number, piece) {
+        let capacity = &table.workers[slot.at.0];
+        if !table.fits(capacity, self.number, piece) {
             return None;
         }
-        let own = slot.counts[piece.lead()];
-        let inputs = &self.topology.components[piece.lead()].inputs;
+        let own = slot.counts[piece.root()];
+        let inputs = &self.topology.components[piece.root()].inputs;
         let neighbours: u64 = inputs.iter().filter(|edge| slot.counts[edge.from] > own).map(|edge| edge.weight).sum();
-        let load = room.load_with(piece.needs);
+        let load = capacity.load_with(piece.needs);
         let score = Score {
-            reluctance: reluctance(room.worker.standing),
+            status_rank: status_rank(capacity.worker.standing),
             overloaded: load > 1_000,
-            over_share: own >= self.placements.share(piece.lead()),
-            strangers: u64::MAX - neighbours,
+            over_share: own >= self.placements.share(piece.root()),
+            neighbour_rank: u64::MAX - neighbours,
             own,
             all: slot.all,
             zone: 0,
             load,
-            hash: hash(room.name.as_str(), self.seed),
+            hash: hash(capacity.name.as_str(), self.seed),
         };
         Some((score, number))
     }
 
     /// Handles a piece that no slot can take. A unit is split so that its members can be placed individually. A single
     /// executor stays on its draining worker if it has one, and is otherwise unplaced.
-    fn give_up(&mut self, table: &mut CapacityTable<'a>, piece: &Piece, index: usize) {
+    fn split_or_leave_unplaced(&mut self, table: &mut CapacityTable<'a>, piece: &Piece, index: usize) {
         if piece.is_unit() {
             for (at, member) in piece.members.iter().enumerate() {
                 self.parts.entry(*member).or_default().push(index + at);
@@ -183,22 +183,29 @@ impl<'a> Placing<'a> {
         let leaving = &self.leaving[index];
         let executor = leaving.executor;
         let stays = leaving.from.clone().filter(|_| matches!(leaving.reason, Reason::Drained(_)));
-        if let Some((slot, room)) = stays.as_ref().and_then(|slot| Some((slot, table.worker_index(&slot.worker)?))) {
-            let at = (room, slot.number);
+        if let Some((slot, worker_index)) =
+            stays.as_ref().and_then(|slot| Some((slot, table.worker_index(&slot.worker)?)))
+        {
+            let at = (worker_index, slot.number);
             table.put(at, self.number, piece.needs);
-            self.placements.assign(table, at, piece.lead(), executor);
+            self.placements.assign(table, at, piece.root(), executor);
         }
-        self.homeless.push((piece.lead(), executor, stays));
+        self.without_slot.push((piece.root(), executor, stays));
     }
 
     /// Returns the first constraint that excludes a worker for `piece`.
-    pub fn obstacle(&self, table: &CapacityTable<'a>, piece: &Piece, room: &WorkerCapacity<'a>) -> Option<Obstacle> {
-        let no_slot = || match (room.runs(self.number), room.free_slot()) {
+    pub fn obstacle(
+        &self,
+        table: &CapacityTable<'a>,
+        piece: &Piece,
+        capacity: &WorkerCapacity<'a>,
+    ) -> Option<Obstacle> {
+        let no_slot = || match (capacity.runs(self.number), capacity.free_slot()) {
             (true, _) => None,
             (false, None) => Some(Obstacle::NoFreeSlot),
             (false, Some(_)) => (!self.placements.may_open(self.topology)).then_some(Obstacle::Ceiling),
         };
-        let shut = table.shut(room, self.number, &piece.tags);
-        shut.or_else(no_slot).or_else(|| table.full(room, self.number, piece.needs))
+        let static_obstacle = table.static_obstacle(capacity, self.number, &piece.tags);
+        static_obstacle.or_else(no_slot).or_else(|| table.resource_obstacle(capacity, self.number, piece.needs))
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Placements {
     pub slots: Vec<Slot>,
     numbers: BTreeMap<SlotIndex, usize>,
     /// The number of slots that count towards the slot limit, which excludes those on draining workers.
-    lasting: usize,
+    counted_slots: usize,
     /// The number of the topology's slots in each zone.
     pub zones: Vec<u32>,
     places: Vec<(ExecutorId, usize)>,
@@ -55,12 +55,12 @@ impl Placements {
     pub fn new(table: &CapacityTable<'_>, topology: usize) -> Self {
         let it = table.topologies[topology].1;
         let executors: usize = it.components.iter().map(|component| component.executors.len()).sum();
-        let slots = table.takers.min(it.ceiling()).min(executors).max(1);
+        let slots = table.available_workers.min(it.ceiling()).min(executors).max(1);
         Self {
             topology,
             slots: Vec::new(),
             numbers: BTreeMap::new(),
-            lasting: 0,
+            counted_slots: 0,
             zones: vec![0; table.zones],
             places: Vec::with_capacity(executors),
             shares: it.components.iter().map(|component| Share::new(component.executors.len(), slots)).collect(),
@@ -79,9 +79,9 @@ impl Placements {
         let number = *self.numbers.entry(at).or_insert(next);
         if number == next {
             self.slots.push(Slot { at, counts: vec![0; self.shares.len()], all: 0 });
-            let room = &table.workers[at.0];
-            self.zones[room.zone] += 1;
-            self.lasting += usize::from(room.worker.standing != WorkerStatus::Draining);
+            let capacity = &table.workers[at.0];
+            self.zones[capacity.zone] += 1;
+            self.counted_slots += usize::from(capacity.worker.standing != WorkerStatus::Draining);
         }
         self.slots[number].counts[component] += 1;
         self.slots[number].all += 1;
@@ -109,13 +109,13 @@ impl Placements {
     }
 
     /// Returns `true` if the topology has a slot on this worker.
-    pub fn on(&self, room: usize) -> bool {
-        self.numbers.range((room, 0)..=(room, u16::MAX)).next().is_some()
+    pub fn on(&self, worker_index: usize) -> bool {
+        self.numbers.range((worker_index, 0)..=(worker_index, u16::MAX)).next().is_some()
     }
 
     /// Returns `true` if the topology is below its slot limit.
     pub fn may_open(&self, topology: &Topology) -> bool {
-        self.lasting < topology.ceiling()
+        self.counted_slots < topology.ceiling()
     }
 
     /// Returns `true` if an even spread is still possible after adding an executor of `component` to this slot.

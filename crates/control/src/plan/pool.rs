@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use squall_types::topology::Resources;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::capacity::{CapacityTable, reluctance};
+use super::capacity::{CapacityTable, status_rank};
 use super::placements::Placements;
 use super::units::Piece;
 
@@ -17,10 +17,10 @@ use super::units::Piece;
 /// always chosen in name order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Score {
-    pub reluctance: u8,
+    pub status_rank: u8,
     pub overloaded: bool,
     pub over_share: bool,
-    pub strangers: u64,
+    pub neighbour_rank: u64,
     pub own: u32,
     pub all: u32,
     pub zone: u32,
@@ -33,14 +33,14 @@ pub(super) type Entry = (u8, bool, u64, u64, usize);
 
 /// Scores a new slot on a worker for an executor that requests `needs`.
 pub(super) fn entry(table: &CapacityTable<'_>, number: usize, needs: Resources, seed: u64) -> Entry {
-    let room = &table.workers[number];
-    let load = room.load_with(needs);
-    (reluctance(room.worker.standing), load > 1_000, load, hash(room.name.as_str(), seed), number)
+    let capacity = &table.workers[number];
+    let load = capacity.load_with(needs);
+    (status_rank(capacity.worker.standing), load > 1_000, load, hash(capacity.name.as_str(), seed), number)
 }
 
 /// Completes an entry's score with the number of slots that the topology has in the worker's zone.
-pub(super) const fn opened((reluctance, overloaded, load, hash, _): Entry, zone: u32) -> Score {
-    Score { reluctance, overloaded, over_share: false, strangers: u64::MAX, own: 0, all: 0, zone, load, hash }
+pub(super) const fn opened((status_rank, overloaded, load, hash, _): Entry, zone: u32) -> Score {
+    Score { status_rank, overloaded, over_share: false, neighbour_rank: u64::MAX, own: 0, all: 0, zone, load, hash }
 }
 
 /// The workers that fit pieces with the same resources and tags.
@@ -57,9 +57,9 @@ impl<'a> Pool<'a> {
     pub fn new(table: &CapacityTable<'_>, topology: usize, piece: &'a Piece, placements: &Placements) -> Self {
         let seed = seed(table, topology);
         let mut zones: Vec<Vec<Reverse<Entry>>> = (0..table.zones).map(|_| Vec::new()).collect();
-        for (number, room) in table.workers.iter().enumerate() {
-            if table.fits(room, topology, piece) && room.free_slot().is_some() && !placements.on(number) {
-                zones[room.zone].push(Reverse(entry(table, number, piece.needs, seed)));
+        for (number, capacity) in table.workers.iter().enumerate() {
+            if table.fits(capacity, topology, piece) && capacity.free_slot().is_some() && !placements.on(number) {
+                zones[capacity.zone].push(Reverse(entry(table, number, piece.needs, seed)));
             }
         }
         let mut pool =
@@ -77,9 +77,9 @@ impl<'a> Pool<'a> {
                 self.zones[zone].pop();
             }
             let Some(now) = self.head(zone, placements) else { continue };
-            let stands = now.0.0 == score;
+            let is_current = now.0.0 == score;
             self.best.push(now);
-            if stands {
+            if is_current {
                 return self.zones[zone].peek().map(|Reverse(head)| (score, head.4));
             }
         }

@@ -30,7 +30,7 @@ impl Piece {
 
     /// Returns the root component, which receives the piece's external input. Its share and neighbours determine the
     /// piece's score.
-    pub fn lead(&self) -> usize {
+    pub fn root(&self) -> usize {
         self.members[0]
     }
 
@@ -66,7 +66,7 @@ impl Pieces {
     }
 
     /// Returns a component's neighbours on local edges, parent first.
-    pub fn mates(&self, component: usize) -> impl Iterator<Item = usize> + '_ {
+    pub fn peers(&self, component: usize) -> impl Iterator<Item = usize> + '_ {
         let children = (component + 1..self.parents.len()).filter(move |&it| self.parents[it] == Some(component));
         self.parents[component].into_iter().chain(children)
     }

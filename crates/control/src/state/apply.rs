@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{Epoch, RequestId, Revision, TopologyVersion, UnixMillis};
 
-use super::{Done, State};
+use super::{CommandResult, State};
 use crate::command::{Command, Envelope};
-use crate::requests::{Verdict, WINDOW};
+use crate::requests::{RequestStatus, WINDOW};
 use crate::{Event, EventKind, Refusal, Subject, Supported};
 
 /// The result of applying a command.
@@ -43,14 +43,16 @@ impl State {
             return Outcome { revision, reply: Err(refusal), events: Vec::new(), repeated: false };
         }
         self.revision = revision;
-        self.now = self.now.max(self.believed(envelope.at, envelope.request));
-        self.requests.forget(self.now);
-        match self.requests.judge(envelope.request, self.now) {
-            Verdict::Run => self.run(envelope),
-            Verdict::Refuse(refusal) => Outcome { revision, reply: Err(refusal), events: Vec::new(), repeated: false },
-            Verdict::Repeat(answer) => Outcome {
-                revision: answer.revision,
-                reply: answer.reply.map_err(|refusal| *refusal),
+        self.now = self.now.max(self.capped_timestamp(envelope.at, envelope.request));
+        self.requests.evict_expired(self.now);
+        match self.requests.check(envelope.request, self.now) {
+            RequestStatus::New => self.run(envelope),
+            RequestStatus::Refuse(refusal) => {
+                Outcome { revision, reply: Err(refusal), events: Vec::new(), repeated: false }
+            }
+            RequestStatus::Duplicate(response) => Outcome {
+                revision: response.revision,
+                reply: response.reply.map_err(|refusal| *refusal),
                 events: Vec::new(),
                 repeated: true,
             },
@@ -59,15 +61,15 @@ impl State {
 
     /// Caps the leader's timestamp at the request's creation time plus [`WINDOW`]. Otherwise a leader with a fast clock
     /// could advance the cluster time so far that all new requests appear expired.
-    pub(super) fn believed(&self, at: UnixMillis, request: RequestId) -> UnixMillis {
-        if self.level < Supported::TWO_CLOCKS { at } else { at.min(request.made_at().plus(WINDOW)) }
+    pub(super) fn capped_timestamp(&self, at: UnixMillis, request: RequestId) -> UnixMillis {
+        if self.level < Supported::CAPPED_TIMESTAMPS { at } else { at.min(request.made_at().plus(WINDOW)) }
     }
 
     fn run(&mut self, envelope: &Envelope) -> Outcome {
-        let done = self.may_propose(&envelope.command).and_then(|()| self.as_expected(envelope));
-        let done = done.and_then(|()| self.decide(envelope));
-        let (reply, whats) = match done {
-            Ok((reply, whats)) => (Ok(reply), whats),
+        let done = self.may_propose(&envelope.command).and_then(|()| self.check_expected_revision(envelope));
+        let done = done.and_then(|()| self.dispatch(envelope));
+        let (reply, event_kinds) = match done {
+            Ok((reply, event_kinds)) => (Ok(reply), event_kinds),
             Err(refusal) => (Err(refusal), Vec::new()),
         };
         let event = |what: EventKind| Event {
@@ -78,16 +80,16 @@ impl State {
             origin: envelope.origin.clone(),
             request: Some(envelope.request),
         };
-        let events: Vec<_> = whats.into_iter().map(event).collect();
+        let events: Vec<_> = event_kinds.into_iter().map(event).collect();
         self.events.add(&events);
         // Swaps are frequent, and a repeated one already fails its own version check.
         if !matches!(envelope.command, Command::SwapCell(_)) {
-            self.requests.remember(envelope.request, self.now, self.revision, &reply);
+            self.requests.insert(envelope.request, self.now, self.revision, &reply);
         }
         Outcome { revision: self.revision, reply, events, repeated: false }
     }
 
-    fn decide(&mut self, envelope: &Envelope) -> Done {
+    fn dispatch(&mut self, envelope: &Envelope) -> CommandResult {
         match &envelope.command {
             Command::Submit(submit) => self.submit(submit, envelope.actor.as_ref()),
             Command::Activate(name) => self.activate(name),
@@ -129,10 +131,10 @@ impl State {
 
     /// Checks the envelope's expected revision. If the subject does not exist, a command that could create it must
     /// expect revision zero. Other commands pass, and report the unknown subject themselves.
-    fn as_expected(&self, envelope: &Envelope) -> Result<(), Refusal> {
+    fn check_expected_revision(&self, envelope: &Envelope) -> Result<(), Refusal> {
         let Some((expected, subject)) = envelope.expected.zip(envelope.command.subject()) else { return Ok(()) };
         match self.changed_at(&subject) {
-            None if expected == Revision::ZERO || !envelope.command.makes_its_subject() => Ok(()),
+            None if expected == Revision::ZERO || !envelope.command.can_create_subject() => Ok(()),
             Some(actual) if actual == expected => Ok(()),
             actual => Err(Refusal::NotAsExpected { subject, expected, actual: actual.unwrap_or(Revision::ZERO) }),
         }
@@ -178,7 +180,7 @@ impl Command {
     }
 
     /// Returns `true` if the command can create its subject.
-    const fn makes_its_subject(&self) -> bool {
+    const fn can_create_subject(&self) -> bool {
         matches!(
             self,
             Self::Submit(_)

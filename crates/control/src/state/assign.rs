@@ -5,52 +5,52 @@ use std::sync::Arc;
 
 use squall_types::cluster::{SlotId, Step, TopologyName};
 
-use super::fencing::losers;
-use super::{Deployed, Done, Reply, Stage, State};
+use super::fencing::slots_losing_executors;
+use super::{CommandResult, Deployed, Reply, Stage, State};
 use crate::command::{Assign, RollbackReason};
 use crate::{Assignment, EventKind, Misfit, Refusal, Supported};
 
 impl State {
     /// Applies all assignments of a plan atomically.
-    pub(super) fn assign(&mut self, assign: &Assign) -> Done {
-        let handing_over = |name: &TopologyName| self.changes.get(name).filter(|change| change.step == Step::Switch);
-        self.fits(
+    pub(super) fn assign(&mut self, assign: &Assign) -> CommandResult {
+        let transferring = |name: &TopologyName| self.changes.get(name).filter(|change| change.step == Step::Switch);
+        self.check_assignments(
             assign,
-            |name| handing_over(name).map(|change| &*change.other),
+            |name| transferring(name).map(|change| &*change.other),
             |deployed, assignment| {
-                let may_stay = self.level >= Supported::TASKS_STAY && is_dealt_as_before(deployed, assignment);
-                if may_stay { Ok(()) } else { executors(deployed, assignment) }
+                let may_stay = self.level >= Supported::TASKS_STAY && has_same_executors(deployed, assignment);
+                if may_stay { Ok(()) } else { check_executors(deployed, assignment) }
             },
         )?;
         self.free_slots(assign);
-        let taken = assign.assignments.iter().flat_map(|(name, it)| self.take(name, it, assign)).collect();
+        let taken = assign.assignments.iter().flat_map(|(name, it)| self.apply_assignment(name, it, assign)).collect();
         Ok((Reply::Done, taken))
     }
 
     /// Checks that all assignments of a plan can be applied.
     ///
-    /// The plan's topologies may take each other's slots, except those in `still_has`, which a topology retains after
-    /// the plan. `dealt` validates the executors that an assignment lists.
-    pub(super) fn fits<'s>(
+    /// The plan's topologies may take each other's slots, except those in `retained_slots`, which a topology retains
+    /// after the plan. `check_listing` validates the executors that an assignment lists.
+    pub(super) fn check_assignments<'s>(
         &'s self,
         assign: &'s Assign,
-        still_has: impl Fn(&TopologyName) -> Option<&'s Assignment>,
-        dealt: impl Fn(&Deployed, &Assignment) -> Result<(), Misfit>,
+        retained_slots: impl Fn(&TopologyName) -> Option<&'s Assignment>,
+        check_listing: impl Fn(&Deployed, &Assignment) -> Result<(), Misfit>,
     ) -> Result<(), Refusal> {
         let mut claimed = BTreeMap::new();
         for name in assign.assignments.keys() {
-            let slots = still_has(name).into_iter().flat_map(|it| it.places.values());
+            let slots = retained_slots(name).into_iter().flat_map(|it| it.places.values());
             claimed.extend(slots.map(|slot| (slot, name)));
         }
         for (name, assignment) in &assign.assignments {
             let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
-            derived(deployed, assignment)?;
+            check_chain(deployed, assignment)?;
             let misfit = |misfit| Refusal::Misfit { name: name.clone(), misfit };
-            dealt(deployed, assignment).map_err(misfit)?;
-            let beside: BTreeSet<_> = self.beside(name).into_iter().flat_map(|it| it.other.slots()).collect();
+            check_listing(deployed, assignment).map_err(misfit)?;
+            let standby: BTreeSet<_> = self.beside(name).into_iter().flat_map(|it| it.other.slots()).collect();
             for slot in assignment.places.values() {
-                self.has_slot(slot).map_err(misfit)?;
-                if beside.contains(slot) {
+                self.check_slot(slot).map_err(misfit)?;
+                if standby.contains(slot) {
                     return Err(misfit(Misfit::SlotTaken { slot: slot.clone(), topology: name.clone() }));
                 }
                 let other = self.slots.get(slot).filter(|owner| !assign.assignments.contains_key(*owner));
@@ -67,15 +67,15 @@ impl State {
         self.slots.retain(|_, owner| !assign.assignments.contains_key(owner));
     }
 
-    fn take(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<EventKind> {
+    fn apply_assignment(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<EventKind> {
         // A lost slot cannot transfer its state, so roll back an upgrade that is draining or transferring.
-        let lost = self.beside(name).filter(|beside| matches!(beside.stage, Stage::Drain | Stage::Hand));
+        let lost = self.beside(name).filter(|standby| matches!(standby.stage, Stage::Drain | Stage::Hand));
         let lost = lost.and_then(|_| self.topologies.get(name)?.slots().next().cloned());
-        let mut whats = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, RollbackReason::Lost(slot)));
+        let mut event_kinds = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, RollbackReason::Lost(slot)));
         let had = self.slots_of(name);
-        let Some(deployed) = self.topologies.get_mut(name) else { return whats };
+        let Some(deployed) = self.topologies.get_mut(name) else { return event_kinds };
         let before = deployed.assignment.replace(Arc::new(assignment.clone()));
-        self.spread(name, assign.planned_at);
+        self.clear_even_spread(name, assign.planned_at);
         // Cancel a migration that is being prepared. One that has switched continues its state transfer.
         if self.changes.get(name).is_some_and(|change| change.step == Step::Prepare) {
             self.changes.remove(name);
@@ -84,15 +84,19 @@ impl State {
         self.claim_slots(name);
         // A new topology version runs in new processes, so the old ones need no fencing.
         let before = before.filter(|before| before.topology == assignment.topology);
-        self.begin_anew(name, &had, before.map_or_else(BTreeSet::new, |before| losers(&before, assignment)));
+        self.record_slot_resets(
+            name,
+            &had,
+            before.map_or_else(BTreeSet::new, |before| slots_losing_executors(&before, assignment)),
+        );
         let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-        whats.push(EventKind::TopologyAssigned {
+        event_kinds.push(EventKind::TopologyAssigned {
             name: name.clone(),
             version: assignment.version,
             placed: count(assignment.places.len()),
             unplaced: count(assignment.unplaced.len()),
         });
-        whats
+        event_kinds
     }
 
     /// Releases all slots of a topology.
@@ -104,12 +108,12 @@ impl State {
     pub(super) fn claim_slots(&mut self, name: &TopologyName) {
         let now = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref());
         let other = self.changes.get(name).map(|change| &change.other);
-        let beside = self.upgrades.beside.get(name).and_then(|beside| beside.other.assignment.as_ref());
-        let slots = now.into_iter().chain(other).chain(beside).flat_map(|it| it.places.values());
+        let standby = self.upgrades.standbys.get(name).and_then(|standby| standby.other.assignment.as_ref());
+        let slots = now.into_iter().chain(other).chain(standby).flat_map(|it| it.places.values());
         self.slots.extend(slots.map(|slot| (slot.clone(), name.clone())));
     }
 
-    pub(super) fn has_slot(&self, slot: &SlotId) -> Result<(), Misfit> {
+    pub(super) fn check_slot(&self, slot: &SlotId) -> Result<(), Misfit> {
         let worker = self.workers.get(&slot.worker).ok_or_else(|| Misfit::NoWorker(slot.worker.clone()))?;
         let slots = worker.registration.slots;
         if slot.number < slots { Ok(()) } else { Err(Misfit::NoSlot { slot: slot.clone(), slots }) }
@@ -117,7 +121,7 @@ impl State {
 }
 
 /// Checks that the assignment is the next in the topology's chain, and is for the current topology version.
-fn derived(deployed: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
+fn check_chain(deployed: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
     let (name, current) = (deployed.name.clone(), deployed.parent());
     if assignment.parent != current {
         return Err(Refusal::StaleAssignment { name, parent: assignment.parent, current });
@@ -135,7 +139,7 @@ fn derived(deployed: &Deployed, assignment: &Assignment) -> Result<(), Refusal> 
 
 /// Returns `true` if the assignment lists the same executors as the current one. After a rebalance, the old executors
 /// run until the new ones take over their tasks, so lost ones may first be restarted elsewhere.
-fn is_dealt_as_before(deployed: &Deployed, assignment: &Assignment) -> bool {
+fn has_same_executors(deployed: &Deployed, assignment: &Assignment) -> bool {
     let executors = |it: &Assignment| {
         let mut executors: Vec<_> = it.places.keys().chain(it.unplaced.keys()).copied().collect();
         executors.sort();
@@ -148,7 +152,7 @@ fn is_dealt_as_before(deployed: &Deployed, assignment: &Assignment) -> bool {
 }
 
 /// Checks that the assignment lists each of the topology's executors exactly once, and no others.
-pub(super) fn executors(deployed: &Deployed, assignment: &Assignment) -> Result<(), Misfit> {
+pub(super) fn check_executors(deployed: &Deployed, assignment: &Assignment) -> Result<(), Misfit> {
     let executors = deployed.shape.executors();
     for executor in executors.keys() {
         match (assignment.places.contains_key(executor), assignment.unplaced.contains_key(executor)) {

@@ -7,15 +7,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{Attachments, BlobId, RaftId, Revision, TopologyName, TopologyVersion, UnixMillis};
 
-use super::topologies::limit;
-use super::{Done, Reply, State, Version};
+use super::topologies::check_limit;
+use super::{CommandResult, Reply, State, Version};
 use crate::{BlobUse, EventKind, Limit, Refusal, Supported};
 
 /// How long an unreferenced package is retained.
-pub const UNUSED_BLOBS_KEPT: Duration = Duration::from_secs(3_600);
+pub const UNUSED_BLOB_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// The maximum number of packages in a cluster.
-const MOST_BLOBS: usize = 100_000;
+const MAX_BLOBS: usize = 100_000;
 
 /// A package's entry in the index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,14 +42,14 @@ impl Blob {
 
     /// Returns the time from which the package may be deleted, or `None` if it is in use.
     pub fn collectable_at(&self) -> Option<UnixMillis> {
-        self.unused_since.map(|since| since.plus(UNUSED_BLOBS_KEPT))
+        self.unused_since.map(|since| since.plus(UNUSED_BLOB_RETENTION))
     }
 }
 
 impl State {
-    pub(super) fn store_blob(&mut self, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> Done {
-        if let Some(stranger) = held_by.iter().find(|master| !self.members.contains_key(master)) {
-            return Err(Refusal::UnknownMaster(*stranger));
+    pub(super) fn store_blob(&mut self, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> CommandResult {
+        if let Some(non_member) = held_by.iter().find(|master| !self.members.contains_key(master)) {
+            return Err(Refusal::UnknownMaster(*non_member));
         }
         if let Some(blob) = self.blobs.get_mut(&id) {
             blob.held_by.extend(held_by);
@@ -57,7 +57,7 @@ impl State {
             blob.unused_since = blob.unused_since.map(|_| self.now);
             return Ok((Reply::Done, Vec::new()));
         }
-        limit(Limit::Blobs, self.blobs.len() + 1, MOST_BLOBS)?;
+        check_limit(Limit::Blobs, self.blobs.len() + 1, MAX_BLOBS)?;
         let blob = Blob {
             size,
             stored_at: self.now,
@@ -70,7 +70,7 @@ impl State {
         Ok((Reply::Done, vec![EventKind::BlobStored { id, size }]))
     }
 
-    pub(super) fn collect_blobs(&mut self, ids: &BTreeSet<BlobId>) -> Done {
+    pub(super) fn collect_blobs(&mut self, ids: &BTreeSet<BlobId>) -> CommandResult {
         for id in ids {
             let blob = self.blobs.get(id).ok_or(Refusal::UnknownBlob(*id))?;
             if !blob.is_collectable(self.now) {
@@ -85,7 +85,7 @@ impl State {
 
     /// Removes a master from the holders of packages. Ignores packages that it is not recorded as holding, because the
     /// record may belong to the master's previous disk.
-    pub(super) fn lose_blobs(&mut self, master: RaftId, ids: &BTreeSet<BlobId>) -> Done {
+    pub(super) fn lose_blobs(&mut self, master: RaftId, ids: &BTreeSet<BlobId>) -> CommandResult {
         let by = self.members.get(&master).ok_or(Refusal::UnknownMaster(master))?.seat.name.clone();
         let mut lost = Vec::new();
         for id in ids {
@@ -97,7 +97,7 @@ impl State {
     }
 
     /// Checks that the attachments of a description are valid and stored.
-    pub(super) fn has_attachments(&self, name: &TopologyName, description: &str) -> Result<(), Refusal> {
+    pub(super) fn check_attachments(&self, name: &TopologyName, description: &str) -> Result<(), Refusal> {
         if self.level < Supported::ATTACHMENTS {
             return Ok(());
         }
@@ -113,7 +113,7 @@ impl State {
         version.package.into_iter().chain(attachments.blobs()).collect()
     }
 
-    pub(super) fn refer(&mut self, name: &TopologyName, version: &Version) {
+    pub(super) fn add_blob_references(&mut self, name: &TopologyName, version: &Version) {
         for id in self.blobs_of(version) {
             if let Some(blob) = self.blobs.get_mut(&id) {
                 blob.used_by.insert((name.clone(), version.version));
@@ -122,7 +122,7 @@ impl State {
         }
     }
 
-    pub(super) fn unrefer(&mut self, name: &TopologyName, version: &Version) {
+    pub(super) fn remove_blob_references(&mut self, name: &TopologyName, version: &Version) {
         for id in self.blobs_of(version) {
             if let Some(blob) = self.blobs.get_mut(&id) {
                 blob.used_by.remove(&(name.clone(), version.version));
@@ -131,7 +131,7 @@ impl State {
         }
     }
 
-    pub(super) fn holds_no_blobs(&mut self, master: RaftId) {
+    pub(super) fn remove_blob_holder(&mut self, master: RaftId) {
         for blob in self.blobs.values_mut() {
             blob.held_by.remove(&master);
         }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{Revision, TopologyName, WorkerName};
 
-use super::topologies::limit;
-use super::{Done, Reply, State};
+use super::topologies::check_limit;
+use super::{CommandResult, Reply, State};
 use crate::{Limit, Refusal, Supported, SwapCell};
 
 const MAX_KEY_BYTES: usize = 512;
@@ -55,7 +55,7 @@ impl State {
         if !is_current || !self.slots_on(worker).any(|(_, name)| name == topology) {
             return Err(Refusal::NotAssigned { worker: worker.clone(), name: topology.clone() });
         }
-        limit(Limit::CellKey, key.len(), MAX_KEY_BYTES)?;
+        check_limit(Limit::CellKey, key.len(), MAX_KEY_BYTES)?;
         Ok(self.topology_cell(topology, key))
     }
 
@@ -71,21 +71,29 @@ impl State {
     pub fn may_swap(&self, swap: &SwapCell) -> Result<(), Refusal> {
         let SwapCell { scope, key, expected, value } = swap;
         let current = self.cell(scope, key)?;
-        limit(Limit::CellValue, value.len(), MAX_VALUE_BYTES)?;
+        check_limit(Limit::CellValue, value.len(), MAX_VALUE_BYTES)?;
         if current.map_or(Revision::ZERO, |cell| cell.version) != *expected {
             return Err(Refusal::CellChanged(scope.topology.clone()));
         }
         let own = self.cells.get(&scope.topology);
         let (added, removed) = (key.len() + value.len(), current.map_or(0, |cell| key.len() + cell.value.len()));
-        limit(Limit::TopologyCells, own.map_or(0, BTreeMap::len) + usize::from(current.is_none()), MAX_TOPOLOGY_CELLS)?;
-        limit(Limit::TopologyCellBytes, own.map_or(0, bytes) + added - removed, MAX_TOPOLOGY_BYTES)?;
+        check_limit(
+            Limit::TopologyCells,
+            own.map_or(0, BTreeMap::len) + usize::from(current.is_none()),
+            MAX_TOPOLOGY_CELLS,
+        )?;
+        check_limit(Limit::TopologyCellBytes, own.map_or(0, bytes) + added - removed, MAX_TOPOLOGY_BYTES)?;
         if added <= removed {
             return Ok(());
         }
-        limit(Limit::AllCellBytes, self.cells.values().map(bytes).sum::<usize>() + added - removed, MAX_CLUSTER_BYTES)
+        check_limit(
+            Limit::AllCellBytes,
+            self.cells.values().map(bytes).sum::<usize>() + added - removed,
+            MAX_CLUSTER_BYTES,
+        )
     }
 
-    pub(super) fn swap_cell(&mut self, swap: &SwapCell) -> Done {
+    pub(super) fn swap_cell(&mut self, swap: &SwapCell) -> CommandResult {
         self.may_swap(swap)?;
         let cell = Cell { version: self.revision, value: swap.value.clone() };
         self.cells.entry(swap.scope.topology.clone()).or_default().insert(swap.key.clone(), cell);
@@ -93,7 +101,7 @@ impl State {
     }
 
     /// Returns `true` if decoded cells are consistent with the rest of the state.
-    pub(super) fn cells_fit(&self) -> bool {
+    pub(super) fn cells_are_consistent(&self) -> bool {
         self.cells.iter().all(|(name, cells)| !cells.is_empty() && self.topologies.contains_key(name))
     }
 }

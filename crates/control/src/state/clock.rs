@@ -2,12 +2,12 @@
 
 use squall_types::cluster::UnixMillis;
 
-use super::{Done, Reply, State};
+use super::{CommandResult, Reply, State};
 use crate::{EventKind, Lifecycle};
 
 impl State {
     /// Sets the cluster time back to `to`. Deadlines keep their remaining time, and recorded timestamps are unchanged.
-    pub(super) fn rewind_clock(&mut self, to: UnixMillis) -> Done {
+    pub(super) fn rewind_clock(&mut self, to: UnixMillis) -> CommandResult {
         let from = self.now;
         if to >= from {
             return Ok((Reply::Done, Vec::new()));
@@ -20,7 +20,7 @@ impl State {
             }
         }
         self.workers.values_mut().filter_map(|it| it.quarantine.as_mut()).for_each(|it| move_deadline(&mut it.until));
-        let standbys = self.upgrades.beside.values_mut().map(|it| &mut it.since_at);
+        let standbys = self.upgrades.standbys.values_mut().map(|it| &mut it.since_at);
         let unused = self.blobs.values_mut().filter_map(|it| it.unused_since.as_mut());
         standbys.chain(unused).for_each(|since| *since = (*since).min(to));
         let events = self.events.since(self.events.oldest()).into_iter().flatten();

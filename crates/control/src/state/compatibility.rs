@@ -26,13 +26,13 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(
         if before != after {
             return Err(Refusal::KeyedOtherwise { name: name.clone(), component: component.id.clone() });
         }
-        reads(name, component, new.component(at))?;
+        check_readable(name, component, new.component(at))?;
     }
     Ok(())
 }
 
 /// Checks that a component can read the state of its counterpart in the old version.
-fn reads(name: &TopologyName, old: &Component, new: &Component) -> Result<(), Refusal> {
+fn check_readable(name: &TopologyName, old: &Component, new: &Component) -> Result<(), Refusal> {
     let (kept, StateFormat { version, reads_from }) = (old.state.version, new.state);
     if !(reads_from..=version).contains(&kept) {
         let (name, component) = (name.clone(), old.id.clone());
@@ -42,10 +42,10 @@ fn reads(name: &TopologyName, old: &Component, new: &Component) -> Result<(), Re
     if kept < version {
         return Ok(());
     }
-    let unlike = |(table, kept): (&Arc<str>, &Entry)| {
+    let mismatch = |(table, kept): (&Arc<str>, &Entry)| {
         let reads = new.keeps.get(table).filter(|reads| !reads.reads(kept))?;
         let (name, component, table) = (name.clone(), old.id.clone(), table.to_string());
         Some(Refusal::TableUnreadable { name, component, table, kept: kept.to_string(), reads: reads.to_string() })
     };
-    old.keeps.iter().find_map(unlike).map_or(Ok(()), Err)
+    old.keeps.iter().find_map(mismatch).map_or(Ok(()), Err)
 }

@@ -13,7 +13,7 @@ use squall_types::cluster::{
 use crate::{Assignment, Lifecycle, Options, Refusal, Shape, Spread};
 
 /// The number of retained versions of a topology, including the current one.
-pub const VERSIONS_KEPT: usize = 10;
+pub const MAX_RETAINED_VERSIONS: usize = 10;
 
 /// A topology that the cluster runs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -30,7 +30,7 @@ pub struct Deployed {
     /// The revision of a pending request for an even spread.
     pub(super) evenly_since: Option<Revision>,
     /// The highest assignment version of any topology that was removed before this one was submitted.
-    pub(super) born_after: AssignmentVersion,
+    pub(super) base_assignment: AssignmentVersion,
     pub(super) assignment: Option<Arc<Assignment>>,
     /// Derived from the other fields.
     #[serde(skip)]
@@ -59,7 +59,7 @@ pub struct Version {
 }
 
 #[derive(Deserialize)]
-struct Written {
+struct Encoded {
     name: TopologyName,
     lifecycle: Lifecycle,
     revision: Revision,
@@ -68,26 +68,26 @@ struct Written {
     options: Options,
     parallelism: BTreeMap<ComponentId, Spread>,
     evenly_since: Option<Revision>,
-    born_after: AssignmentVersion,
+    base_assignment: AssignmentVersion,
     assignment: Option<Arc<Assignment>>,
 }
 
 impl<'de> Deserialize<'de> for Deployed {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let written = Written::deserialize(deserializer)?;
-        let shape = written.current.shape(&written.name, &written.parallelism).map_err(D::Error::custom)?;
+        let encoded = Encoded::deserialize(deserializer)?;
+        let shape = encoded.current.shape(&encoded.name, &encoded.parallelism).map_err(D::Error::custom)?;
         Ok(Self {
             shape: Arc::new(shape),
-            name: written.name,
-            lifecycle: written.lifecycle,
-            revision: written.revision,
-            earlier: written.earlier,
-            current: written.current,
-            options: written.options,
-            parallelism: written.parallelism,
-            evenly_since: written.evenly_since,
-            born_after: written.born_after,
-            assignment: written.assignment,
+            name: encoded.name,
+            lifecycle: encoded.lifecycle,
+            revision: encoded.revision,
+            earlier: encoded.earlier,
+            current: encoded.current,
+            options: encoded.options,
+            parallelism: encoded.parallelism,
+            evenly_since: encoded.evenly_since,
+            base_assignment: encoded.base_assignment,
+            assignment: encoded.assignment,
         })
     }
 }
@@ -181,13 +181,13 @@ impl Deployed {
 
     /// Returns the version that the next assignment must name as its parent.
     pub fn parent(&self) -> AssignmentVersion {
-        self.assignment.as_ref().map_or(self.born_after, |assignment| assignment.version)
+        self.assignment.as_ref().map_or(self.base_assignment, |assignment| assignment.version)
     }
 
     /// Returns a number that distinguishes this topology from earlier ones of the same name, so that their slots cannot
     /// access its cells. It is the same for all versions, and changes when masters are restored or recovered.
     pub fn store_id(&self) -> u64 {
-        self.born_after.get()
+        self.base_assignment.get()
     }
 
     /// Returns `true` if the assignment matches the current version and executors. Otherwise the topology needs a new

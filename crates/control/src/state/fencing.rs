@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation, TopologyName, TopologyVersion};
 
-use super::{Done, Reply, State};
+use super::{CommandResult, Reply, State};
 use crate::{Assignment, Supported};
 
 /// The assignment that last reset each slot, and the slot's last incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SlotHistory {
     /// The assignment that last reset each slot, by topology.
-    by: BTreeMap<TopologyName, BTreeMap<SlotId, AssignmentVersion>>,
+    reset_by: BTreeMap<TopologyName, BTreeMap<SlotId, AssignmentVersion>>,
     /// The last incarnation of each slot.
-    ran: BTreeMap<SlotId, LastIncarnation>,
+    incarnations: BTreeMap<SlotId, LastIncarnation>,
 }
 
 /// The incarnation and topology version that a slot last ran.
@@ -29,28 +29,28 @@ pub(crate) struct SlotHistory {
 struct LastIncarnation {
     name: TopologyName,
     version: TopologyVersion,
-    life: SlotIncarnation,
+    incarnation: SlotIncarnation,
 }
 
 impl SlotHistory {
     pub(super) fn is_empty(&self) -> bool {
-        self.by.is_empty() && self.ran.is_empty()
+        self.reset_by.is_empty() && self.incarnations.is_empty()
     }
 
     /// Returns `true` if no topology has an empty entry, which the encoder never writes.
     pub(super) fn is_canonical(&self) -> bool {
-        self.by.values().all(|slots| !slots.is_empty())
+        self.reset_by.values().all(|slots| !slots.is_empty())
     }
 
     /// Returns the topologies that the history refers to.
     pub(super) fn names(&self) -> impl Iterator<Item = &TopologyName> {
-        self.by.keys().chain(self.ran.values().map(|ran| &ran.name))
+        self.reset_by.keys().chain(self.incarnations.values().map(|last| &last.name))
     }
 
     /// Removes a topology's history.
     pub(super) fn forget(&mut self, name: &TopologyName) {
-        self.by.remove(name);
-        self.ran.retain(|_, ran| ran.name != *name);
+        self.reset_by.remove(name);
+        self.incarnations.retain(|_, last| last.name != *name);
     }
 }
 
@@ -58,7 +58,7 @@ impl State {
     /// Returns the assignment that last reset a slot. Returns `None` if the slot has had all its executors from the
     /// start, or received them with a state transfer.
     pub fn begun(&self, name: &TopologyName, slot: &SlotId) -> Option<AssignmentVersion> {
-        self.begun.by.get(name)?.get(slot).copied()
+        self.slot_history.reset_by.get(name)?.get(slot).copied()
     }
 
     /// Returns a topology's slots, including both the sources and the targets of a migration.
@@ -70,29 +70,29 @@ impl State {
 
     /// Records the slots that a new assignment resets: those not in `had`, the topology's previous slots, and those in
     /// `lost`, which lost executors without a state transfer.
-    pub(super) fn begin_anew(&mut self, name: &TopologyName, had: &BTreeSet<SlotId>, lost: BTreeSet<SlotId>) {
+    pub(super) fn record_slot_resets(&mut self, name: &TopologyName, had: &BTreeSet<SlotId>, lost: BTreeSet<SlotId>) {
         // Older masters do not keep this history, and all masters must have the same state.
         if self.level < Supported::UPGRADES {
             return;
         }
         let Some(version) = self.topologies.get(name).map(super::Deployed::parent) else { return };
         let now = self.slots_of(name);
-        let mut begun = self.begun.by.remove(name).unwrap_or_default();
-        begun.retain(|slot, _| now.contains(slot));
+        let mut resets = self.slot_history.reset_by.remove(name).unwrap_or_default();
+        resets.retain(|slot, _| now.contains(slot));
         // A topology's first slots cannot hold stale state.
         let come = now.difference(had).filter(|_| !had.is_empty());
-        begun.extend(come.chain(lost.intersection(&now)).map(|slot| (slot.clone(), version)));
-        if !begun.is_empty() {
-            self.begun.by.insert(name.clone(), begun);
+        resets.extend(come.chain(lost.intersection(&now)).map(|slot| (slot.clone(), version)));
+        if !resets.is_empty() {
+            self.slot_history.reset_by.insert(name.clone(), resets);
         }
-        self.let_go();
+        self.prune_incarnations();
     }
 
     /// Returns the last incarnation that ran a topology version in a slot, or `None` if none has since the topology got
     /// the slot.
     pub fn ran(&self, name: &TopologyName, version: TopologyVersion, slot: &SlotId) -> Option<SlotIncarnation> {
-        let ran = self.begun.ran.get(slot)?;
-        (ran.name == *name && ran.version == version).then_some(ran.life)
+        let last = self.slot_history.incarnations.get(slot)?;
+        (last.name == *name && last.version == version).then_some(last.incarnation)
     }
 
     /// Records the incarnation that each slot runs.
@@ -101,26 +101,26 @@ impl State {
         name: &TopologyName,
         version: TopologyVersion,
         lives: &BTreeMap<SlotId, SlotIncarnation>,
-    ) -> Done {
+    ) -> CommandResult {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
-        for (slot, life) in lives {
-            let ran = LastIncarnation { name: name.clone(), version, life: *life };
-            self.begun.ran.insert(slot.clone(), ran);
+        for (slot, incarnation) in lives {
+            let last = LastIncarnation { name: name.clone(), version, incarnation: *incarnation };
+            self.slot_history.incarnations.insert(slot.clone(), last);
         }
-        self.let_go();
+        self.prune_incarnations();
         Ok((Reply::Done, Vec::new()))
     }
 
     /// Forgets the incarnations of slots that are free or have changed owner, so that a later process there does not
     /// appear to have lost state.
-    fn let_go(&mut self) {
-        let Self { begun, slots, .. } = self;
-        begun.ran.retain(|slot, ran| slots.get(slot) == Some(&ran.name));
+    fn prune_incarnations(&mut self) {
+        let Self { slot_history, slots, .. } = self;
+        slot_history.incarnations.retain(|slot, last| slots.get(slot) == Some(&last.name));
     }
 }
 
 /// Returns the slots that lose an executor between two assignments.
-pub(super) fn losers(before: &Assignment, next: &Assignment) -> BTreeSet<SlotId> {
+pub(super) fn slots_losing_executors(before: &Assignment, next: &Assignment) -> BTreeSet<SlotId> {
     let lost = before.places.iter().filter(|(executor, slot)| next.places.get(*executor) != Some(*slot));
     lost.map(|(_, slot)| slot.clone()).collect()
 }

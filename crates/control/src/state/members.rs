@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{FeatureLevel, MasterName, RaftId, Revision};
 
-use super::{Done, Reply, State};
+use super::{CommandResult, Reply, State};
 use crate::{Author, Event, EventKind, LevelBlocker, Line, Refusal, Subject};
 
 /// A master's entry in the Raft membership.
@@ -52,24 +52,24 @@ impl State {
         members: &BTreeMap<RaftId, RaftMember>,
         author: Option<&Author>,
     ) -> Vec<Event> {
-        if revision <= self.revision || self.lists(members) {
+        if revision <= self.revision || self.has_members(members) {
             return Vec::new();
         }
         self.revision = revision;
         if let Some(author) = author {
-            self.now = self.now.max(self.believed(author.at, author.request));
-            self.requests.forget(self.now);
-            self.requests.remember(author.request, self.now, revision, &Ok(Reply::Done));
+            self.now = self.now.max(self.capped_timestamp(author.at, author.request));
+            self.requests.evict_expired(self.now);
+            self.requests.insert(author.request, self.now, revision, &Ok(Reply::Done));
         }
-        let mut whats = Vec::new();
+        let mut event_kinds = Vec::new();
         for (id, seat) in members {
-            whats.extend(self.seat(*id, seat));
+            event_kinds.extend(self.upsert_member(*id, seat));
         }
         let gone: Vec<_> = self.members.keys().copied().filter(|id| !members.contains_key(id)).collect();
         for raft_id in gone {
             let left = self.members.remove(&raft_id).map(|it| EventKind::MasterLeft { name: it.seat.name, raft_id });
-            whats.extend(left);
-            self.holds_no_blobs(raft_id);
+            event_kinds.extend(left);
+            self.remove_blob_holder(raft_id);
         }
         let event = |what| Event {
             revision,
@@ -79,7 +79,7 @@ impl State {
             origin: author.and_then(|it| it.origin.clone()),
             request: author.map(|it| it.request),
         };
-        let events: Vec<_> = whats.into_iter().map(event).collect();
+        let events: Vec<_> = event_kinds.into_iter().map(event).collect();
         self.events.add(&events);
         events
     }
@@ -102,11 +102,11 @@ impl State {
         }
     }
 
-    fn lists(&self, members: &BTreeMap<RaftId, RaftMember>) -> bool {
+    fn has_members(&self, members: &BTreeMap<RaftId, RaftMember>) -> bool {
         self.members.iter().map(|(id, member)| (id, &member.seat)).eq(members)
     }
 
-    fn seat(&mut self, raft_id: RaftId, seat: &RaftMember) -> Option<EventKind> {
+    fn upsert_member(&mut self, raft_id: RaftId, seat: &RaftMember) -> Option<EventKind> {
         let (name, voter) = (seat.name.clone(), seat.voter);
         match self.members.get_mut(&raft_id) {
             Some(member) => {
@@ -127,7 +127,7 @@ impl State {
         name: &MasterName,
         address: &Line,
         level: FeatureLevel,
-    ) -> Done {
+    ) -> CommandResult {
         let member = self.members.get_mut(&raft_id).ok_or(Refusal::UnknownMaster(raft_id))?;
         let seat = RaftMember { name: name.clone(), address: address.clone(), voter: member.seat.voter };
         let reported = Member { seat, level };
@@ -138,7 +138,7 @@ impl State {
         Ok((Reply::Done, vec![EventKind::MasterReported { name: name.clone(), level }]))
     }
 
-    pub(super) fn raise_level(&mut self, asked: FeatureLevel) -> Done {
+    pub(super) fn raise_level(&mut self, asked: FeatureLevel) -> CommandResult {
         let blocker = if asked <= self.level {
             Some(LevelBlocker::NotHigher)
         } else {

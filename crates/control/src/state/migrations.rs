@@ -10,8 +10,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{AssignmentVersion, Revision, Step, TopologyName};
 
-use super::assign::executors;
-use super::{Done, Reply, State};
+use super::assign::check_executors;
+use super::{CommandResult, Reply, State};
 use crate::command::{Advance, Assign};
 use crate::{Assignment, EventKind, Refusal, Supported};
 
@@ -48,14 +48,14 @@ impl State {
     }
 
     /// Starts all migrations of a plan atomically.
-    pub(super) fn prepare(&mut self, assign: &Assign) -> Done {
+    pub(super) fn prepare(&mut self, assign: &Assign) -> CommandResult {
         for name in assign.assignments.keys() {
             let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
             let current = deployed.parent();
             if self.changes.contains_key(name) {
                 return Err(Refusal::Moving { name: name.clone(), current });
             }
-            self.is_not_upgraded(name)?;
+            self.require_no_upgrade(name)?;
             let version = deployed.current.version;
             if deployed.assignment.as_ref().is_none_or(|it| it.topology != version) {
                 return Err(Refusal::StaleAssignment { name: name.clone(), parent: current, current });
@@ -66,20 +66,20 @@ impl State {
             }
         }
         let now = |name: &TopologyName| self.topologies.get(name).and_then(|deployed| deployed.assignment.as_deref());
-        self.fits(assign, now, executors)?;
-        let mut whats = Vec::new();
+        self.check_assignments(assign, now, check_executors)?;
+        let mut event_kinds = Vec::new();
         for (name, goal) in &assign.assignments {
             let change = Change { step: Step::Prepare, other: Arc::new(goal.clone()) };
-            whats.extend(self.step(name, None, Some(change), None));
+            event_kinds.extend(self.step(name, None, Some(change), None));
             if self.level < Supported::UPGRADES {
-                self.spread(name, assign.planned_at);
+                self.clear_even_spread(name, assign.planned_at);
             }
         }
-        Ok((Reply::Done, whats))
+        Ok((Reply::Done, event_kinds))
     }
 
     /// Advances a migration by one step.
-    pub(super) fn advance(&mut self, name: &TopologyName, parent: AssignmentVersion, to: Advance) -> Done {
+    pub(super) fn advance(&mut self, name: &TopologyName, parent: AssignmentVersion, to: Advance) -> CommandResult {
         let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let current = deployed.parent();
         let moving = Refusal::Moving { name: name.clone(), current };
@@ -92,7 +92,7 @@ impl State {
         let what = match (change.step, to) {
             (Step::Prepare, Advance::Switch) => {
                 // Before the switch the migration can be cancelled, so an even spread stays pending until now.
-                self.spread(name, self.revision);
+                self.clear_even_spread(name, self.revision);
                 let goal = change.other;
                 self.step(name, Some(&goal), Some(Change { step: Step::Switch, other: now }), Some(to))
             }
@@ -103,7 +103,7 @@ impl State {
     }
 
     /// Clears a pending request for an even spread, if it was made at or before `planned_at`.
-    pub(super) fn spread(&mut self, name: &TopologyName, planned_at: Revision) {
+    pub(super) fn clear_even_spread(&mut self, name: &TopologyName, planned_at: Revision) {
         if let Some(deployed) = self.topologies.get_mut(name) {
             deployed.evenly_since = deployed.evenly_since.filter(|since| planned_at < *since);
         }
@@ -134,12 +134,12 @@ impl State {
         self.release_slots(name);
         self.claim_slots(name);
         // A migration transfers state, so no slot loses any.
-        self.begin_anew(name, &had, BTreeSet::new());
+        self.record_slot_resets(name, &had, BTreeSet::new());
         Some(EventKind::TopologyMoving { name: name.clone(), version, executors: moved, to })
     }
 
     /// Discards a migration without a step, because its topology version was replaced.
-    pub(super) fn drop_change(&mut self, name: &TopologyName) {
+    pub(super) fn drop_migration(&mut self, name: &TopologyName) {
         if self.changes.remove(name).is_some() {
             self.release_slots(name);
             self.claim_slots(name);
@@ -147,7 +147,7 @@ impl State {
     }
 
     /// Fails if the topology has a migration in progress.
-    pub(super) fn is_still(&self, name: &TopologyName) -> Result<(), Refusal> {
+    pub(super) fn require_no_migration(&self, name: &TopologyName) -> Result<(), Refusal> {
         match (self.changes.contains_key(name), self.topologies.get(name)) {
             (true, Some(deployed)) => Err(Refusal::Moving { name: name.clone(), current: deployed.parent() }),
             (true | false, _) => Ok(()),
@@ -155,7 +155,7 @@ impl State {
     }
 
     /// Returns `true` if each migration belongs to an existing topology, and is for the same version as its assignment.
-    pub(super) fn changes_fit(&self) -> bool {
+    pub(super) fn migrations_are_consistent(&self) -> bool {
         self.changes.iter().all(|(name, change)| {
             let now = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref());
             now.is_some_and(|now| now.topology == change.other.topology)

@@ -31,11 +31,11 @@ use crate::token::Tokens;
 use crate::{Command, EventKind, Refusal, Supported};
 
 pub use apply::{Outcome, Reply};
-pub use blobs::{Blob, UNUSED_BLOBS_KEPT};
+pub use blobs::{Blob, UNUSED_BLOB_RETENTION};
 pub(crate) use cells::Cells;
 pub use cells::{Cell, CellScope};
 pub use compatibility::takes_over;
-pub use deployed::{Deployed, VERSIONS_KEPT, Version};
+pub use deployed::{Deployed, MAX_RETAINED_VERSIONS, Version};
 pub(crate) use fencing::SlotHistory;
 pub use members::{Member, RaftMember};
 pub use migrations::Change;
@@ -86,7 +86,7 @@ pub struct State {
     upgrades: Upgrades,
     /// The slot history for fencing. Encoded as an optional section after the upgrades.
     #[serde(skip)]
-    begun: SlotHistory,
+    slot_history: SlotHistory,
     /// The masters' store. Written after the slot history unless it is empty, as it always is before level 6.
     #[serde(skip)]
     cells: Cells,
@@ -97,7 +97,7 @@ pub struct State {
 
 /// The main section of an encoded state, without derived fields and trailing sections.
 #[derive(Deserialize)]
-struct Written {
+struct Encoded {
     cluster: ClusterId,
     epoch: Epoch,
     level: FeatureLevel,
@@ -115,27 +115,27 @@ struct Written {
 
 impl<'de> Deserialize<'de> for State {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let written = Written::deserialize(deserializer)?;
+        let encoded = Encoded::deserialize(deserializer)?;
         let slots =
-            written.topologies.iter().flat_map(|(name, it)| it.slots().map(|slot| (slot.clone(), name.clone())));
+            encoded.topologies.iter().flat_map(|(name, it)| it.slots().map(|slot| (slot.clone(), name.clone())));
         Ok(Self {
             slots: slots.collect(),
-            cluster: written.cluster,
-            epoch: written.epoch,
-            level: written.level,
-            revision: written.revision,
-            now: written.now,
-            topologies: written.topologies,
-            retired: written.retired,
-            workers: written.workers,
-            members: written.members,
-            blobs: written.blobs,
-            tokens: written.tokens,
-            requests: written.requests,
-            events: written.events,
+            cluster: encoded.cluster,
+            epoch: encoded.epoch,
+            level: encoded.level,
+            revision: encoded.revision,
+            now: encoded.now,
+            topologies: encoded.topologies,
+            retired: encoded.retired,
+            workers: encoded.workers,
+            members: encoded.members,
+            blobs: encoded.blobs,
+            tokens: encoded.tokens,
+            requests: encoded.requests,
+            events: encoded.events,
             changes: BTreeMap::new(),
             upgrades: Upgrades::default(),
-            begun: SlotHistory::default(),
+            slot_history: SlotHistory::default(),
             cells: Cells::new(),
         })
     }
@@ -162,46 +162,52 @@ impl State {
             events: EventLog::default(),
             changes: BTreeMap::new(),
             upgrades: Upgrades::default(),
-            begun: SlotHistory::default(),
+            slot_history: SlotHistory::default(),
             cells: Cells::new(),
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the trailing sections to encode, up to the last non-empty one.
-    pub(crate) fn later(&self) -> Option<Later<'_>> {
-        let Self { changes, upgrades, begun, cells, .. } = self;
+    pub(crate) fn trailing_sections(&self) -> Option<TrailingSections<'_>> {
+        let Self { changes, upgrades, slot_history, cells, .. } = self;
         let cells = (!cells.is_empty()).then_some(cells);
-        let begun = (!begun.is_empty() || cells.is_some()).then_some(begun);
-        let upgrades = (!upgrades.is_empty() || begun.is_some()).then_some(upgrades);
-        (!changes.is_empty() || upgrades.is_some()).then_some(Later { changes, upgrades, begun, cells })
+        let slot_history = (!slot_history.is_empty() || cells.is_some()).then_some(slot_history);
+        let upgrades = (!upgrades.is_empty() || slot_history.is_some()).then_some(upgrades);
+        (!changes.is_empty() || upgrades.is_some()).then_some(TrailingSections {
+            changes,
+            upgrades,
+            slot_history,
+            cells,
+        })
     }
 
     /// Adds decoded trailing sections. Returns `false` if they are not canonical or contradict the rest of the state.
-    pub(crate) fn with_later(
+    pub(crate) fn add_trailing_sections(
         &mut self,
         changes: BTreeMap<TopologyName, Change>,
         upgrades: Option<Upgrades>,
-        begun: Option<SlotHistory>,
+        slot_history: Option<SlotHistory>,
         cells: Option<Cells>,
     ) -> bool {
         // The last section that was written is never empty.
-        let is_canonical = match (&cells, &begun, &upgrades) {
+        let is_canonical = match (&cells, &slot_history, &upgrades) {
             (Some(cells), _, _) => !cells.is_empty(),
-            (None, Some(begun), _) => !begun.is_empty(),
+            (None, Some(slot_history), _) => !slot_history.is_empty(),
             (None, None, Some(upgrades)) => !upgrades.is_empty(),
             (None, None, None) => !changes.is_empty(),
         };
         self.cells = cells.unwrap_or_default();
-        (self.changes, self.upgrades, self.begun) = (changes, upgrades.unwrap_or_default(), begun.unwrap_or_default());
-        let names: Vec<_> = self.changes.keys().chain(self.upgrades.beside.keys()).cloned().collect();
+        (self.changes, self.upgrades, self.slot_history) =
+            (changes, upgrades.unwrap_or_default(), slot_history.unwrap_or_default());
+        let names: Vec<_> = self.changes.keys().chain(self.upgrades.standbys.keys()).cloned().collect();
         names.iter().for_each(|name| self.claim_slots(name));
         is_canonical
-            && self.begun.is_canonical()
-            && self.cells_fit()
-            && self.begun.names().all(|name| self.topologies.contains_key(name))
-            && self.changes_fit()
-            && self.upgrades_fit()
+            && self.slot_history.is_canonical()
+            && self.cells_are_consistent()
+            && self.slot_history.names().all(|name| self.topologies.contains_key(name))
+            && self.migrations_are_consistent()
+            && self.upgrades_are_consistent()
     }
 
     /// Checks that all members support a command, so that the leader may propose it. [`State::apply`] makes the same
@@ -230,23 +236,25 @@ impl State {
 }
 
 /// The optional trailing sections of an encoded state.
-pub(crate) struct Later<'s> {
+pub(crate) struct TrailingSections<'s> {
     changes: &'s BTreeMap<TopologyName, Change>,
     upgrades: Option<&'s Upgrades>,
-    begun: Option<&'s SlotHistory>,
+    slot_history: Option<&'s SlotHistory>,
     cells: Option<&'s Cells>,
 }
 
-impl Serialize for Later<'_> {
+impl Serialize for TrailingSections<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match (self.upgrades, self.begun, self.cells) {
+        match (self.upgrades, self.slot_history, self.cells) {
             (None, _, _) => self.changes.serialize(serializer),
             (Some(upgrades), None, _) => (self.changes, upgrades).serialize(serializer),
-            (Some(upgrades), Some(begun), None) => (self.changes, upgrades, begun).serialize(serializer),
-            (Some(upgrades), Some(begun), Some(cells)) => (self.changes, upgrades, begun, cells).serialize(serializer),
+            (Some(upgrades), Some(slot_history), None) => (self.changes, upgrades, slot_history).serialize(serializer),
+            (Some(upgrades), Some(slot_history), Some(cells)) => {
+                (self.changes, upgrades, slot_history, cells).serialize(serializer)
+            }
         }
     }
 }
 
 /// The result of a command handler: a reply and events, or a refusal.
-type Done = Result<(Reply, Vec<EventKind>), Refusal>;
+type CommandResult = Result<(Reply, Vec<EventKind>), Refusal>;

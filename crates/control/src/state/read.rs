@@ -8,7 +8,7 @@ use squall_types::cluster::{
 };
 
 use super::{Blob, Deployed, Member, State, Worker};
-use crate::requests::Verdict;
+use crate::requests::RequestStatus;
 use crate::{Compacted, Event, Lifecycle, Refusal, SecretHash, Subject, Token, TokenId, Unplaced};
 
 /// The number of objects of each kind in the state.
@@ -187,10 +187,12 @@ impl State {
     /// # Errors
     /// Fails if the request was refused, or is outside the deduplication window.
     pub fn answered(&self, request: RequestId, now: UnixMillis) -> Result<Option<Revision>, Refusal> {
-        match self.requests.judge(request, self.now.max(now)) {
-            Verdict::Run => Ok(None),
-            Verdict::Repeat(answer) => answer.reply.map(|_| Some(answer.revision)).map_err(|refusal| *refusal),
-            Verdict::Refuse(refusal) => Err(refusal),
+        match self.requests.check(request, self.now.max(now)) {
+            RequestStatus::New => Ok(None),
+            RequestStatus::Duplicate(response) => {
+                response.reply.map(|_| Some(response.revision)).map_err(|refusal| *refusal)
+            }
+            RequestStatus::Refuse(refusal) => Err(refusal),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::command::{Command, Envelope};
 use crate::{Assignment, Line, RecoveryKind};
 
 /// The minimum gap between a new epoch and the highest known counter. It matters only if the clock is behind.
-const APART: u64 = 1_000_000;
+const MIN_EPOCH_GAP: u64 = 1_000_000;
 
 /// The parameters of a new cluster epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,10 +46,10 @@ impl State {
     /// assignment versions continue from the same number. Restoring a backup from before the last recovery therefore
     /// still starts a newer epoch.
     #[must_use]
-    pub fn reborn(mut self, birth: NewEpoch) -> Self {
-        self.now = self.now.max(birth.at);
-        let first = self.first_number(&birth);
-        let NewEpoch { by, random, actor, origin, master: (id, seat), packages, .. } = birth;
+    pub fn reborn(mut self, new_epoch: NewEpoch) -> Self {
+        self.now = self.now.max(new_epoch.at);
+        let first = self.first_number(&new_epoch);
+        let NewEpoch { by, random, actor, origin, master: (id, seat), packages, .. } = new_epoch;
         self.members_changed(Revision::new(first), &BTreeMap::from([(id, seat)]));
         for package in packages {
             if let Some(blob) = self.blobs.get_mut(&package) {
@@ -72,12 +72,12 @@ impl State {
 
     /// Returns the new epoch's first number. The clock has millisecond resolution, so random microseconds distinguish
     /// epochs that start in the same millisecond.
-    fn first_number(&self, birth: &NewEpoch) -> u64 {
-        let chance = u64::try_from(birth.random % 1_000).expect("a small number");
-        let time = self.now.get().saturating_mul(1_000).saturating_add(chance);
+    fn first_number(&self, new_epoch: &NewEpoch) -> u64 {
+        let random_micros = u64::try_from(new_epoch.random % 1_000).expect("a small number");
+        let time = self.now.get().saturating_mul(1_000).saturating_add(random_micros);
         let assigned = self.topologies.values().map(|it| it.parent().get()).max().unwrap_or(0);
-        let known = [self.epoch.get(), birth.heard.get(), self.revision.get(), self.retired.get(), assigned];
-        time.max(known.into_iter().max().unwrap_or(0).saturating_add(APART))
+        let known = [self.epoch.get(), new_epoch.heard.get(), self.revision.get(), self.retired.get(), assigned];
+        time.max(known.into_iter().max().unwrap_or(0).saturating_add(MIN_EPOCH_GAP))
     }
 
     /// Reissues every assignment unchanged at `version`, which is higher than any that an earlier epoch can have used.
@@ -87,7 +87,7 @@ impl State {
         self.changes.clear();
         self.end_upgrades();
         for deployed in self.topologies.values_mut() {
-            deployed.born_after = version;
+            deployed.base_assignment = version;
             deployed.assignment = deployed.assignment.take().map(|it| {
                 let parent = it.version;
                 Arc::new(Assignment { version, parent, ..Arc::unwrap_or_clone(it) })

@@ -7,43 +7,43 @@ use std::time::Duration;
 use squall_types::cluster::{TopologyName, TopologyVersion, UserName};
 use squall_types::nearest;
 
-use super::{Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
+use super::{CommandResult, Deployed, MAX_RETAINED_VERSIONS, Reply, State, Version};
 use crate::command::{Options, Rebalance, Submit};
 use crate::{EventKind, Lifecycle, Limit, Refusal, Spread, Step, Supported};
 
 /// The maximum size of a topology's description, in bytes.
-const LONGEST_DESCRIPTION: usize = 1 << 20;
+const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
 /// The maximum total size of the descriptions of all retained versions, in bytes.
-const LONGEST_DESCRIPTIONS: usize = 256 << 20;
+const MAX_TOTAL_DESCRIPTION_BYTES: usize = 256 << 20;
 /// The maximum size of a topology's settings, in bytes.
-const LONGEST_CONFIG: usize = 256 << 10;
+const MAX_CONFIG_BYTES: usize = 256 << 10;
 /// The maximum number of topologies in a cluster.
-const MOST_TOPOLOGIES: usize = 10_000;
+const MAX_TOPOLOGIES: usize = 10_000;
 /// The maximum length of an anti-affinity list.
-const MOST_KEPT_AWAY: usize = 256;
+const MAX_ANTI_AFFINITY: usize = 256;
 /// The maximum number of names to search for a "did you mean" suggestion.
-pub(super) const NAMES_COMPARED: usize = 10_000;
+pub(super) const MAX_SUGGESTION_CANDIDATES: usize = 10_000;
 
 impl State {
-    pub(super) fn submit(&mut self, submit: &Submit, by: Option<&UserName>) -> Done {
-        self.may_submit(submit)?;
+    pub(super) fn submit(&mut self, submit: &Submit, by: Option<&UserName>) -> CommandResult {
+        self.check_submission(submit)?;
         if self.topologies.contains_key(&submit.name) { self.update(submit, by) } else { self.submit_new(submit, by) }
     }
 
     /// Checks that a submission is within the limits, and that its package and attachments are stored.
-    pub(super) fn may_submit(&self, submit: &Submit) -> Result<(), Refusal> {
+    pub(super) fn check_submission(&self, submit: &Submit) -> Result<(), Refusal> {
         within_limits(submit)?;
         let kept: usize = self.topologies.values().flat_map(Deployed::versions).map(|it| it.description.len()).sum();
-        limit(Limit::AllDescriptions, kept + submit.description.len(), LONGEST_DESCRIPTIONS)?;
-        self.has_attachments(&submit.name, &submit.description)?;
+        check_limit(Limit::AllDescriptions, kept + submit.description.len(), MAX_TOTAL_DESCRIPTION_BYTES)?;
+        self.check_attachments(&submit.name, &submit.description)?;
         match submit.package.filter(|package| !self.blobs.contains_key(package)) {
             Some(package) => Err(Refusal::UnknownBlob(package)),
             None => Ok(()),
         }
     }
 
-    fn submit_new(&mut self, submit: &Submit, by: Option<&UserName>) -> Done {
-        limit(Limit::Topologies, self.topologies.len() + 1, MOST_TOPOLOGIES)?;
+    fn submit_new(&mut self, submit: &Submit, by: Option<&UserName>) -> CommandResult {
+        check_limit(Limit::Topologies, self.topologies.len() + 1, MAX_TOPOLOGIES)?;
         let name = submit.name.clone();
         let version = self.version(submit, TopologyVersion::new(1), by);
         let deployed = Deployed {
@@ -55,22 +55,22 @@ impl State {
             current: version,
             parallelism: BTreeMap::new(),
             evenly_since: None,
-            born_after: self.retired,
+            base_assignment: self.retired,
             assignment: None,
             name: name.clone(),
         };
-        self.refer(&name, &deployed.current);
+        self.add_blob_references(&name, &deployed.current);
         self.topologies.insert(name.clone(), deployed);
         Ok(submitted(name, TopologyVersion::new(1), None))
     }
 
-    fn update(&mut self, submit: &Submit, by: Option<&UserName>) -> Done {
+    fn update(&mut self, submit: &Submit, by: Option<&UserName>) -> CommandResult {
         if !submit.update {
             return Err(Refusal::NameTaken(submit.name.clone()));
         }
         let step = if submit.inactive { Step::UpdateInactive } else { Step::Update };
-        let deployed = self.in_phase_for(&submit.name, step)?;
-        self.is_not_upgraded(&submit.name)?;
+        let deployed = self.require_phase(&submit.name, step)?;
+        self.require_no_upgrade(&submit.name)?;
         let next = self.next_version(deployed);
         let version = self.version(submit, next, by);
         let lifecycle = submit.inactive.then_some(Lifecycle::Inactive);
@@ -83,9 +83,9 @@ impl State {
         name: &TopologyName,
         to: Option<TopologyVersion>,
         by: Option<&UserName>,
-    ) -> Done {
-        let deployed = self.in_phase_for(name, Step::Update)?;
-        self.is_not_upgraded(name)?;
+    ) -> CommandResult {
+        let deployed = self.require_phase(name, Step::Update)?;
+        self.require_no_upgrade(name)?;
         let earlier = deployed.earlier_version(to)?;
         let (back_to, next) = (earlier.version, self.next_version(deployed));
         let version = Version {
@@ -113,12 +113,12 @@ impl State {
         deployed.lifecycle = lifecycle.unwrap_or(deployed.lifecycle);
         deployed.revision = self.revision;
         deployed.earlier.push(std::mem::replace(&mut deployed.current, version.clone()));
-        let surplus = deployed.earlier.len().saturating_sub(VERSIONS_KEPT - 1);
+        let surplus = deployed.earlier.len().saturating_sub(MAX_RETAINED_VERSIONS - 1);
         let dropped: Vec<_> = deployed.earlier.drain(..surplus).collect();
-        self.refer(name, &version);
-        self.drop_change(name);
+        self.add_blob_references(name, &version);
+        self.drop_migration(name);
         for version in &dropped {
-            self.unrefer(name, version);
+            self.remove_blob_references(name, version);
         }
         Ok(())
     }
@@ -132,37 +132,37 @@ impl State {
             description: submit.description.clone(),
             package: submit.package,
             config: submit.config.clone(),
-            options: slots_or_any(submit.options.clone()),
+            options: normalize_slot_limit(submit.options.clone()),
         }
     }
 
-    pub(super) fn activate(&mut self, name: &TopologyName) -> Done {
+    pub(super) fn activate(&mut self, name: &TopologyName) -> CommandResult {
         self.switch(name, Step::Activate, Lifecycle::Active, EventKind::TopologyActivated(name.clone()))
     }
 
-    pub(super) fn deactivate(&mut self, name: &TopologyName) -> Done {
+    pub(super) fn deactivate(&mut self, name: &TopologyName) -> CommandResult {
         self.switch(name, Step::Deactivate, Lifecycle::Inactive, EventKind::TopologyDeactivated(name.clone()))
     }
 
-    fn switch(&mut self, name: &TopologyName, step: Step, to: Lifecycle, what: EventKind) -> Done {
-        if self.in_phase_for(name, step)?.lifecycle == to {
+    fn switch(&mut self, name: &TopologyName, step: Step, to: Lifecycle, what: EventKind) -> CommandResult {
+        if self.require_phase(name, step)?.lifecycle == to {
             return Ok((Reply::Done, Vec::new()));
         }
         let deployed = self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?;
         deployed.lifecycle = to;
         deployed.revision = self.revision;
         // Update the standby too, because either version may end up running.
-        if let Some(beside) = self.upgrades.beside.get_mut(name) {
-            beside.other.lifecycle = to;
+        if let Some(standby) = self.upgrades.standbys.get_mut(name) {
+            standby.other.lifecycle = to;
         }
         Ok((Reply::Done, vec![what]))
     }
 
-    pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> Done {
+    pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> CommandResult {
         let name = &rebalance.name;
-        let deployed = self.in_phase_for(name, Step::Rebalance)?;
-        self.is_still(name)?;
-        self.is_not_upgraded(name)?;
+        let deployed = self.require_phase(name, Step::Rebalance)?;
+        self.require_no_migration(name)?;
+        self.require_no_upgrade(name)?;
         let mut parallelism = deployed.parallelism.clone();
         for (component, executors) in &rebalance.parallelism {
             let tasks = deployed.tasks(component).filter(|_| self.level >= Supported::TASKS_STAY);
@@ -183,9 +183,9 @@ impl State {
         Ok((Reply::Done, vec![EventKind::TopologyRebalanced { name: name.clone(), evenly: rebalance.evenly }]))
     }
 
-    pub(super) fn kill(&mut self, name: &TopologyName, wait: Option<Duration>) -> Done {
+    pub(super) fn kill(&mut self, name: &TopologyName, wait: Option<Duration>) -> CommandResult {
         let (now, revision) = (self.now, self.revision);
-        let deployed = self.in_phase_for(name, Step::Kill)?;
+        let deployed = self.require_phase(name, Step::Kill)?;
         let wait = wait.unwrap_or(deployed.shape.checked().topology().message_timeout);
         let stops_at = match deployed.lifecycle {
             Lifecycle::Killed { stops_at } if stops_at <= now.plus(wait) => {
@@ -193,17 +193,17 @@ impl State {
             }
             Lifecycle::Active | Lifecycle::Inactive | Lifecycle::Killed { .. } => now.plus(wait),
         };
-        let mut whats = self.end_upgrade(name);
+        let mut event_kinds = self.end_upgrade(name);
         let deployed = self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?;
         deployed.lifecycle = Lifecycle::Killed { stops_at };
         deployed.revision = revision;
-        whats.push(EventKind::TopologyKilled { name: name.clone(), stops_at });
-        Ok((Reply::StopsAt(stops_at), whats))
+        event_kinds.push(EventKind::TopologyKilled { name: name.clone(), stops_at });
+        Ok((Reply::StopsAt(stops_at), event_kinds))
     }
 
-    pub(super) fn finish_kill(&mut self, name: &TopologyName) -> Done {
+    pub(super) fn finish_kill(&mut self, name: &TopologyName) -> CommandResult {
         let now = self.now;
-        match self.in_phase_for(name, Step::Finish)?.lifecycle {
+        match self.require_phase(name, Step::Finish)?.lifecycle {
             Lifecycle::Killed { stops_at } if now < stops_at => {
                 return Err(Refusal::WaitNotOver { name: name.clone(), stops_at, now });
             }
@@ -212,18 +212,18 @@ impl State {
         let gone = self.topologies.remove(name).ok_or_else(|| unknown(name, None))?;
         self.retired = self.retired.max(gone.parent());
         self.changes.remove(name);
-        self.begun.forget(name);
+        self.slot_history.forget(name);
         self.cells.remove(name);
         self.forget_upgrades(name);
         self.release_slots(name);
         for version in gone.versions() {
-            self.unrefer(name, version);
+            self.remove_blob_references(name, version);
         }
         Ok((Reply::Done, vec![EventKind::TopologyForgotten(name.clone())]))
     }
 
     /// Returns the topology if its lifecycle phase allows `step`.
-    pub(super) fn in_phase_for(&self, name: &TopologyName, step: Step) -> Result<&Deployed, Refusal> {
+    pub(super) fn require_phase(&self, name: &TopologyName, step: Step) -> Result<&Deployed, Refusal> {
         let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let phase = deployed.lifecycle.phase();
         match phase.after(step) {
@@ -234,7 +234,7 @@ impl State {
 
     /// Builds the refusal for an unknown topology, with the closest name as a suggestion.
     pub fn unknown_topology(&self, name: &TopologyName) -> Refusal {
-        let known = self.topologies.keys().take(NAMES_COMPARED).map(TopologyName::as_str);
+        let known = self.topologies.keys().take(MAX_SUGGESTION_CANDIDATES).map(TopologyName::as_str);
         unknown(name, nearest(name.as_str(), known))
     }
 }
@@ -252,18 +252,18 @@ fn submitted(
 }
 
 /// Normalises a slot limit of zero to `None`, which means no limit.
-fn slots_or_any(options: Options) -> Options {
+fn normalize_slot_limit(options: Options) -> Options {
     Options { max_slots: options.max_slots.filter(|slots| *slots > 0), ..options }
 }
 
 fn within_limits(submit: &Submit) -> Result<(), Refusal> {
     let settings = submit.config.iter().map(|(key, value)| key.len() + value.len()).sum();
-    limit(Limit::Description, submit.description.len(), LONGEST_DESCRIPTION)?;
-    limit(Limit::Config, settings, LONGEST_CONFIG)?;
-    limit(Limit::AntiAffinity, submit.options.anti_affinity.len(), MOST_KEPT_AWAY)
+    check_limit(Limit::Description, submit.description.len(), MAX_DESCRIPTION_BYTES)?;
+    check_limit(Limit::Config, settings, MAX_CONFIG_BYTES)?;
+    check_limit(Limit::AntiAffinity, submit.options.anti_affinity.len(), MAX_ANTI_AFFINITY)
 }
 
 /// Fails if `amount` exceeds the limit.
-pub(super) fn limit(what: Limit, amount: usize, most: usize) -> Result<(), Refusal> {
+pub(super) fn check_limit(what: Limit, amount: usize, most: usize) -> Result<(), Refusal> {
     if amount <= most { Ok(()) } else { Err(Refusal::TooMuch { what, most: most as u64 }) }
 }

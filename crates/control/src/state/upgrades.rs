@@ -13,9 +13,9 @@ use squall_types::cluster::{
     AssignmentVersion, Revision, SlotId, Step, TopologyName, TopologyVersion, UnixMillis, UserName,
 };
 
-use super::assign::executors;
+use super::assign::check_executors;
 use super::compatibility::takes_over;
-use super::{Change, Deployed, Done, Reply, State, VERSIONS_KEPT, Version};
+use super::{Change, CommandResult, Deployed, MAX_RETAINED_VERSIONS, Reply, State, Version};
 use crate::command::{RollbackReason, Submit, Target, Upgrade, UpgradeStep};
 use crate::{Assignment, EventKind, Lifecycle, Refusal, Supported, Unplaced};
 
@@ -49,14 +49,14 @@ pub struct StandbyVersion {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Upgrades {
     /// The upgrades in progress.
-    pub(super) beside: BTreeMap<TopologyName, StandbyVersion>,
+    pub(super) standbys: BTreeMap<TopologyName, StandbyVersion>,
     /// Each topology's highest rolled-back version number, which must never be reused.
-    pub(super) burnt: BTreeMap<TopologyName, TopologyVersion>,
+    pub(super) rolled_back: BTreeMap<TopologyName, TopologyVersion>,
 }
 
 impl Upgrades {
     pub(crate) fn is_empty(&self) -> bool {
-        self.beside.is_empty() && self.burnt.is_empty()
+        self.standbys.is_empty() && self.rolled_back.is_empty()
     }
 }
 
@@ -105,25 +105,25 @@ impl StandbyVersion {
 impl State {
     /// Returns a topology's standby version, if an upgrade is in progress.
     pub fn beside(&self, name: &TopologyName) -> Option<&StandbyVersion> {
-        self.upgrades.beside.get(name)
+        self.upgrades.standbys.get(name)
     }
 
     /// Returns all upgrades in progress.
     pub fn upgrades(&self) -> impl Iterator<Item = (&TopologyName, &StandbyVersion)> {
-        self.upgrades.beside.iter()
+        self.upgrades.standbys.iter()
     }
 
     /// Returns the standby version if it owns `slot`, and the topology's current version otherwise.
     pub fn version_in(&self, slot: &SlotId, name: &TopologyName) -> Option<&Deployed> {
-        let beside = self.beside(name).map(|it| &it.other).filter(|other| other.slots().any(|it| it == slot));
-        beside.or_else(|| self.topology(name))
+        let standby = self.beside(name).map(|it| &it.other).filter(|other| other.slots().any(|it| it == slot));
+        standby.or_else(|| self.topology(name))
     }
 
     /// Returns a topology's next version number.
     pub fn next_version(&self, deployed: &Deployed) -> TopologyVersion {
-        let burnt = self.upgrades.burnt.get(&deployed.name).copied().unwrap_or_default();
-        let beside = self.beside(&deployed.name).map(|it| it.other.current.version).unwrap_or_default();
-        deployed.current.version.max(burnt).max(beside).next()
+        let rolled_back = self.upgrades.rolled_back.get(&deployed.name).copied().unwrap_or_default();
+        let standby = self.beside(&deployed.name).map(|it| it.other.current.version).unwrap_or_default();
+        deployed.current.version.max(rolled_back).max(standby).next()
     }
 
     /// Returns the unassigned version that `upgrade` would start, so that it can be planned. Returns `None` if the
@@ -134,35 +134,35 @@ impl State {
     pub fn candidate(&self, upgrade: &Upgrade) -> Result<Option<Deployed>, Refusal> {
         let found = match &upgrade.to {
             Target::Submitted(submit) if !self.topologies.contains_key(&submit.name) => return Ok(None),
-            Target::Submitted(submit) => self.submitted_beside(submit, None)?,
-            Target::Earlier(to) => (self.earlier_beside(&upgrade.name, *to, None)?, false),
+            Target::Submitted(submit) => self.submitted_version(submit, None)?,
+            Target::Earlier(to) => (self.rollback_version(&upgrade.name, *to, None)?, false),
         };
-        self.new_beside(&upgrade.name, found).map(Some)
+        self.new_standby(&upgrade.name, found).map(Some)
     }
 
     /// Starts an upgrade.
-    pub(super) fn upgrade(&mut self, upgrade: &Upgrade, by: Option<&UserName>) -> Done {
+    pub(super) fn upgrade(&mut self, upgrade: &Upgrade, by: Option<&UserName>) -> CommandResult {
         let name = &upgrade.name;
         let found = match &upgrade.to {
             Target::Submitted(submit) => {
-                self.may_submit(submit)?;
+                self.check_submission(submit)?;
                 if submit.name != *name {
                     return Err(self.unknown_topology(name));
                 }
                 if !self.topologies.contains_key(name) {
                     return self.submit(submit, by);
                 }
-                self.submitted_beside(submit, by)?
+                self.submitted_version(submit, by)?
             }
-            Target::Earlier(to) => (self.earlier_beside(name, *to, by)?, false),
+            Target::Earlier(to) => (self.rollback_version(name, *to, by)?, false),
         };
-        let mut other = self.new_beside(name, found)?;
+        let mut other = self.new_standby(name, found)?;
         let assignment = upgrade.assignment.as_ref().ok_or_else(|| Refusal::Overtaken { name: name.clone() })?;
-        self.fits_beside(&other, assignment)?;
+        self.check_standby_assignment(&other, assignment)?;
         other.assignment = Some(Arc::new(assignment.clone()));
         let version = other.current.version;
-        self.refer(name, &other.current);
-        let beside = StandbyVersion {
+        self.add_blob_references(name, &other.current);
+        let standby = StandbyVersion {
             stage: Stage::Prepare,
             since: self.revision,
             since_at: self.now,
@@ -170,31 +170,31 @@ impl State {
             keeps: upgrade.keeps,
             other,
         };
-        self.upgrades.beside.insert(name.clone(), beside);
+        self.upgrades.standbys.insert(name.clone(), standby);
         self.claim_slots(name);
         if let Some(deployed) = self.topologies.get_mut(name) {
             deployed.revision = self.revision;
         }
-        let what = self.upgrading(name, version, None, None);
+        let what = self.upgrade_event(name, version, None, None);
         Ok((Reply::Version(version), what.into_iter().collect()))
     }
 
-    fn submitted_beside(&self, submit: &Submit, by: Option<&UserName>) -> Result<(Version, bool), Refusal> {
+    fn submitted_version(&self, submit: &Submit, by: Option<&UserName>) -> Result<(Version, bool), Refusal> {
         if !submit.update {
             return Err(Refusal::NameTaken(submit.name.clone()));
         }
         let step = if submit.inactive { crate::Step::UpdateInactive } else { crate::Step::Update };
-        let deployed = self.in_phase_for(&submit.name, step)?;
+        let deployed = self.require_phase(&submit.name, step)?;
         Ok((self.version(submit, self.next_version(deployed), by), submit.inactive))
     }
 
-    fn earlier_beside(
+    fn rollback_version(
         &self,
         name: &TopologyName,
         to: Option<TopologyVersion>,
         by: Option<&UserName>,
     ) -> Result<Version, Refusal> {
-        let deployed = self.in_phase_for(name, crate::Step::Update)?;
+        let deployed = self.require_phase(name, crate::Step::Update)?;
         let earlier = deployed.earlier_version(to)?.clone();
         let version = self.next_version(deployed);
         let (revision, submitted_at, submitted_by) = (self.revision, self.now, by.cloned());
@@ -202,9 +202,9 @@ impl State {
     }
 
     /// Checks that an upgrade can start, and builds its unassigned standby version.
-    fn new_beside(&self, name: &TopologyName, (version, inactive): (Version, bool)) -> Result<Deployed, Refusal> {
-        self.is_not_upgraded(name)?;
-        self.is_still(name)?;
+    fn new_standby(&self, name: &TopologyName, (version, inactive): (Version, bool)) -> Result<Deployed, Refusal> {
+        self.require_no_upgrade(name)?;
+        self.require_no_migration(name)?;
         let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         if self.level < Supported::UPGRADES || deployed.assignment.is_none() {
             return Err(Refusal::Overtaken { name: name.clone() });
@@ -220,45 +220,45 @@ impl State {
             current: version,
             parallelism: BTreeMap::new(),
             evenly_since: None,
-            born_after: deployed.parent(),
+            base_assignment: deployed.parent(),
             assignment: None,
             name: name.clone(),
         })
     }
 
     /// Checks that the standby version's assignment is current and places every executor in a free slot.
-    fn fits_beside(&self, other: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
+    fn check_standby_assignment(&self, other: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
         let name = &other.name;
         let overtaken = || Refusal::Overtaken { name: name.clone() };
-        let derived = assignment.parent == other.born_after
-            && assignment.version == other.born_after.next()
+        let derived = assignment.parent == other.base_assignment
+            && assignment.version == other.base_assignment.next()
             && assignment.topology == other.current.version;
-        if !derived || executors(other, assignment).is_err() {
+        if !derived || check_executors(other, assignment).is_err() {
             return Err(overtaken());
         }
         if !assignment.unplaced.is_empty() {
             let unplaced = u32::try_from(assignment.unplaced.len()).unwrap_or(u32::MAX);
             return Err(Refusal::NoRoomBeside { name: name.clone(), unplaced });
         }
-        let is_free = |slot: &SlotId| !self.slots.contains_key(slot) && self.has_slot(slot).is_ok();
+        let is_free = |slot: &SlotId| !self.slots.contains_key(slot) && self.check_slot(slot).is_ok();
         if assignment.places.values().all(is_free) { Ok(()) } else { Err(overtaken()) }
     }
 
     /// Advances an upgrade by one step.
-    pub(super) fn step_upgrade(&mut self, name: &TopologyName, since: Revision, to: &UpgradeStep) -> Done {
+    pub(super) fn step_upgrade(&mut self, name: &TopologyName, since: Revision, to: &UpgradeStep) -> CommandResult {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
-        let Some(beside) = self.upgrades.beside.get(name) else {
+        let Some(standby) = self.upgrades.standbys.get(name) else {
             return Err(Refusal::Overtaken { name: name.clone() });
         };
-        if beside.since != since {
-            return self.is_not_upgraded(name).map(|()| (Reply::Done, Vec::new()));
+        if standby.since != since {
+            return self.require_no_upgrade(name).map(|()| (Reply::Done, Vec::new()));
         }
         let version =
-            if beside.is_new() { beside.other.current.version } else { self.topologies[name].current.version };
-        let stage = beside.stage;
+            if standby.is_new() { standby.other.current.version } else { self.topologies[name].current.version };
+        let stage = standby.stage;
         let ran_ms = match (stage, to) {
             (Stage::Prepare, UpgradeStep::Drain) => {
-                self.is_still(name)?;
+                self.require_no_migration(name)?;
                 self.next_stage(name, Stage::Drain);
                 None
             }
@@ -272,51 +272,51 @@ impl State {
                 None
             }
             (Stage::Wait, UpgradeStep::Finish) => {
-                self.drop_beside(name);
+                self.drop_standby(name);
                 None
             }
             (Stage::Return, UpgradeStep::Finish) => {
-                let what = self.upgrading(name, version, Some(to.clone()), Some(0));
-                self.burn(name);
+                let what = self.upgrade_event(name, version, Some(to.clone()), Some(0));
+                self.retire_standby(name);
                 return Ok((Reply::Done, what.into_iter().collect()));
             }
             (Stage::Prepare | Stage::Drain | Stage::Hand | Stage::Wait, UpgradeStep::Undo(why)) => {
                 return Ok((Reply::Done, self.undo_upgrade(name, why.clone())));
             }
-            _ => return self.is_not_upgraded(name).map(|()| (Reply::Done, Vec::new())),
+            _ => return self.require_no_upgrade(name).map(|()| (Reply::Done, Vec::new())),
         };
-        let what = self.upgrading(name, version, Some(to.clone()), ran_ms);
+        let what = self.upgrade_event(name, version, Some(to.clone()), ran_ms);
         Ok((Reply::Done, what.into_iter().collect()))
     }
 
     fn next_stage(&mut self, name: &TopologyName, stage: Stage) {
         let (revision, now) = (self.revision, self.now);
-        if let Some(beside) = self.upgrades.beside.get_mut(name) {
-            (beside.stage, beside.since, beside.since_at) = (stage, revision, now);
+        if let Some(standby) = self.upgrades.standbys.get_mut(name) {
+            (standby.stage, standby.since, standby.since_at) = (stage, revision, now);
             if stage == Stage::Drain {
-                beside.drained = revision;
+                standby.drained = revision;
             }
         }
     }
 
     /// Makes the new version current and opens its executors in their slots. The old version goes on standby.
     fn switch_versions(&mut self, name: &TopologyName) {
-        let Some((deployed, beside)) = self.topologies.get_mut(name).zip(self.upgrades.beside.get_mut(name)) else {
+        let Some((deployed, standby)) = self.topologies.get_mut(name).zip(self.upgrades.standbys.get_mut(name)) else {
             return;
         };
-        let parent = deployed.parent().max(beside.other.parent());
-        std::mem::swap(deployed, &mut beside.other);
-        let old = &beside.other;
+        let parent = deployed.parent().max(standby.other.parent());
+        std::mem::swap(deployed, &mut standby.other);
+        let old = &standby.other;
         deployed.earlier = old.versions().cloned().collect();
         deployed.revision = self.revision;
-        deployed.born_after = old.born_after;
-        let surplus = deployed.earlier.len().saturating_sub(VERSIONS_KEPT - 1);
+        deployed.base_assignment = old.base_assignment;
+        let surplus = deployed.earlier.len().saturating_sub(MAX_RETAINED_VERSIONS - 1);
         // The standby old version keeps its own copy of the history.
         let dropped: Vec<_> = deployed.earlier.drain(..surplus).collect();
         self.renumber(name, parent);
         self.begin_opening(name);
         for version in &dropped {
-            self.unrefer(name, version);
+            self.remove_blob_references(name, version);
         }
     }
 
@@ -331,7 +331,7 @@ impl State {
     /// Opens all executors by recording a switched migration in which none had a source slot.
     fn begin_opening(&mut self, name: &TopologyName) {
         let Some(now) = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref()) else { return };
-        let change = Change { step: Step::Switch, other: Arc::new(nowhere(now)) };
+        let change = Change { step: Step::Switch, other: Arc::new(all_unplaced(now)) };
         self.changes.insert(name.clone(), change);
         self.release_slots(name);
         self.claim_slots(name);
@@ -339,26 +339,26 @@ impl State {
 
     /// Rolls back to the old version, and returns the events.
     pub(super) fn undo_upgrade(&mut self, name: &TopologyName, why: RollbackReason) -> Vec<EventKind> {
-        let Some(beside) = self.upgrades.beside.get(name) else { return Vec::new() };
-        let stage = beside.stage;
+        let Some(standby) = self.upgrades.standbys.get(name) else { return Vec::new() };
+        let stage = standby.stage;
         let ran_ms = (stage == Stage::Wait)
-            .then(|| u64::try_from(self.now.since(beside.since_at).as_millis()).unwrap_or(u64::MAX));
-        let version = if beside.is_new() {
-            beside.other.current.version
+            .then(|| u64::try_from(self.now.since(standby.since_at).as_millis()).unwrap_or(u64::MAX));
+        let version = if standby.is_new() {
+            standby.other.current.version
         } else {
-            self.topologies.get(name).map_or(beside.other.current.version, |it| it.current.version)
+            self.topologies.get(name).map_or(standby.other.current.version, |it| it.current.version)
         };
         match stage {
             Stage::Prepare | Stage::Drain | Stage::Hand => {
-                let what = self.upgrading(name, version, Some(UpgradeStep::Undo(why)), None);
-                self.burn(name);
+                let what = self.upgrade_event(name, version, Some(UpgradeStep::Undo(why)), None);
+                self.retire_standby(name);
                 what.into_iter().collect()
             }
             Stage::Wait => {
                 self.changes.remove(name);
-                self.go_back(name);
+                self.restore_old_version(name);
                 self.next_stage(name, Stage::Return);
-                self.upgrading(name, version, Some(UpgradeStep::Undo(why)), ran_ms).into_iter().collect()
+                self.upgrade_event(name, version, Some(UpgradeStep::Undo(why)), ran_ms).into_iter().collect()
             }
             // The upgrade is already rolled back.
             Stage::Return => Vec::new(),
@@ -366,36 +366,36 @@ impl State {
     }
 
     /// Makes the old version current again.
-    fn go_back(&mut self, name: &TopologyName) {
-        let Some((deployed, beside)) = self.topologies.get_mut(name).zip(self.upgrades.beside.get_mut(name)) else {
+    fn restore_old_version(&mut self, name: &TopologyName) {
+        let Some((deployed, standby)) = self.topologies.get_mut(name).zip(self.upgrades.standbys.get_mut(name)) else {
             return;
         };
-        let parent = deployed.parent().max(beside.other.parent());
-        std::mem::swap(deployed, &mut beside.other);
+        let parent = deployed.parent().max(standby.other.parent());
+        std::mem::swap(deployed, &mut standby.other);
         deployed.revision = self.revision;
         // Versions that were dropped from the history at the switch stay dropped.
-        let kept = &beside.other.earlier;
+        let kept = &standby.other.earlier;
         deployed.earlier.retain(|it| kept.iter().any(|kept| kept.version == it.version));
-        beside.other.earlier.clear();
+        standby.other.earlier.clear();
         self.renumber(name, parent);
         self.release_slots(name);
         self.claim_slots(name);
     }
 
     /// Removes the standby version and ensures that its number is never reused.
-    fn burn(&mut self, name: &TopologyName) {
-        let Some(version) = self.beside(name).map(|beside| beside.other.current.version) else { return };
-        self.upgrades.burnt.insert(name.clone(), version);
-        self.drop_beside(name);
+    fn retire_standby(&mut self, name: &TopologyName) {
+        let Some(version) = self.beside(name).map(|standby| standby.other.current.version) else { return };
+        self.upgrades.rolled_back.insert(name.clone(), version);
+        self.drop_standby(name);
     }
 
     /// Removes the standby version.
-    fn drop_beside(&mut self, name: &TopologyName) {
-        let Some(beside) = self.upgrades.beside.remove(name) else { return };
-        let version = beside.other.current.version;
+    fn drop_standby(&mut self, name: &TopologyName) {
+        let Some(standby) = self.upgrades.standbys.remove(name) else { return };
+        let version = standby.other.current.version;
         let kept = self.topologies.get(name).is_some_and(|it| it.versions().any(|it| it.version == version));
         if !kept {
-            self.unrefer(name, &beside.other.current);
+            self.remove_blob_references(name, &standby.other.current);
         }
         self.release_slots(name);
         self.claim_slots(name);
@@ -407,13 +407,13 @@ impl State {
             None => Vec::new(),
             Some(Stage::Prepare | Stage::Drain | Stage::Hand) => self.undo_upgrade(name, RollbackReason::Killed),
             Some(Stage::Return) => {
-                self.burn(name);
+                self.retire_standby(name);
                 Vec::new()
             }
             Some(Stage::Wait) => {
                 let version = self.topologies.get(name).map(|it| it.current.version).unwrap_or_default();
-                let what = self.upgrading(name, version, Some(UpgradeStep::Finish), None);
-                self.drop_beside(name);
+                let what = self.upgrade_event(name, version, Some(UpgradeStep::Finish), None);
+                self.drop_standby(name);
                 what.into_iter().collect()
             }
         }
@@ -421,20 +421,20 @@ impl State {
 
     /// Ends all upgrades, because their progress is unknown in a new cluster epoch.
     pub(super) fn end_upgrades(&mut self) {
-        let names: Vec<_> = self.upgrades.beside.keys().cloned().collect();
+        let names: Vec<_> = self.upgrades.standbys.keys().cloned().collect();
         for name in names {
             let is_new = self.beside(&name).is_some_and(StandbyVersion::is_new);
-            if is_new { self.burn(&name) } else { self.drop_beside(&name) }
+            if is_new { self.retire_standby(&name) } else { self.drop_standby(&name) }
         }
     }
 
     /// Discards the upgrade state of a removed topology.
     pub(super) fn forget_upgrades(&mut self, name: &TopologyName) {
-        self.drop_beside(name);
-        self.upgrades.burnt.remove(name);
+        self.drop_standby(name);
+        self.upgrades.rolled_back.remove(name);
     }
 
-    fn upgrading(
+    fn upgrade_event(
         &self,
         name: &TopologyName,
         version: TopologyVersion,
@@ -442,8 +442,8 @@ impl State {
         ran_ms: Option<u64>,
     ) -> Option<EventKind> {
         let deployed = self.topologies.get(name)?;
-        let beside = self.beside(name).map(|it| it.other.current.version);
-        let versions = [Some(deployed.current.version), beside];
+        let standby = self.beside(name).map(|it| it.other.current.version);
+        let versions = [Some(deployed.current.version), standby];
         // If the standby version is already removed, take the old version from the history.
         let before = deployed.earlier.last().map(|it| it.version);
         let from = versions.into_iter().flatten().find(|it| *it != version).or(before).unwrap_or(version);
@@ -451,10 +451,10 @@ impl State {
     }
 
     /// Fails if the topology has an upgrade in progress.
-    pub(super) fn is_not_upgraded(&self, name: &TopologyName) -> Result<(), Refusal> {
+    pub(super) fn require_no_upgrade(&self, name: &TopologyName) -> Result<(), Refusal> {
         match (self.topologies.get(name), self.beside(name)) {
-            (Some(deployed), Some(beside)) => {
-                let (one, other) = (deployed.current.version, beside.other.current.version);
+            (Some(deployed), Some(standby)) => {
+                let (one, other) = (deployed.current.version, standby.other.current.version);
                 Err(Refusal::Upgrading { name: name.clone(), from: one.min(other), to: one.max(other) })
             }
             (_, None) | (None, Some(_)) => Ok(()),
@@ -462,22 +462,22 @@ impl State {
     }
 
     /// Returns `true` if decoded upgrades are consistent with their topologies.
-    pub(super) fn upgrades_fit(&self) -> bool {
-        let fits = |(name, beside): (&TopologyName, &StandbyVersion)| {
+    pub(super) fn upgrades_are_consistent(&self) -> bool {
+        let fits = |(name, standby): (&TopologyName, &StandbyVersion)| {
             self.topologies.get(name).is_some_and(|deployed| {
                 let apart = |slot: &SlotId| deployed.slots().all(|it| it != slot);
-                beside.other.name == *name
-                    && beside.other.current.version != deployed.current.version
-                    && beside.other.slots().all(apart)
+                standby.other.name == *name
+                    && standby.other.current.version != deployed.current.version
+                    && standby.other.slots().all(apart)
             })
         };
-        self.upgrades.beside.iter().all(fits)
-            && self.upgrades.burnt.keys().all(|name| self.topologies.contains_key(name))
+        self.upgrades.standbys.iter().all(fits)
+            && self.upgrades.rolled_back.keys().all(|name| self.topologies.contains_key(name))
     }
 }
 
 /// Returns a copy of the assignment with every executor unplaced.
-fn nowhere(now: &Assignment) -> Assignment {
+fn all_unplaced(now: &Assignment) -> Assignment {
     let executors = now.places.keys().chain(now.unplaced.keys());
     let unplaced = executors.map(|executor| (*executor, Unplaced::NoWorkers)).collect();
     Assignment { places: BTreeMap::new(), unplaced, ..now.clone() }

@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 use squall_types::cluster::{Revision, UnixMillis, WorkerName};
 use squall_types::nearest;
 
-use super::topologies::{NAMES_COMPARED, limit};
-use super::{Done, Reply, State};
+use super::topologies::{MAX_SUGGESTION_CANDIDATES, check_limit};
+use super::{CommandResult, Reply, State};
 use crate::command::{Registration, WorkerRecord};
 use crate::{EventKind, Limit, Refusal};
 
 /// The maximum number of workers in a cluster.
-const MOST_WORKERS: usize = 20_000;
+const MAX_WORKERS: usize = 20_000;
 /// The maximum number of tags on a worker.
-const MOST_TAGS: usize = 64;
+const MAX_TAGS: usize = 64;
 /// The maximum number of slots on a worker.
-const MOST_SLOTS: usize = 1_024;
+const MAX_SLOTS: usize = 1_024;
 
 /// A registered worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,9 +50,9 @@ pub struct Quarantine {
 }
 
 impl State {
-    pub(super) fn register_worker(&mut self, name: &WorkerName, registration: &Registration) -> Done {
-        limit(Limit::Tags, registration.tags.len(), MOST_TAGS)?;
-        limit(Limit::Slots, registration.slots.into(), MOST_SLOTS)?;
+    pub(super) fn register_worker(&mut self, name: &WorkerName, registration: &Registration) -> CommandResult {
+        check_limit(Limit::Tags, registration.tags.len(), MAX_TAGS)?;
+        check_limit(Limit::Slots, registration.slots.into(), MAX_SLOTS)?;
         let worker = match self.workers.get(name) {
             Some(known) if known.registration == *registration => return Ok((Reply::Done, Vec::new())),
             Some(known) if registration.incarnation < known.registration.incarnation => {
@@ -69,22 +69,22 @@ impl State {
             },
         };
         if !self.workers.contains_key(name) {
-            limit(Limit::Workers, self.workers.len() + 1, MOST_WORKERS)?;
+            check_limit(Limit::Workers, self.workers.len() + 1, MAX_WORKERS)?;
         }
         self.workers.insert(name.clone(), worker);
         let what = EventKind::WorkerRegistered { name: name.clone(), incarnation: registration.incarnation };
         Ok((Reply::Done, vec![what]))
     }
 
-    pub(super) fn drain(&mut self, name: &WorkerName) -> Done {
+    pub(super) fn drain(&mut self, name: &WorkerName) -> CommandResult {
         self.set_admin(name, Admin::Draining, EventKind::WorkerDraining(name.clone()))
     }
 
-    pub(super) fn undrain(&mut self, name: &WorkerName) -> Done {
+    pub(super) fn undrain(&mut self, name: &WorkerName) -> CommandResult {
         self.set_admin(name, Admin::Open, EventKind::WorkerOpened(name.clone()))
     }
 
-    fn set_admin(&mut self, name: &WorkerName, admin: Admin, what: EventKind) -> Done {
+    fn set_admin(&mut self, name: &WorkerName, admin: Admin, what: EventKind) -> CommandResult {
         let revision = self.revision;
         let worker = self.worker_mut(name)?;
         if worker.admin == admin {
@@ -94,7 +94,7 @@ impl State {
         Ok((Reply::Done, vec![what]))
     }
 
-    pub(super) fn forget_worker(&mut self, name: &WorkerName) -> Done {
+    pub(super) fn forget_worker(&mut self, name: &WorkerName) -> CommandResult {
         self.worker_mut(name)?;
         if let Some((_, topology)) = self.slots.iter().find(|(slot, _)| slot.worker == *name) {
             return Err(Refusal::WorkerInUse { name: name.clone(), topology: topology.clone() });
@@ -104,17 +104,17 @@ impl State {
     }
 
     /// Emits events for all records atomically. Skips records that are not for the worker's registered incarnation.
-    pub(super) fn record_workers(&mut self, records: &[WorkerRecord]) -> Done {
-        let mut news = Vec::new();
+    pub(super) fn record_workers(&mut self, records: &[WorkerRecord]) -> CommandResult {
+        let mut events = Vec::new();
         for record in records {
             if self.worker_mut(&record.worker)?.registration.incarnation == record.incarnation {
-                news.push(EventKind::WorkerFate { name: record.worker.clone(), fate: record.fate });
+                events.push(EventKind::WorkerFate { name: record.worker.clone(), fate: record.fate });
             }
         }
-        Ok((Reply::Done, news))
+        Ok((Reply::Done, events))
     }
 
-    pub(super) fn quarantine(&mut self, name: &WorkerName, until: Option<UnixMillis>, strikes: u32) -> Done {
+    pub(super) fn quarantine(&mut self, name: &WorkerName, until: Option<UnixMillis>, strikes: u32) -> CommandResult {
         let revision = self.revision;
         let worker = self.worker_mut(name)?;
         let quarantine = until.map(|until| Quarantine { until, strikes });
@@ -138,7 +138,7 @@ impl State {
 
     /// Builds the refusal for an unknown worker, with the closest name as a suggestion.
     pub fn unknown_worker(&self, name: &WorkerName) -> Refusal {
-        let known = self.workers.keys().take(NAMES_COMPARED).map(WorkerName::as_str);
+        let known = self.workers.keys().take(MAX_SUGGESTION_CANDIDATES).map(WorkerName::as_str);
         let nearest = nearest(name.as_str(), known).and_then(|near| near.parse().ok());
         Refusal::UnknownWorker { name: name.clone(), nearest }
     }

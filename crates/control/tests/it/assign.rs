@@ -25,7 +25,7 @@ fn misfit(log: &mut Log, change: impl FnOnce(&mut Assignment)) -> Misfit {
 }
 
 #[test]
-fn an_assignment_that_fits_is_taken_as_it_is() {
+fn a_valid_assignment_is_applied_unchanged() {
     let mut log = Log::with_words();
     let assignment = next_assignment(log.deployed("words"), &[slot("w1", 0), slot("w2", 0)]);
     let outcome = log.run(assignment_of("words", assignment.clone(), 3));
@@ -38,7 +38,7 @@ fn an_assignment_that_fits_is_taken_as_it_is() {
 }
 
 #[test]
-fn assignments_are_a_chain_and_none_is_skipped_or_taken_twice() {
+fn assignments_form_a_chain_without_gaps_or_repeats() {
     let mut log = Log::with_words();
     let first = next_assignment(log.deployed("words"), &[slot("w1", 0)]);
     log.done(assignment_of("words", first.clone(), 0));
@@ -61,7 +61,7 @@ fn an_assignment_places_the_current_version() {
 }
 
 #[test]
-fn every_executor_is_spoken_of_once_and_no_other() {
+fn an_assignment_must_list_exactly_the_topologys_executors() {
     let mut log = Log::with_words();
     let (mine, strange) = (executor(1, 1), executor(9, 9));
     assert_eq!(misfit(&mut log, |it| drop(it.places.remove(&mine))), Misfit::Missing(mine));
@@ -74,7 +74,7 @@ fn every_executor_is_spoken_of_once_and_no_other() {
 }
 
 #[test]
-fn executors_are_placed_on_slots_that_there_are() {
+fn an_assignment_must_use_existing_slots() {
     let mut log = Log::with_words();
     let nowhere = misfit(&mut log, |it| drop(it.places.insert(executor(1, 1), slot("w9", 0))));
     assert_eq!(nowhere, Misfit::NoWorker(crate::common::worker("w9")));
@@ -83,7 +83,7 @@ fn executors_are_placed_on_slots_that_there_are() {
 }
 
 #[test]
-fn executors_without_a_place_carry_their_reason() {
+fn unplaced_executors_keep_their_reason() {
     let mut log = Log::with_words();
     let mut assignment = next_assignment(log.deployed("words"), &[slot("w1", 0)]);
     assignment.places.remove(&executor(4, 4));
@@ -126,7 +126,7 @@ fn one_plan_can_swap_slots_between_topologies_but_not_give_one_to_both() {
 }
 
 #[test]
-fn a_plan_is_taken_whole_or_not_at_all() {
+fn a_plan_is_applied_atomically() {
     let mut log = Log::with_words();
     log.done(submit("other"));
     let good = next_assignment(log.deployed("words"), &[slot("w1", 0)]);
@@ -159,7 +159,7 @@ fn a_plan_made_before_a_rebalance_does_not_fit_after_it() {
 }
 
 #[test]
-fn after_an_update_or_a_rebalance_the_old_assignment_no_longer_counts_as_made() {
+fn an_update_or_rebalance_outdates_the_assignment() {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
     log.done(parallel("words", "count", 3));
@@ -171,7 +171,7 @@ fn after_an_update_or_a_rebalance_the_old_assignment_no_longer_counts_as_made() 
 }
 
 #[test]
-fn an_even_spread_is_owed_until_a_plan_that_knew_of_it() {
+fn an_even_spread_is_pending_until_a_plan_from_its_revision_or_later() {
     let mut log = Log::with_words();
     log.done(Command::Rebalance(Rebalance { evenly: true, ..rebalance("words") }));
     let asked = log.revision;
@@ -185,7 +185,7 @@ fn an_even_spread_is_owed_until_a_plan_that_knew_of_it() {
 }
 
 #[test]
-fn an_assignment_leaves_what_compare_and_set_compares() {
+fn an_assignment_does_not_change_the_topologys_revision() {
     let mut log = Log::with_words();
     let before = log.deployed("words").revision();
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
@@ -193,7 +193,7 @@ fn an_assignment_leaves_what_compare_and_set_compares() {
 }
 
 #[test]
-fn a_topology_of_a_name_that_was_used_before_goes_on_in_versions() {
+fn a_reused_topology_name_continues_the_assignment_versions() {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
     log.assign("words", &[slot("w1", 1)]).reply.unwrap();
@@ -207,7 +207,7 @@ fn a_topology_of_a_name_that_was_used_before_goes_on_in_versions() {
 }
 
 #[test]
-fn a_worker_that_comes_back_smaller_takes_no_more_than_it_has() {
+fn a_worker_that_registers_with_fewer_slots_cannot_be_assigned_the_removed_ones() {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 3)]).reply.unwrap();
     log.done(register("w1", 2, 2));
@@ -218,7 +218,7 @@ fn a_worker_that_comes_back_smaller_takes_no_more_than_it_has() {
 }
 
 #[test]
-fn what_a_node_took_along_comes_up_together_where_its_rows_stay_in_a_slot() {
+fn lost_colocated_executors_restart_in_the_same_slot() {
     let mut topology = words(2);
     topology.components[1].inputs[0].grouping = Grouping::Shuffle;
     let checked = topology.validate().unwrap();

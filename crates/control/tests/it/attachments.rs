@@ -1,7 +1,9 @@
 //! Tests that attachments are checked at submission and retained while a kept version lists them.
 
 use serde_json::{Value, json};
-use squall_control::{Command, Refusal, RollbackReason, State, Submit, Supported, Target, UpgradeStep, VERSIONS_KEPT};
+use squall_control::{
+    Command, MAX_RETAINED_VERSIONS, Refusal, RollbackReason, State, Submit, Supported, Target, UpgradeStep,
+};
 
 use crate::cells::{raise_level, running, upgrade};
 use crate::common::{Log, blob, kill, name, store, submission, update, words};
@@ -39,7 +41,7 @@ fn an_attachment_is_retained_until_its_last_version_is_dropped() {
     log.done(update("words", &words(2)));
     log.done(Command::Rollback { name: name("words"), to: None });
     assert_eq!(users(&log), [2, 4]);
-    for _ in 1..VERSIONS_KEPT {
+    for _ in 1..MAX_RETAINED_VERSIONS {
         log.done(update("words", &words(2)));
     }
     assert_eq!(users(&log), [4]);

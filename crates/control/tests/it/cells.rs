@@ -10,7 +10,7 @@ use squall_control::{
 use squall_types::cluster::{Epoch, Revision};
 
 use crate::common::{
-    Log, kill, name, next_assignment, parallel, raft_id, register, seat, slot, submit, update, words, worker,
+    Log, kill, name, next_assignment, parallel, raft_id, raft_member, register, slot, submit, update, words, worker,
 };
 
 /// Returns a cluster with the workers w1 and w2, and the topology `words` on w1.
@@ -139,7 +139,7 @@ fn a_restored_backup_has_the_cells() {
         random: 1,
         actor: None,
         origin: Line::lossy("a"),
-        master: (raft_id(9), seat("a", true)),
+        master: (raft_id(9), raft_member("a", true)),
         packages: BTreeSet::new(),
         heard: Epoch::ZERO,
     });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use squall_control::{Command, Lifecycle, State, Supported, UNUSED_BLOBS_KEPT};
+use squall_control::{Command, Lifecycle, State, Supported, UNUSED_BLOB_RETENTION};
 use squall_types::cluster::UnixMillis;
 use squall_types::codes;
 
@@ -26,7 +26,7 @@ fn new_requests_run_after_a_rewind_and_earlier_ones_never_run_twice() {
     log.done(submit("words"));
     let before = log.envelope(update("words", &words(3)));
     log.apply(&before).reply.unwrap();
-    log.passes(DAY);
+    log.advance_secs(DAY);
     let during = log.envelope(update("words", &words(4)));
     log.apply(&during).reply.unwrap();
     let to = rewind(&mut log);
@@ -34,7 +34,7 @@ fn new_requests_run_after_a_rewind_and_earlier_ones_never_run_twice() {
     assert!(log.apply(&squall_control::Envelope { at: to, ..during.clone() }).repeated);
     log.done(submit("other"));
     assert!(!log.state.was_just_rewound());
-    log.passes(DAY);
+    log.advance_secs(DAY);
     log.done(submit("third"));
     assert_eq!(log.apply(&during).reply.unwrap_err().code(), codes::REQUEST_TOO_OLD);
     assert_eq!(log.deployed("words").current().version.get(), 3);
@@ -45,7 +45,7 @@ fn deadlines_keep_their_remaining_time() {
     let mut log = Log::at_level(7);
     log.done(register("w1", 1, 4));
     log.done(submit("words"));
-    log.passes(DAY);
+    log.advance_secs(DAY);
     log.done(store(1, &[1]));
     let until = Some(UnixMillis::new(log.now + 60_003));
     log.done(Command::Quarantine { worker: worker("w1"), until, strikes: 1 });
@@ -54,7 +54,7 @@ fn deadlines_keep_their_remaining_time() {
     let after = |seconds| to.plus(Duration::from_secs(seconds));
     assert_eq!(log.state.topology(&name("words")).unwrap().lifecycle(), Lifecycle::Killed { stops_at: after(30) });
     assert_eq!(log.state.worker(&worker("w1")).unwrap().quarantine.unwrap().until, after(60));
-    assert_eq!(log.state.blobs()[&blob(1)].collectable_at(), Some(to.plus(UNUSED_BLOBS_KEPT)));
+    assert_eq!(log.state.blobs()[&blob(1)].collectable_at(), Some(to.plus(UNUSED_BLOB_RETENTION)));
 }
 
 #[test]

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::common::{
-    Log, blob, kill, name, raft_id, register, registration, seat, slot, store, submit, token, update, with_package,
-    words, worker,
+    Log, blob, kill, name, raft_id, raft_member, register, registration, slot, store, submit, token, update,
+    with_package, words, worker,
 };
 use squall_control::{
-    Admin, Audit, Author, BlobUse, Command, EVENTS_KEPT, LevelBlocker, Limit, Line, LivenessChange, NewToken,
-    Quarantine, RecoveryKind, Refusal, Reply, SecretHash, Subject, TokenId, UNUSED_BLOBS_KEPT, VERSIONS_KEPT,
-    WorkerRecord,
+    Admin, Audit, Author, BlobUse, Command, LevelBlocker, Limit, Line, LivenessChange, MAX_RETAINED_EVENTS,
+    MAX_RETAINED_VERSIONS, NewToken, Quarantine, RecoveryKind, Refusal, Reply, SecretHash, Subject, TokenId,
+    UNUSED_BLOB_RETENTION, WorkerRecord,
 };
 use squall_types::cluster::{Epoch, FeatureLevel, RequestId, Revision, TopologyVersion, UnixMillis, WorkerIncarnation};
 use squall_types::{Retry, codes};
 
 #[test]
-fn a_worker_that_registers_is_open_and_what_it_says_is_kept() {
+fn a_new_worker_is_open_and_its_registration_is_stored() {
     let mut log = Log::new();
     assert_eq!(log.done(register("w1", 1, 4)), ["worker-registered"]);
     let it = log.state.worker(&worker("w1")).unwrap();
@@ -24,7 +24,7 @@ fn a_worker_that_registers_is_open_and_what_it_says_is_kept() {
 }
 
 #[test]
-fn saying_the_same_again_is_no_change_and_a_new_life_is() {
+fn registration_is_idempotent_and_a_new_incarnation_updates_it() {
     let mut log = Log::new();
     log.done(register("w1", 1, 4));
     log.done(Command::Drain(worker("w1")));
@@ -33,11 +33,11 @@ fn saying_the_same_again_is_no_change_and_a_new_life_is() {
     assert_eq!(log.state.worker(&worker("w1")).unwrap().revision, revision);
     assert_eq!(log.done(register("w1", 2, 8)), ["worker-registered"]);
     let it = log.state.worker(&worker("w1")).unwrap();
-    assert_eq!((it.registration.slots, it.admin), (8, Admin::Draining), "what operators decided stays");
+    assert_eq!((it.registration.slots, it.admin), (8, Admin::Draining), "the administrative state is kept");
 }
 
 #[test]
-fn a_daemon_of_the_past_is_turned_away() {
+fn a_stale_incarnation_cannot_register() {
     let mut log = Log::new();
     log.done(register("w1", 5, 4));
     let (known, given) = (WorkerIncarnation::new(5), WorkerIncarnation::new(4));
@@ -55,7 +55,7 @@ fn a_worker_with_too_many_tags_or_slots_is_refused() {
 }
 
 #[test]
-fn draining_and_opening_happen_once() {
+fn drain_and_undrain_are_idempotent() {
     let mut log = Log::with_words();
     assert_eq!(log.done(Command::Drain(worker("w1"))), ["worker-draining"]);
     assert_eq!(log.done(Command::Drain(worker("w1"))), [""; 0]);
@@ -65,7 +65,7 @@ fn draining_and_opening_happen_once() {
 }
 
 #[test]
-fn unknown_workers_are_refused_with_the_name_that_was_meant() {
+fn an_unknown_worker_is_refused_with_a_suggestion() {
     let mut log = Log::new();
     log.done(register("node-1", 1, 4));
     let records = vec![WorkerRecord {
@@ -98,11 +98,14 @@ fn a_worker_is_forgotten_once_nothing_is_placed_on_it() {
 }
 
 #[test]
-fn what_became_of_workers_is_told_and_changes_no_worker() {
+fn liveness_records_emit_events_and_change_no_worker() {
     let mut log = Log::with_words();
     let before = log.state.workers().clone();
-    let record =
-        |of: &str, life, fate| WorkerRecord { worker: worker(of), incarnation: WorkerIncarnation::new(life), fate };
+    let record = |of: &str, incarnation, fate| WorkerRecord {
+        worker: worker(of),
+        incarnation: WorkerIncarnation::new(incarnation),
+        fate,
+    };
     let records = vec![
         record("w1", 1, LivenessChange::Dead { silent_ms: 3_000 }),
         record("w1", 0, LivenessChange::Left),
@@ -111,7 +114,11 @@ fn what_became_of_workers_is_told_and_changes_no_worker() {
         record("w2", 1, LivenessChange::Left),
     ];
     let kinds = log.done(Command::RecordWorkers(records));
-    assert_eq!(kinds, ["worker-dead", "worker-cut-off", "worker-back", "worker-left"], "an earlier life is no news");
+    assert_eq!(
+        kinds,
+        ["worker-dead", "worker-cut-off", "worker-back", "worker-left"],
+        "a stale incarnation is ignored"
+    );
     assert_eq!(log.state.workers(), &before);
 }
 
@@ -130,17 +137,21 @@ fn a_quarantine_is_set_renewed_and_lifted() {
 }
 
 #[test]
-fn a_master_that_lost_a_package_lacks_it_until_it_has_it_again() {
+fn a_lost_package_is_missing_until_it_is_stored_again() {
     let mut log = Log::at_level(4);
     log.done(store(1, &[1, 2]));
     log.done(store(2, &[1]));
     let lacks = |log: &Log, of| log.state.missing_blobs(raft_id(of)).map(|(id, _)| id).collect::<Vec<_>>();
     let lost = |of| Command::LoseBlobs { master: raft_id(of), ids: BTreeSet::from([blob(1), blob(2), blob(3)]) };
-    assert_eq!(log.done(lost(2)), ["blob-lost"], "it had only one of them");
+    assert_eq!(log.done(lost(2)), ["blob-lost"], "the master held only one package");
     assert_eq!(log.done(lost(2)), [""; 0]);
     assert_eq!(lacks(&log, 2), [blob(1), blob(2)]);
     assert_eq!(log.done(lost(1)), ["blob-lost", "blob-lost"]);
-    assert_eq!(log.state.lost_blobs().map(|(id, _)| id).collect::<Vec<_>>(), [blob(1), blob(2)], "nobody has them");
+    assert_eq!(
+        log.state.lost_blobs().map(|(id, _)| id).collect::<Vec<_>>(),
+        [blob(1), blob(2)],
+        "no master holds them"
+    );
     log.done(store(1, &[2]));
     assert_eq!((lacks(&log, 1), lacks(&log, 2)), (vec![blob(1)], vec![]));
     assert_eq!(log.refused(lost(9)), Refusal::UnknownMaster(raft_id(9)));
@@ -153,13 +164,13 @@ fn a_package_is_kept_while_a_version_refers_to_it_and_an_hour_longer() {
     log.done(with_package("words", 1, false));
     let collect = || Command::CollectBlobs(BTreeSet::from([blob(1)]));
     let referred = BlobUse::Referred { topology: name("words"), version: TopologyVersion::new(1) };
-    log.passes(2 * UNUSED_BLOBS_KEPT.as_secs());
+    log.advance_secs(2 * UNUSED_BLOB_RETENTION.as_secs());
     assert_eq!(log.refused(collect()), Refusal::BlobInUse { id: blob(1), blocker: referred });
     log.done(kill("words", 0));
     log.done(Command::FinishKill(name("words")));
     let since = log.state.now();
     assert_eq!(log.refused(collect()), Refusal::BlobInUse { id: blob(1), blocker: BlobUse::Recent(since) });
-    log.passes(UNUSED_BLOBS_KEPT.as_secs());
+    log.advance_secs(UNUSED_BLOB_RETENTION.as_secs());
     assert_eq!(log.state.collectable_blobs(UnixMillis::new(log.now)).collect::<Vec<_>>(), [blob(1)]);
     assert_eq!(log.done(collect()), ["blob-collected"]);
     assert!(log.state.blobs().is_empty());
@@ -167,33 +178,33 @@ fn a_package_is_kept_while_a_version_refers_to_it_and_an_hour_longer() {
 }
 
 #[test]
-fn a_package_that_was_never_submitted_is_collectable_an_hour_after_it_came_last() {
+fn an_unreferenced_package_is_collectable_an_hour_after_its_last_upload() {
     let mut log = Log::new();
     log.done(store(1, &[1]));
-    log.passes(3_000);
+    log.advance_secs(3_000);
     log.done(store(1, &[2]));
-    log.passes(3_000);
+    log.advance_secs(3_000);
     assert_eq!(log.state.collectable_blobs(UnixMillis::new(log.now)).count(), 0);
-    log.passes(601);
+    log.advance_secs(601);
     assert_eq!(log.state.collectable_blobs(UnixMillis::new(log.now)).count(), 1);
 }
 
 #[test]
-fn packages_are_collected_all_or_none() {
+fn packages_are_collected_atomically() {
     let mut log = Log::new();
     log.done(store(1, &[1]));
-    log.passes(3_601);
+    log.advance_secs(3_601);
     log.done(store(2, &[1]));
     assert_eq!(log.refused(Command::CollectBlobs(BTreeSet::from([blob(1), blob(2)]))).code(), codes::BLOB_IN_USE);
     assert_eq!(log.state.blobs().len(), 2);
 }
 
 #[test]
-fn a_version_that_is_dropped_lets_its_package_go() {
+fn dropping_a_version_releases_its_package() {
     let mut log = Log::new();
     log.done(store(1, &[1]));
     log.done(with_package("words", 1, false));
-    for _ in 0..VERSIONS_KEPT - 1 {
+    for _ in 0..MAX_RETAINED_VERSIONS - 1 {
         log.done(update("words", &words(2)));
         assert_eq!(log.state.blobs()[&blob(1)].used_by.len(), 1);
     }
@@ -228,21 +239,21 @@ fn a_rollback_refers_to_the_old_package_again() {
 }
 
 #[test]
-fn masters_that_lack_packages_are_known_and_who_leaves_holds_none() {
+fn missing_packages_are_tracked_and_removed_masters_hold_none() {
     let mut log = Log::new();
     log.done(store(1, &[1, 2]));
     assert_eq!(log.state.missing_blobs(raft_id(3)).map(|(id, _)| id).collect::<Vec<_>>(), [blob(1)]);
     log.done(store(1, &[3]));
     assert_eq!(log.state.missing_blobs(raft_id(3)).count(), 0);
     assert_eq!(log.refused(store(2, &[9])), Refusal::UnknownMaster(raft_id(9)));
-    let members = BTreeMap::from([(raft_id(1), seat("a", true)), (raft_id(4), seat("b", false))]);
+    let members = BTreeMap::from([(raft_id(1), raft_member("a", true)), (raft_id(4), raft_member("b", false))]);
     log.revision += 1;
     log.state.members_changed(Revision::new(log.revision), &members);
     assert_eq!(log.state.blobs()[&blob(1)].held_by, BTreeSet::from([raft_id(1)]));
 }
 
 #[test]
-fn members_come_get_votes_and_leave_as_raft_says() {
+fn members_join_become_voters_and_leave_with_the_raft_membership() {
     let mut log = Log::new();
     let mut members: BTreeMap<_, _> = log.state.members().iter().map(|(id, it)| (*id, it.seat.clone())).collect();
     let change = |log: &mut Log, members: &BTreeMap<_, _>| -> Vec<String> {
@@ -252,9 +263,9 @@ fn members_come_get_votes_and_leave_as_raft_says() {
         events.iter().map(squall_control::Event::text).collect()
     };
     assert_eq!(change(&mut log, &members), [""; 0]);
-    members.insert(raft_id(4), seat("d", false));
+    members.insert(raft_id(4), raft_member("d", false));
     assert_eq!(change(&mut log, &members), ["d joined as a learner"]);
-    members.insert(raft_id(4), seat("d", true));
+    members.insert(raft_id(4), raft_member("d", true));
     members.remove(&raft_id(2));
     assert_eq!(change(&mut log, &members), ["d became a voter", "b (0000000000000002) is no longer a member"]);
     assert_eq!(log.state.members()[&raft_id(4)].level, FeatureLevel::ZERO);
@@ -268,13 +279,13 @@ fn author(log: &Log, number: u128) -> Author {
 }
 
 #[test]
-fn a_change_of_the_members_says_whose_it_is_and_answers_its_request_from_then_on() {
+fn a_membership_change_records_its_author_and_deduplicates_its_request() {
     let mut log = Log::with_words();
     let author = author(&log, 77);
     let seen = log.state.revision();
     assert_eq!(log.state.answered(author.request, author.at), Ok(None));
     assert_eq!(log.state.members_as_at(seen), Ok(()));
-    let members = BTreeMap::from([(raft_id(1), seat("a", true))]);
+    let members = BTreeMap::from([(raft_id(1), raft_member("a", true))]);
     log.revision += 1;
     let changed = Revision::new(log.revision);
     let events = log.state.members_changed_by(changed, &members, Some(&author));
@@ -290,14 +301,14 @@ fn a_change_of_the_members_says_whose_it_is_and_answers_its_request_from_then_on
     let expected = Refusal::NotAsExpected { subject: Subject::Cluster, expected: seen, actual: changed };
     assert_eq!(log.state.members_as_at(seen), Err(expected));
     log.done(submit("other"));
-    assert_eq!(log.state.members_as_at(changed), Ok(()), "what else is decided is no change of the members");
+    assert_eq!(log.state.members_as_at(changed), Ok(()), "other commands are not membership changes");
 }
 
 #[test]
-fn whether_members_have_changed_is_not_known_once_events_are_gone() {
+fn the_membership_check_fails_once_events_are_compacted() {
     let mut log = Log::with_words();
     let seen = log.state.revision();
-    for round in 0..EVENTS_KEPT {
+    for round in 0..MAX_RETAINED_EVENTS {
         log.done(if round % 2 == 0 { Command::Drain(worker("w1")) } else { Command::Undrain(worker("w1")) });
     }
     assert_eq!(log.state.members_as_at(seen).map_err(|it| it.code()), Ok(()));
@@ -306,7 +317,7 @@ fn whether_members_have_changed_is_not_known_once_events_are_gone() {
 }
 
 #[test]
-fn a_membership_that_was_seen_before_changes_nothing() {
+fn a_membership_change_at_an_applied_revision_is_ignored() {
     let mut log = Log::with_words();
     let before = log.state.digest();
     assert_eq!(log.state.members_changed(Revision::new(log.revision), &BTreeMap::new()), []);
@@ -341,22 +352,22 @@ fn new_commands_wait_until_all_masters_understand_them() {
         assert_eq!(log.state.may_propose(&old), Ok(()));
         let not_yet = Refusal::NotYetKnown { needed: FeatureLevel::new(2), current: FeatureLevel::new(1) };
         assert_eq!(log.state.may_propose(&new), Err(not_yet.clone()));
-        assert_eq!(log.refused(new.clone()), not_yet, "to apply it comes to the same");
+        assert_eq!(log.refused(new.clone()), not_yet, "apply makes the same check");
         let refusal = log.refused(raise());
         assert!(matches!(refusal, Refusal::Level { blocker: LevelBlocker::Member { .. }, .. }), "{refusal}");
         assert_eq!(log.done(report(upgraded, 2)), ["master-reported"]);
     }
     assert_eq!(log.state.reported_level(), FeatureLevel::new(2));
-    assert!(log.state.may_propose(&new).is_err(), "not before the cluster has decided so");
+    assert!(log.state.may_propose(&new).is_err(), "the level has not been raised yet");
     assert_eq!(log.done(raise()), ["level-raised"]);
     assert_eq!(log.state.may_propose(&new), Ok(()));
-    assert!(matches!(log.refused(new), Refusal::UnknownWorker { .. }), "it is decided by its own merits now");
+    assert!(matches!(log.refused(new), Refusal::UnknownWorker { .. }), "the command now passes the level check");
     let again = log.refused(raise());
     assert!(matches!(again, Refusal::Level { blocker: LevelBlocker::NotHigher, .. }), "{again}");
 }
 
 #[test]
-fn a_master_without_a_seat_reports_nothing() {
+fn only_members_can_report_and_a_repeated_report_emits_no_event() {
     let mut log = Log::new();
     assert_eq!(log.refused(report(9, 2)), Refusal::UnknownMaster(raft_id(9)));
     log.done(report(1, 2));
@@ -364,7 +375,7 @@ fn a_master_without_a_seat_reports_nothing() {
 }
 
 #[test]
-fn a_token_is_found_by_its_hash_until_it_ends() {
+fn a_token_is_found_by_its_hash_until_it_expires() {
     let mut log = Log::new();
     let end = UnixMillis::new(log.now + 10_000);
     log.done(Command::CreateToken(NewToken { expires_at: Some(end), ..token(1, 1) }));
@@ -377,7 +388,7 @@ fn a_token_is_found_by_its_hash_until_it_ends() {
 }
 
 #[test]
-fn a_revoked_token_is_good_for_nothing() {
+fn a_revoked_token_is_no_longer_found() {
     let mut log = Log::new();
     log.done(Command::CreateToken(token(1, 1)));
     assert_eq!(log.done(Command::RevokeToken(TokenId::new(1))), ["token-revoked"]);
@@ -395,7 +406,7 @@ fn two_tokens_share_neither_id_nor_secret() {
 }
 
 #[test]
-fn each_rebirth_begins_an_epoch() {
+fn each_recovery_starts_an_epoch() {
     let mut log = Log::new();
     assert_eq!(log.state.epoch(), Epoch::new(1));
     assert_eq!(log.reply(Command::BeginEpoch(RecoveryKind::Recovered)), Reply::Epoch(Epoch::new(2)));
@@ -404,7 +415,7 @@ fn each_rebirth_begins_an_epoch() {
 }
 
 #[test]
-fn what_is_only_recorded_changes_no_more_than_the_record() {
+fn an_audit_command_only_emits_an_event() {
     let mut log = Log::at_level(4);
     log.done(submit("words"));
     let before = log.state.topologies().clone();
@@ -423,7 +434,7 @@ fn what_is_only_recorded_changes_no_more_than_the_record() {
 }
 
 #[test]
-fn there_is_a_count_of_everything() {
+fn counts_cover_every_kind_of_object() {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
     log.done(store(1, &[1]));
@@ -435,7 +446,7 @@ fn there_is_a_count_of_everything() {
 }
 
 #[test]
-fn there_are_as_many_tokens_as_the_limit_allows() {
+fn the_number_of_tokens_is_limited() {
     let mut log = Log::new();
     let with = |number: u64| {
         let mut hash = [0; 32];

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Log, samples, submission};
 use proptest::prelude::*;
-use squall_control::{Command, DecodeError, Envelope, LONGEST_COMMAND, State, Submit, Supported};
+use squall_control::{Command, DecodeError, Envelope, MAX_COMMAND_BYTES, State, Submit, Supported};
 use squall_types::cluster::FeatureLevel;
 use squall_types::{Code, codes};
 use xxhash_rust::xxh3::xxh3_64;
@@ -62,7 +62,7 @@ fn there_is_a_sample_of_each_kind_of_command() {
 }
 
 #[test]
-fn commands_of_earlier_releases_are_read_and_written_as_they_were() {
+fn commands_of_earlier_releases_keep_their_encoding() {
     matches_golden("commands.txt", history().0);
 }
 
@@ -103,7 +103,7 @@ fn full() -> State {
 }
 
 #[test]
-fn states_of_earlier_releases_are_read_and_written_as_they_were() {
+fn states_of_earlier_releases_keep_their_encoding() {
     let state = full();
     let golden = golden("state.txt", &(hex(&state.encode()) + "\n"));
     let decoded = State::decode(&unhex(golden.trim()), Supported::newest()).unwrap();
@@ -137,7 +137,7 @@ fn a_snapshot_of_an_earlier_release_gains_cells_and_keeps_its_content() {
 }
 
 #[test]
-fn the_digest_is_of_the_whole_state_and_nothing_else() {
+fn the_digest_changes_with_the_state_and_matches_after_replay() {
     let (envelopes, log) = history();
     let mut again = Log::new();
     for envelope in &envelopes[..envelopes.len() - 1] {
@@ -155,7 +155,7 @@ fn code_of(bytes: &[u8], supported: Supported) -> Code {
 }
 
 #[test]
-fn a_command_of_a_newer_level_stops_a_build_of_the_level_before_with_its_reason() {
+fn an_older_build_rejects_a_newer_command_and_names_the_level() {
     let old = Supported::level(FeatureLevel::new(1));
     let (envelopes, _) = history();
     for envelope in envelopes {
@@ -172,7 +172,7 @@ fn a_command_of_a_newer_level_stops_a_build_of_the_level_before_with_its_reason(
 }
 
 #[test]
-fn a_snapshot_of_a_cluster_at_a_newer_level_is_not_read_by_the_level_before() {
+fn an_older_build_rejects_a_snapshot_of_a_newer_level() {
     let old = Supported::level(FeatureLevel::new(1));
     let before = Log::at_level(1).state;
     assert_eq!(State::decode(&before.encode(), old).unwrap(), before);
@@ -181,7 +181,7 @@ fn a_snapshot_of_a_cluster_at_a_newer_level_is_not_read_by_the_level_before() {
 }
 
 #[test]
-fn a_snapshot_is_of_the_level_that_its_state_has_whatever_its_header_says() {
+fn the_level_in_a_snapshots_body_is_checked_despite_its_header() {
     let mut bytes = Log::at_level(2).state.encode();
     bytes[5..13].copy_from_slice(&1_u64.to_le_bytes());
     let error = State::decode(&bytes, Supported::level(FeatureLevel::new(1))).unwrap_err();
@@ -189,14 +189,14 @@ fn a_snapshot_is_of_the_level_that_its_state_has_whatever_its_header_says() {
 }
 
 /// Recomputes the checksum of a modified body, so that decoding reaches the body.
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = xxh3_64(&bytes[HEADER..]);
     bytes[HEADER - 8..HEADER].copy_from_slice(&sum.to_le_bytes());
     bytes
 }
 
 #[test]
-fn each_kind_of_wrong_bytes_is_told_apart() {
+fn each_kind_of_invalid_input_has_its_own_error() {
     let good = history().0[0].encode().unwrap();
     let changed = |at: usize, byte: u8| {
         let mut bytes = good.clone();
@@ -211,30 +211,30 @@ fn each_kind_of_wrong_bytes_is_told_apart() {
     assert!(matches!(error(&changed(4, 2)), DecodeError::NewerFormat { format: 2, .. }));
     assert!(matches!(error(&changed(HEADER + 3, 0xff)), DecodeError::Damaged { .. }));
     assert!(matches!(error(&good[..good.len() - 1]), DecodeError::Damaged { .. }));
-    let longer = sealed([good.as_slice(), &[0]].concat());
-    assert!(matches!(error(&longer), DecodeError::Malformed { .. }), "what follows the body is no part of it");
+    let longer = with_checksum([good.as_slice(), &[0]].concat());
+    assert!(matches!(error(&longer), DecodeError::Malformed { .. }), "trailing bytes are rejected");
     assert_eq!(code_of(&changed(4, 2), newest), codes::WRITTEN_BY_NEWER);
     assert_eq!(code_of(&longer, newest), codes::UNREADABLE_RECORD);
 }
 
 #[test]
-fn a_command_too_long_to_be_read_is_not_written() {
+fn an_oversized_command_is_neither_encoded_nor_decoded() {
     let mut log = Log::new();
-    let description = "x".repeat(LONGEST_COMMAND).into();
+    let description = "x".repeat(MAX_COMMAND_BYTES).into();
     let envelope = log.envelope(Command::Submit(Box::new(Submit { description, ..submission("words") })));
     assert_eq!(envelope.encode().unwrap_err().code(), codes::TOO_MUCH);
     let mut bytes = history().0[0].encode().unwrap();
-    bytes.resize(LONGEST_COMMAND + 1, 0);
+    bytes.resize(MAX_COMMAND_BYTES + 1, 0);
     assert!(matches!(Envelope::decode(&bytes, Supported::newest()), Err(DecodeError::Length { .. })));
 }
 
 #[test]
-fn a_length_that_the_bytes_do_not_have_allocates_nothing_of_that_size() {
+fn a_corrupt_length_causes_no_huge_allocation() {
     let bytes = full().encode();
     for at in HEADER..bytes.len() {
         // Insert a varint of about 2⁶³ at each position. Some positions hold the length of a list or string.
         let huge = [&bytes[..at], &[0xff; 8], &[0x7f], &bytes[at..]].concat();
-        let _ = State::decode(&sealed(huge), Supported::newest());
+        let _ = State::decode(&with_checksum(huge), Supported::newest());
     }
 }
 
@@ -251,7 +251,7 @@ fn changed(bytes: Vec<u8>) -> impl Strategy<Value = Vec<u8>> {
         if cut % 4 == 0 {
             bytes.truncate(HEADER + cut);
         }
-        sealed(bytes)
+        with_checksum(bytes)
     })
 }
 
@@ -262,7 +262,7 @@ fn any_changed_command() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn no_bytes_panic_a_decoder(bytes in proptest::collection::vec(any::<u8>(), 0..200), state: bool) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), state: bool) {
         let magic: &[u8] = if state { b"SQST\x01" } else { b"SQCM\x01" };
         for bytes in [bytes.clone(), [magic, &bytes].concat()] {
             let _ = Envelope::decode(&bytes, Supported::newest());
@@ -271,7 +271,7 @@ proptest! {
     }
 
     #[test]
-    fn a_command_that_was_read_is_written_so_that_it_is_read_again_and_can_be_applied(bytes in any_changed_command()) {
+    fn any_decodable_command_round_trips_and_can_be_applied(bytes in any_changed_command()) {
         if let Ok(envelope) = Envelope::decode(&bytes, Supported::newest()) {
             let again = Envelope::decode(&envelope.encode().unwrap(), Supported::newest()).unwrap();
             prop_assert_eq!(&again, &envelope);
@@ -282,7 +282,7 @@ proptest! {
     }
 
     #[test]
-    fn a_state_that_was_read_takes_any_command(bytes in changed(full().encode())) {
+    fn any_decodable_state_handles_every_command(bytes in changed(full().encode())) {
         if let Ok(mut state) = State::decode(&bytes, Supported::newest()) {
             for envelope in history().0 {
                 let revision = state.revision().next();

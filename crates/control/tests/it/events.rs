@@ -2,8 +2,8 @@
 
 use crate::common::{Log, blob, name, raft_id, register, submit, worker};
 use squall_control::{
-    Audit, Command, Compacted, EVENTS_KEPT, EventKind, Line, LivenessChange, RecoveryKind, State, Subject, Supported,
-    TokenId, WorkerRecord,
+    Audit, Command, Compacted, EventKind, Line, LivenessChange, MAX_RETAINED_EVENTS, RecoveryKind, State, Subject,
+    Supported, TokenId, WorkerRecord,
 };
 use squall_types::cluster::SlotId;
 use squall_types::cluster::{
@@ -25,7 +25,7 @@ fn toggle(log: &mut Log, times: usize) {
 }
 
 #[test]
-fn an_event_says_what_when_who_and_where_from() {
+fn an_event_records_its_kind_time_actor_and_origin() {
     let mut log = Log::new();
     let envelope = log.envelope(submit("words"));
     let outcome = log.apply(&envelope);
@@ -44,7 +44,7 @@ fn an_event_says_what_when_who_and_where_from() {
 }
 
 #[test]
-fn a_watcher_gets_what_happened_from_a_revision_on() {
+fn a_watcher_gets_the_events_since_a_revision() {
     let mut log = Log::new();
     for number in 0..5 {
         log.done(submit(&format!("t{number}")));
@@ -56,7 +56,7 @@ fn a_watcher_gets_what_happened_from_a_revision_on() {
 }
 
 #[test]
-fn what_was_refused_or_repeated_or_changed_nothing_is_no_event() {
+fn refused_repeated_and_no_op_commands_emit_no_events() {
     let mut log = Log::with_words();
     let before = revisions(&log.state, 0);
     log.refused(submit("words"));
@@ -68,34 +68,34 @@ fn what_was_refused_or_repeated_or_changed_nothing_is_no_event() {
 }
 
 #[test]
-fn who_comes_too_late_is_told_from_where_events_are_kept() {
+fn a_late_watcher_gets_the_oldest_retained_revision() {
     let mut log = Log::with_words();
-    toggle(&mut log, EVENTS_KEPT);
+    toggle(&mut log, MAX_RETAINED_EVENTS);
     let compacted = revisions(&log.state, 3).unwrap_err();
     assert_eq!(compacted, Compacted { from: Revision::new(3), oldest: Revision::new(4) });
     assert_eq!(compacted.code(), codes::EVENTS_COMPACTED);
     assert!(compacted.to_string().contains("COMPACTED"));
     let kept = revisions(&log.state, compacted.oldest.get()).unwrap();
-    assert_eq!((kept.len(), kept[0]), (EVENTS_KEPT, 4));
+    assert_eq!((kept.len(), kept[0]), (MAX_RETAINED_EVENTS, 4));
 }
 
 #[test]
-fn the_events_of_one_revision_go_together() {
+fn the_events_of_one_revision_are_dropped_together() {
     let mut log = Log::with_words();
-    let records = |fates: usize| {
+    let records = |count: usize| {
         let record = |_| WorkerRecord {
             worker: worker("w1"),
             incarnation: WorkerIncarnation::new(1),
             fate: LivenessChange::Back,
         };
-        Command::RecordWorkers((0..fates).map(record).collect())
+        Command::RecordWorkers((0..count).map(record).collect())
     };
     log.done(records(3));
-    toggle(&mut log, EVENTS_KEPT - 4);
+    toggle(&mut log, MAX_RETAINED_EVENTS - 4);
     assert_eq!(revisions(&log.state, 4).unwrap().iter().filter(|revision| **revision == 4).count(), 3);
     toggle(&mut log, 2);
     let compacted = revisions(&log.state, 4).unwrap_err();
-    assert_eq!(compacted.oldest, Revision::new(5), "three went though one would have done");
+    assert_eq!(compacted.oldest, Revision::new(5), "all three events are dropped together");
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn every_master_keeps_the_same_events_snapshots_included() {
 }
 
 /// Returns sample events with their expected kind, subject and text.
-#[allow(clippy::too_many_lines, reason = "a table, an entry for each thing that can happen")]
-fn told() -> Vec<(EventKind, &'static str, &'static str, &'static str)> {
+#[allow(clippy::too_many_lines, reason = "a table with one entry for each event")]
+fn event_samples() -> Vec<(EventKind, &'static str, &'static str, &'static str)> {
     let (words, node) = (|| name("words"), || worker("node-1"));
     let (two, three) = (TopologyVersion::new(2), TopologyVersion::new(3));
     let (master, id) = (|| "b".parse().unwrap(), raft_id(2));
@@ -279,15 +279,15 @@ fn told() -> Vec<(EventKind, &'static str, &'static str, &'static str)> {
 }
 
 #[test]
-fn everything_that_can_happen_has_a_kind_a_subject_and_words() {
-    for (what, kind, subject, text) in told() {
+fn each_event_has_a_kind_a_subject_and_text() {
+    for (what, kind, subject, text) in event_samples() {
         assert_eq!((what.kind(), what.subject().to_string(), what.to_string()), (kind, subject.into(), text.into()));
     }
 }
 
 #[test]
-fn an_event_is_read_back_as_it_was_written() {
-    for (what, ..) in told() {
+fn event_kinds_round_trip() {
+    for (what, ..) in event_samples() {
         let bytes = postcard::to_stdvec(&what).unwrap();
         assert_eq!(postcard::from_bytes::<EventKind>(&bytes).unwrap(), what);
     }

@@ -22,11 +22,11 @@ fn at(workers: &[&str]) -> Vec<SlotId> {
 }
 
 /// Returns the assignment that last reset slot 0 of each worker, or 0 if none did.
-fn begun(state: &State) -> [u64; 3] {
+fn resets(state: &State) -> [u64; 3] {
     ["w1", "w2", "w3"].map(|worker| state.begun(&name("words"), &slot(worker, 0)).map_or(0, AssignmentVersion::get))
 }
 
-fn moves(log: &mut Log, workers: &[&str]) {
+fn migrate(log: &mut Log, workers: &[&str]) {
     let goal = next_assignment(log.deployed("words"), &at(workers));
     let assignments = BTreeMap::from([(name("words"), goal)]);
     log.done(Command::Prepare(Assign { planned_at: Revision::new(1), assignments }));
@@ -36,58 +36,58 @@ fn moves(log: &mut Log, workers: &[&str]) {
 }
 
 #[test]
-fn who_loses_something_or_comes_to_it_has_begun_anew() {
+fn reassignment_resets_slots_that_lose_executors_or_were_empty() {
     let mut log = placed(5);
-    assert_eq!(begun(&log.state), [0; 3], "where a topology has its first slots there was nothing");
+    assert_eq!(resets(&log.state), [0; 3], "the first slots are not reset");
     log.assign("words", &at(&["w3", "w2"])).reply.unwrap();
-    assert_eq!(begun(&log.state), [0, 0, 2], "what has none of it has nothing to go on with");
+    assert_eq!(resets(&log.state), [0, 0, 2], "a newly used slot is reset, and a released one has no entry");
     log.assign("words", &at(&["w1", "w2"])).reply.unwrap();
-    assert_eq!(begun(&log.state), [3, 0, 0], "a process there that knows only assignments before 3 is of another time");
+    assert_eq!(resets(&log.state), [3, 0, 0], "a process on w1 from before assignment 3 is stale");
     log.assign("words", &at(&["w2", "w1"])).reply.unwrap();
-    assert_eq!(begun(&log.state), [4, 4, 0], "they have lost what they had, and have what the other had");
+    assert_eq!(resets(&log.state), [4, 4, 0], "both slots lost their executors");
 }
 
 #[test]
-fn who_hands_over_goes_on_with_the_rest() {
+fn a_migration_resets_only_slots_that_were_empty() {
     let mut log = placed(5);
-    moves(&mut log, &["w2", "w2"]);
-    assert_eq!(begun(&log.state), [0; 3]);
-    moves(&mut log, &["w1", "w2"]);
-    assert_eq!(begun(&log.state), [5, 0, 0], "nothing was there when that was prepared");
+    migrate(&mut log, &["w2", "w2"]);
+    assert_eq!(resets(&log.state), [0; 3]);
+    migrate(&mut log, &["w1", "w2"]);
+    assert_eq!(resets(&log.state), [5, 0, 0], "the target slot was empty when the migration started");
 }
 
 #[test]
-fn the_life_that_a_slot_ran_last_is_known_for_as_long_as_it_is_the_topologys() {
+fn a_slots_last_incarnation_is_kept_while_the_topology_owns_the_slot() {
     let mut log = placed(5);
-    let (words, one, life) = (name("words"), slot("w1", 0), SlotIncarnation::new(7));
-    let lives = BTreeMap::from([(one.clone(), life), (slot("w3", 0), life)]);
+    let (words, one, incarnation) = (name("words"), slot("w1", 0), SlotIncarnation::new(7));
+    let lives = BTreeMap::from([(one.clone(), incarnation), (slot("w3", 0), incarnation)]);
     log.done(Command::RecordLives { name: words.clone(), version: TopologyVersion::new(1), lives });
     let ran = |state: &State, version, at: &SlotId| state.ran(&words, TopologyVersion::new(version), at);
-    assert_eq!(ran(&log.state, 1, &one), Some(life));
-    assert_eq!(ran(&log.state, 2, &one), None, "another version has kept nothing there");
-    assert_eq!(ran(&log.state, 1, &slot("w3", 0)), None, "it isn't its slot any more");
+    assert_eq!(ran(&log.state, 1, &one), Some(incarnation));
+    assert_eq!(ran(&log.state, 2, &one), None, "no other version ran in the slot");
+    assert_eq!(ran(&log.state, 1, &slot("w3", 0)), None, "the topology does not own the slot");
     assert_eq!(State::decode(&log.state.encode(), Supported::newest()).unwrap(), log.state);
     log.assign("words", &at(&["w3", "w2"])).reply.unwrap();
     log.assign("words", &at(&["w1", "w2"])).reply.unwrap();
-    assert_eq!(ran(&log.state, 1, &one), None, "what comes there now has lost nothing");
+    assert_eq!(ran(&log.state, 1, &one), None, "the incarnation was forgotten when the slot was released");
 }
 
 #[test]
-fn it_is_written_with_the_state_and_forgotten_with_the_topology() {
+fn slot_history_round_trips_and_is_removed_with_the_topology() {
     let mut log = placed(5);
     log.assign("words", &at(&["w3", "w2"])).reply.unwrap();
     let read = State::decode(&log.state.encode(), Supported::newest()).unwrap();
-    assert_eq!((begun(&read), &read), ([0, 0, 2], &log.state));
+    assert_eq!((resets(&read), &read), ([0, 0, 2], &log.state));
     log.done(kill("words", 0));
-    log.passes(1);
+    log.advance_secs(1);
     log.done(Command::FinishKill(name("words")));
-    assert_eq!(begun(&log.state), [0; 3]);
+    assert_eq!(resets(&log.state), [0; 3]);
     assert_eq!(State::decode(&log.state.encode(), Supported::newest()).unwrap(), log.state);
 }
 
 #[test]
-fn masters_of_a_release_that_knows_nothing_of_it_have_the_same_state() {
+fn slot_history_is_not_recorded_below_level_5() {
     let mut log = placed(4);
     log.assign("words", &at(&["w3", "w2"])).reply.unwrap();
-    assert_eq!(begun(&log.state), [0; 3]);
+    assert_eq!(resets(&log.state), [0; 3]);
 }

@@ -6,16 +6,16 @@ use crate::common::{Log, kill, name, parallel, submission};
 use squall_control::{Command, Phase, Step, Submit, diagram};
 
 #[test]
-fn the_page_shows_the_diagram_that_the_code_makes() {
+fn the_docs_show_the_generated_diagram() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/concepts.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (start, end) = ("<!-- lifecycle: made by the code -->\n```mermaid\n", "```\n<!-- /lifecycle -->");
-    let (before, rest) = page.split_once(start).expect("the page has a place for the diagram");
-    let (shown, after) = rest.split_once(end).expect("the place has an end");
+    let (before, rest) = page.split_once(start).expect("the page has the diagram's start marker");
+    let (shown, after) = rest.split_once(end).expect("the page has the diagram's end marker");
     if crate::common::writes_golden() {
         std::fs::write(&path, [before, start, &diagram(), end, after].concat()).unwrap();
     } else {
-        assert_eq!(shown, diagram(), "run this test with SQUALL_WRITE_GOLDEN=1 to write the page anew");
+        assert_eq!(shown, diagram(), "run this test with SQUALL_WRITE_GOLDEN=1 to update the page");
     }
 }
 
@@ -54,7 +54,7 @@ fn phase(log: &Log) -> Phase {
 }
 
 #[test]
-fn the_state_takes_exactly_the_steps_that_are_drawn() {
+fn the_state_accepts_exactly_the_transitions_in_the_diagram() {
     for from in Phase::ALL {
         for step in Step::ALL {
             let mut log = Log::new();

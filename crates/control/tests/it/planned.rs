@@ -66,7 +66,7 @@ fn settle(log: &mut Log, dead: &BTreeSet<WorkerName>) -> Plan {
 }
 
 #[test]
-fn what_is_planned_is_taken_and_then_nothing_is_left_to_plan() {
+fn an_applied_plan_leaves_nothing_to_plan() {
     let mut log = Log::with_words();
     let made = settle(&mut log, &BTreeSet::new());
     assert_eq!(made.moves.len(), 4);
@@ -87,7 +87,7 @@ fn an_update_keeps_executors_where_they_are() {
 }
 
 #[test]
-fn an_even_spread_is_asked_for_once() {
+fn one_plan_fulfils_an_even_spread() {
     let mut log = Log::with_words();
     settle(&mut log, &BTreeSet::from([worker("w2")]));
     log.done(Command::Rebalance(Rebalance { evenly: true, ..rebalance("words") }));
@@ -110,7 +110,7 @@ fn a_worker_that_is_emptied_can_be_forgotten() {
 
 proptest! {
     #[test]
-    fn no_plan_from_a_state_is_refused_by_it(
+    fn a_state_accepts_every_plan_computed_from_it(
         steps in proptest::collection::vec((0_u8..7, 0_usize..4, 1_u32..5), 1..40),
     ) {
         let mut log = Log::with_words();

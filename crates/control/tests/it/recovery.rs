@@ -4,26 +4,26 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::common::{
-    Log, START, blob, deployed_slots, name, raft_id, register, seat, slot, store, submit, with_package,
+    Log, START, blob, deployed_slots, name, raft_id, raft_member, register, slot, store, submit, with_package,
 };
 use squall_control::{Command, EventKind, Line, NewEpoch, RecoveryKind, Refusal, State, Supported};
 use squall_types::cluster::{AssignmentVersion, Epoch, Revision, UnixMillis};
 
-fn birth(at: u64) -> NewEpoch {
+fn new_epoch(at: u64) -> NewEpoch {
     NewEpoch {
         by: RecoveryKind::Restored,
         at: UnixMillis::new(at),
         random: u128::from(at) + 77,
         actor: Some("root".parse().unwrap()),
         origin: Line::lossy("offline on a"),
-        master: (raft_id(9), seat("a", true)),
+        master: (raft_id(9), raft_member("a", true)),
         packages: BTreeSet::from([blob(1)]),
         heard: Epoch::ZERO,
     }
 }
 
 /// Returns a log with three masters, two workers, an assigned and an unassigned topology, a token and two packages.
-fn lived() -> Log {
+fn populated() -> Log {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0), slot("w2", 1)]).reply.unwrap();
     log.done(store(1, &[1, 2]));
@@ -34,16 +34,16 @@ fn lived() -> Log {
 }
 
 /// Continues `log` with a recovered state.
-fn go_on(state: State, log: &Log) -> Log {
+fn continue_with(state: State, log: &Log) -> Log {
     let revision = state.revision().get();
     Log { state, revision, now: log.now, requests: log.requests }
 }
 
 #[test]
-fn all_that_was_decided_is_kept_but_who_the_masters_are() {
-    let log = lived();
+fn recovery_preserves_everything_except_the_membership() {
+    let log = populated();
     let before = log.state;
-    let after = before.clone().reborn(birth(START + 60_000));
+    let after = before.clone().reborn(new_epoch(START + 60_000));
     assert_eq!(after.cluster(), before.cluster());
     assert_eq!(after.members().keys().collect::<Vec<_>>(), [&raft_id(9)]);
     assert_eq!(after.workers(), before.workers());
@@ -56,10 +56,10 @@ fn all_that_was_decided_is_kept_but_who_the_masters_are() {
 }
 
 #[test]
-fn every_number_that_orders_decisions_is_beyond_any_that_the_old_life_can_have_had() {
+fn recovery_advances_all_counters_far_beyond_the_old_epoch() {
     const FAR: u64 = 1_000_000_000;
-    let log = lived();
-    let after = log.state.clone().reborn(birth(START + 60_000));
+    let log = populated();
+    let after = log.state.clone().reborn(new_epoch(START + 60_000));
     assert!(after.epoch() > log.state.epoch());
     assert!(after.revision().get() > log.state.revision().get() + FAR);
     assert!(after.retired().get() > log.state.retired().get() + FAR);
@@ -69,20 +69,20 @@ fn every_number_that_orders_decisions_is_beyond_any_that_the_old_life_can_have_h
         assert_eq!(new.assignment().map(|it| it.parent), old.assignment().map(|it| it.version), "{name}");
     }
     // A topology submitted now must not be confused with one submitted after the backup in the old epoch.
-    let mut log = go_on(after, &log);
+    let mut log = continue_with(after, &log);
     log.done(submit("third"));
     assert!(log.deployed("third").parent() > AssignmentVersion::new(FAR));
 }
 
 #[test]
-fn a_backup_that_is_older_than_the_last_rebirth_begins_a_newer_life_all_the_same() {
-    let log = lived();
-    let recovered = log.state.clone().reborn(NewEpoch { by: RecoveryKind::Recovered, ..birth(START + 60_000) });
-    let mut recovered = go_on(recovered, &log);
+fn restoring_a_backup_from_before_the_last_recovery_starts_a_newer_epoch() {
+    let log = populated();
+    let recovered = log.state.clone().reborn(NewEpoch { by: RecoveryKind::Recovered, ..new_epoch(START + 60_000) });
+    let mut recovered = continue_with(recovered, &log);
     recovered.assign("words", &[slot("w1", 1)]).reply.unwrap();
     recovered.done(submit("third"));
     let last = &recovered.state;
-    let restored = log.state.reborn(birth(START + 60_001));
+    let restored = log.state.reborn(new_epoch(START + 60_001));
     assert!(restored.epoch() > last.epoch(), "{} {}", last.epoch(), restored.epoch());
     assert!(restored.revision() > last.revision(), "{} {}", last.revision(), restored.revision());
     let version = |state: &State| state.topologies()[&name("words")].parent();
@@ -94,37 +94,37 @@ fn a_backup_that_is_older_than_the_last_rebirth_begins_a_newer_life_all_the_same
 }
 
 #[test]
-fn a_clock_that_is_behind_begins_no_life_before_one_that_is_known() {
-    let log = lived();
-    let recovered = log.state.clone().reborn(birth(START + 60_000));
-    assert!(recovered.clone().reborn(birth(0)).epoch() > recovered.epoch());
-    assert_eq!(log.state.clone().reborn(birth(0)).now(), log.state.now());
-    let restored = log.state.reborn(NewEpoch { heard: recovered.epoch(), ..birth(0) });
-    assert!(restored.epoch() > recovered.epoch(), "the other masters know better");
+fn a_slow_clock_still_starts_an_epoch_after_all_known_ones() {
+    let log = populated();
+    let recovered = log.state.clone().reborn(new_epoch(START + 60_000));
+    assert!(recovered.clone().reborn(new_epoch(0)).epoch() > recovered.epoch());
+    assert_eq!(log.state.clone().reborn(new_epoch(0)).now(), log.state.now());
+    let restored = log.state.reborn(NewEpoch { heard: recovered.epoch(), ..new_epoch(0) });
+    assert!(restored.epoch() > recovered.epoch(), "the epoch exceeds those known to other masters");
 }
 
 #[test]
-fn two_lives_that_begin_in_the_same_millisecond_are_told_apart_by_chance() {
-    let state = lived().state;
-    let [one, other] = [1, 2].map(|random| state.clone().reborn(NewEpoch { random, ..birth(START + 60_000) }));
+fn epochs_that_start_in_the_same_millisecond_differ_by_their_random_bits() {
+    let state = populated().state;
+    let [one, other] = [1, 2].map(|random| state.clone().reborn(NewEpoch { random, ..new_epoch(START + 60_000) }));
     assert_ne!(one.epoch(), other.epoch());
-    assert!(one.revision().get() < 1 << 53, "JSON's numbers hold it");
+    assert!(one.revision().get() < 1 << 53, "the revision fits in a JSON number");
 }
 
 #[test]
-fn packages_are_held_by_the_new_master_alone_as_far_as_it_has_them() {
-    let after = lived().state.reborn(birth(START));
+fn after_recovery_only_the_new_master_holds_packages() {
+    let after = populated().state.reborn(new_epoch(START));
     assert_eq!(after.blobs()[&blob(1)].held_by, BTreeSet::from([raft_id(9)]));
     assert_eq!(after.blobs()[&blob(2)].held_by, BTreeSet::new());
     assert!(after.blobs()[&blob(1)].unused_since.is_none(), "a topology refers to it");
     assert_eq!(after.lost_blobs().map(|(id, _)| id).collect::<Vec<_>>(), [blob(2)]);
-    assert_eq!(after.missing_blobs(raft_id(9)).count(), 0, "what nobody has, nobody can be sent");
+    assert_eq!(after.missing_blobs(raft_id(9)).count(), 0, "a package without holders cannot be copied");
 }
 
 #[test]
-fn the_rebirth_is_on_record_with_who_did_it_and_where() {
-    let log = lived();
-    let after = log.state.clone().reborn(birth(START + 60_000));
+fn the_recovery_event_records_its_actor_and_origin() {
+    let log = populated();
+    let after = log.state.clone().reborn(new_epoch(START + 60_000));
     let event = after.events_since(after.revision()).unwrap().next().unwrap();
     assert!(
         matches!(event.what, EventKind::EpochBegun { by: RecoveryKind::Restored, epoch } if epoch == after.epoch())
@@ -137,10 +137,10 @@ fn the_rebirth_is_on_record_with_who_did_it_and_where() {
 }
 
 #[test]
-fn a_watcher_of_the_life_before_goes_on_only_where_nothing_can_be_missing() {
-    let log = lived();
+fn a_watcher_from_the_previous_epoch_resumes_only_if_no_events_can_be_missing() {
+    let log = populated();
     let last = log.state.revision();
-    let after = log.state.reborn(birth(START));
+    let after = log.state.reborn(new_epoch(START));
     let began = Revision::new(after.revision().get() - 1);
     for good in [Revision::new(1), last, last.next(), began, after.revision(), after.revision().next()] {
         assert!(after.events_since(good).is_ok(), "{good}");
@@ -151,22 +151,22 @@ fn a_watcher_of_the_life_before_goes_on_only_where_nothing_can_be_missing() {
 }
 
 #[test]
-fn what_is_decided_next_follows_from_the_new_life() {
-    let log = lived();
+fn assignments_after_a_recovery_must_follow_the_new_epoch() {
+    let log = populated();
     let stale = crate::common::next_assignment(log.deployed("words"), &[slot("w1", 1)]);
-    let mut log = go_on(log.state.clone().reborn(birth(START)), &log);
+    let mut log = continue_with(log.state.clone().reborn(new_epoch(START)), &log);
     let refused = log.refused(crate::common::assignment_of("words", stale, 1));
-    assert!(matches!(refused, Refusal::StaleAssignment { .. }), "a planner of the old life decides nothing: {refused}");
+    assert!(matches!(refused, Refusal::StaleAssignment { .. }), "a plan from the old epoch is stale: {refused}");
     log.assign("words", &[slot("w1", 1)]).reply.unwrap();
     log.done(register("w3", 1, 2));
 }
 
 #[test]
-fn a_request_of_the_old_life_is_still_answered_and_not_run_again() {
-    let mut log = lived();
+fn requests_are_deduplicated_across_a_recovery() {
+    let mut log = populated();
     let envelope = log.envelope(submit("fourth"));
     let first = log.apply(&envelope);
-    let mut log = go_on(log.state.clone().reborn(birth(log.now + 1_000)), &log);
+    let mut log = continue_with(log.state.clone().reborn(new_epoch(log.now + 1_000)), &log);
     let again = log.apply(&envelope);
     assert!(again.repeated && again.reply == first.reply);
     assert!(log.state.now().since(UnixMillis::new(START)) < Duration::from_secs(120));

@@ -13,7 +13,7 @@ use squall_types::cluster::{
 use squall_types::{Code, Retry, codes};
 
 /// Returns refusals with their expected messages. The first one for each code is the example on that code's page.
-#[allow(clippy::too_many_lines, reason = "a table, an entry for each refusal")]
+#[allow(clippy::too_many_lines, reason = "a table with one entry for each refusal")]
 fn messages() -> Vec<(Refusal, &'static str)> {
     let words = || name("word-count");
     let (early, late) = (UnixMillis::new(1_790_000_000_000), UnixMillis::new(1_790_000_150_000));
@@ -162,14 +162,14 @@ fn is_shown(code: Code, message: &str) {
 }
 
 #[test]
-fn each_refusal_says_what_is_wrong() {
+fn each_refusal_has_its_message() {
     for (refusal, message) in messages() {
         assert_eq!(refusal.to_string(), message);
     }
 }
 
 #[test]
-fn each_page_shows_the_message_as_it_is_given() {
+fn each_error_page_shows_the_actual_message() {
     let mut seen = BTreeSet::new();
     for (refusal, message) in messages() {
         if seen.insert(refusal.code()) {
@@ -181,7 +181,7 @@ fn each_page_shows_the_message_as_it_is_given() {
 }
 
 #[test]
-fn the_pages_of_other_errors_show_theirs() {
+fn compaction_and_decode_error_pages_show_the_actual_messages() {
     let compacted = Compacted { from: Revision::new(100), oldest: Revision::new(4_812) };
     is_shown(compacted.code(), &compacted.to_string());
     let level = FeatureLevel::new(3);
@@ -192,7 +192,7 @@ fn the_pages_of_other_errors_show_theirs() {
 }
 
 #[test]
-fn each_refusal_names_a_way_out() {
+fn each_refusal_suggests_a_next_step() {
     for (refusal, _) in messages() {
         let step = refusal.next_step();
         assert!(step.len() > 15 && !step.ends_with('.'), "{refusal}: {step}");
@@ -202,7 +202,7 @@ fn each_refusal_names_a_way_out() {
 }
 
 #[test]
-fn only_what_time_or_others_can_mend_may_be_asked_again() {
+fn only_transient_refusals_are_retryable() {
     let again: BTreeSet<_> =
         messages().into_iter().filter(|(refusal, _)| refusal.retry() == Retry::Later).map(|it| it.0.code()).collect();
     let expected = BTreeSet::from([
@@ -218,7 +218,7 @@ fn only_what_time_or_others_can_mend_may_be_asked_again() {
 }
 
 #[test]
-fn each_misfit_says_what_does_not_fit() {
+fn each_invalid_assignment_has_its_message() {
     let topology = |number| TopologyVersion::new(number);
     let misfits = [
         (
@@ -245,7 +245,7 @@ fn each_misfit_says_what_does_not_fit() {
 }
 
 #[test]
-fn each_limit_says_of_what() {
+fn each_limit_names_its_quantity() {
     for (limit, text) in [
         (Limit::AllDescriptions, "bytes in the descriptions of all versions of all topologies"),
         (Limit::Command, "bytes in a command"),
@@ -263,7 +263,7 @@ fn each_limit_says_of_what() {
 }
 
 #[test]
-fn what_was_read_and_made_no_sense_keeps_its_source() {
+fn a_malformed_body_error_keeps_its_source() {
     let mut bytes = b"SQCM\x01".to_vec();
     bytes.extend([0; 8]);
     bytes.extend(xxhash_rust::xxh3::xxh3_64(b"").to_le_bytes());

@@ -12,7 +12,7 @@ fn code(outcome: Outcome) -> String {
 }
 
 #[test]
-fn a_retry_gets_the_first_answer_and_changes_nothing() {
+fn a_retry_gets_the_cached_response_and_changes_nothing() {
     let mut log = Log::with_words();
     let envelope = log.envelope(update("words", &words(2)));
     let first = log.apply(&envelope);
@@ -24,7 +24,7 @@ fn a_retry_gets_the_first_answer_and_changes_nothing() {
 }
 
 #[test]
-fn a_retry_of_what_was_refused_is_refused_though_it_would_do_now() {
+fn a_retry_gets_the_cached_refusal_even_if_it_would_now_succeed() {
     let mut log = Log::new();
     let envelope = log.envelope(Command::Activate(name("words")));
     let first = log.apply(&envelope).reply;
@@ -34,7 +34,7 @@ fn a_retry_of_what_was_refused_is_refused_though_it_would_do_now() {
 }
 
 #[test]
-fn what_may_work_later_may_be_asked_again_with_the_same_request() {
+fn a_retryable_refusal_does_not_consume_the_request_id() {
     let mut log = Log::with_words();
     log.done(kill("words", 10_000));
     let mut finish = log.envelope(Command::FinishKill(name("words")));
@@ -44,7 +44,7 @@ fn what_may_work_later_may_be_asked_again_with_the_same_request() {
 }
 
 #[test]
-fn a_request_is_answered_for_two_minutes_and_refused_from_then_on() {
+fn a_response_is_cached_for_two_minutes_and_later_retries_are_refused() {
     let mut log = Log::new();
     let envelope = log.envelope(submit("words"));
     log.apply(&envelope).reply.unwrap();
@@ -82,7 +82,7 @@ fn a_request_from_too_far_in_the_future_is_not_run_yet() {
 }
 
 #[test]
-fn a_request_of_a_fast_clock_is_remembered_until_its_own_time_has_passed() {
+fn a_request_from_a_fast_clock_is_cached_until_its_id_expires() {
     let mut log = Log::new();
     let mut fast = log.envelope(submit("words"));
     fast.request = RequestId::new(UnixMillis::new(log.now + WINDOW_MS), 1);
@@ -97,9 +97,9 @@ fn a_request_of_a_fast_clock_is_remembered_until_its_own_time_has_passed() {
 }
 
 #[test]
-fn the_states_time_never_goes_back() {
+fn an_older_timestamp_does_not_move_the_cluster_time_back() {
     let mut log = Log::new();
-    log.passes(60);
+    log.advance_secs(60);
     log.done(submit("words"));
     let (high, behind) = (log.state.now(), UnixMillis::new(START));
     let mut envelope = log.envelope(submit("other"));
@@ -109,18 +109,18 @@ fn the_states_time_never_goes_back() {
 }
 
 #[test]
-fn a_leader_s_clock_that_runs_away_takes_the_state_s_time_no_further_than_the_callers_clock_vouches_for() {
+fn a_fast_leader_clock_is_capped_by_the_request_time() {
     const YEAR: u64 = 365 * 24 * 3_600_000;
     let mut log = Log::at_level(3);
     log.done(submit("words"));
     for round in 0..5 {
         let mut envelope = log.envelope(submit(&format!("t{round}")));
         envelope.at = UnixMillis::new(envelope.at.get() + YEAR);
-        assert!(log.apply(&envelope).reply.is_ok(), "it was made just now, by its own clock");
+        assert!(log.apply(&envelope).reply.is_ok(), "the request is recent by the client's clock");
     }
     assert!(log.state.now() <= UnixMillis::new(log.now + WINDOW_MS));
     // The next leader's clock is correct, and new requests are still inside the window.
-    log.passes(1);
+    log.advance_secs(1);
     log.done(submit("other"));
 
     // After an idle year both clocks agree, so the cluster time advances.
@@ -130,13 +130,13 @@ fn a_leader_s_clock_that_runs_away_takes_the_state_s_time_no_further_than_the_ca
 }
 
 #[test]
-fn answers_that_nobody_can_ask_for_are_forgotten() {
+fn expired_responses_are_evicted() {
     let mut log = Log::new();
     for number in 0..50 {
         log.done(submit(&format!("t{number}")));
     }
     assert_eq!(log.state.counts().requests, 50);
-    log.passes(121);
+    log.advance_secs(121);
     log.done(submit("last"));
     assert_eq!(log.state.counts().requests, 1);
 }
@@ -152,7 +152,7 @@ fn a_master_restored_from_a_snapshot_answers_the_same_retries() {
 }
 
 #[test]
-fn a_place_in_the_log_is_taken_once() {
+fn a_revision_is_applied_only_once() {
     let mut log = Log::new();
     log.done(submit("words"));
     let before = log.state.digest();
@@ -165,7 +165,7 @@ fn a_place_in_the_log_is_taken_once() {
 }
 
 #[test]
-fn a_change_to_what_was_changed_meanwhile_is_refused() {
+fn a_stale_expected_revision_is_refused() {
     let mut log = Log::with_words();
     let seen = log.deployed("words").revision();
     log.done(parallel("words", "count", 3));
@@ -181,7 +181,7 @@ fn a_change_to_what_was_changed_meanwhile_is_refused() {
 }
 
 #[test]
-fn revision_zero_expects_that_it_is_not_there() {
+fn expected_revision_zero_requires_that_the_subject_does_not_exist() {
     let mut log = Log::new();
     let mut first = log.envelope(submit("words"));
     first.expected = Some(Revision::ZERO);
@@ -192,7 +192,7 @@ fn revision_zero_expects_that_it_is_not_there() {
 }
 
 #[test]
-fn what_is_gone_is_not_made_anew_by_who_has_seen_it_there() {
+fn an_update_with_an_expected_revision_does_not_recreate_a_missing_topology() {
     let mut log = Log::new();
     let mut envelope = log.envelope(update("words", &words(2)));
     envelope.expected = Some(Revision::new(9));
@@ -201,7 +201,7 @@ fn what_is_gone_is_not_made_anew_by_who_has_seen_it_there() {
 }
 
 #[test]
-fn what_is_not_there_is_unknown_whatever_was_expected() {
+fn a_missing_topology_is_unknown_regardless_of_the_expected_revision() {
     let mut log = Log::new();
     for expected in [0, 3] {
         let mut envelope = log.envelope(kill("words", 0));
@@ -234,7 +234,7 @@ fn workers_tokens_and_packages_are_compared_by_their_own_revisions() {
 }
 
 #[test]
-fn what_changes_nothing_of_its_own_compares_nothing() {
+fn a_command_without_a_subject_ignores_the_expected_revision() {
     let mut log = Log::new();
     let report = Command::ReportMember {
         raft_id: raft_id(1),

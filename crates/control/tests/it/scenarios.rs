@@ -10,25 +10,25 @@ fn folder() -> PathBuf {
 }
 
 #[test]
-fn each_story_goes_as_it_is_written() {
-    let mut stories: Vec<_> = fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
-    stories.sort();
-    assert!(stories.len() >= 12, "only {} stories", stories.len());
+fn each_scenario_matches_its_expected_output() {
+    let mut scenarios: Vec<_> = fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    scenarios.sort();
+    assert!(scenarios.len() >= 12, "only {} scenarios", scenarios.len());
     let mut wrong = Vec::new();
-    for story in stories {
-        let written = fs::read_to_string(&story).unwrap();
-        let told = crate::script::run(&written).unwrap_or_else(|fault| panic!("{}: {fault}", story.display()));
+    for scenario in scenarios {
+        let expected = fs::read_to_string(&scenario).unwrap();
+        let actual = crate::script::run(&expected).unwrap_or_else(|fault| panic!("{}: {fault}", scenario.display()));
         if crate::common::writes_golden() {
-            fs::write(&story, told).unwrap();
-        } else if written != told {
-            wrong.push(format!("{}:\n{told}", story.display()));
+            fs::write(&scenario, actual).unwrap();
+        } else if expected != actual {
+            wrong.push(format!("{}:\n{actual}", scenario.display()));
         }
     }
-    assert!(wrong.is_empty(), "set SQUALL_WRITE_GOLDEN=1 to write anew\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "set SQUALL_WRITE_GOLDEN=1 to update the scenarios\n{}", wrong.join("\n"));
 }
 
 #[test]
-fn a_line_that_is_no_command_is_refused() {
+fn an_invalid_script_line_is_rejected() {
     for line in ["dance", "kill-worker nobody", "why nothing [1 1]", "add-worker", "submit a b", "add-worker w slots=x"]
     {
         assert!(crate::script::run(line).is_err(), "{line}");

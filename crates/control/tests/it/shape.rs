@@ -31,7 +31,7 @@ fn settings(topology: &Topology, config: &[(&str, &str)]) -> Vec<BTreeMap<String
 }
 
 #[test]
-fn executors_are_the_runs_of_tasks_that_they_are_dealt() {
+fn executors_are_contiguous_ranges_of_tasks() {
     let mut topology = words(2);
     topology.components[1].tasks = 5;
     let (mut log, reply) = submitted(&topology, &[]);
@@ -44,7 +44,7 @@ fn executors_are_the_runs_of_tasks_that_they_are_dealt() {
 }
 
 #[test]
-fn a_component_with_a_task_for_each_executor_keeps_it_so() {
+fn scaling_up_keeps_one_task_per_executor() {
     let (mut log, reply) = submitted(&words(2), &[]);
     reply.unwrap();
     log.done(parallel("words", "count", 4));
@@ -52,7 +52,7 @@ fn a_component_with_a_task_for_each_executor_keeps_it_so() {
 }
 
 #[test]
-fn values_are_json_and_what_is_not_is_text() {
+fn setting_values_are_parsed_as_json_or_kept_as_strings() {
     let found = settings(&words(1), &[("n", "3"), ("path", "/var/in"), ("list", "[1,2]"), ("empty", "")]);
     let all = &found[0];
     assert_eq!((&all["n"], &all["path"], &all["list"]), (&json!(3), &json!("/var/in"), &json!([1, 2])));
@@ -60,7 +60,7 @@ fn values_are_json_and_what_is_not_is_text() {
 }
 
 #[test]
-fn a_setting_wins_over_the_description_and_a_components_own_over_the_topologys() {
+fn topology_and_component_settings_override_the_description() {
     let mut topology = words(1);
     topology.config.insert("limit".to_owned(), json!(1));
     topology.components[1].config.insert("limit".to_owned(), json!(2));
@@ -70,7 +70,7 @@ fn a_setting_wins_over_the_description_and_a_components_own_over_the_topologys()
 }
 
 #[test]
-fn a_component_whose_id_has_dots_is_found_the_longest_first() {
+fn a_setting_matches_the_longest_dotted_component_id() {
     let mut topology = words(1);
     topology.components[0].id = ComponentId::from("v1");
     topology.components[1].id = ComponentId::from("v1.2");
@@ -80,7 +80,7 @@ fn a_component_whose_id_has_dots_is_found_the_longest_first() {
 }
 
 #[test]
-fn all_versions_see_their_own_settings_only() {
+fn each_version_has_its_own_settings() {
     let (mut log, reply) = submitted(&words(1), &[("limit", "1")]);
     reply.unwrap();
     log.done(crate::common::update("words", &words(1)));

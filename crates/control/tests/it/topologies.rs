@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::{Log, kill, name, parallel, rebalance, store, submission, submit, update, with_package, words};
 use squall_control::{
-    Command, Lifecycle, Limit, Options, Phase, Rebalance, Refusal, Reply, State, Step, Submit, Supported, VERSIONS_KEPT,
+    Command, Lifecycle, Limit, MAX_RETAINED_VERSIONS, Options, Phase, Rebalance, Refusal, Reply, State, Step, Submit,
+    Supported,
 };
 use squall_types::ComponentId;
 use squall_types::cluster::{Revision, TopologyVersion, UnixMillis};
@@ -32,7 +33,7 @@ fn a_submitted_topology_is_active_at_version_one_with_its_executors_unassigned()
 }
 
 #[test]
-fn it_is_called_what_it_was_submitted_as() {
+fn the_submitted_name_overrides_the_description() {
     let mut log = Log::new();
     log.done(submit("other"));
     assert_eq!(&*log.deployed("other").shape().checked().topology().name, "other");
@@ -40,7 +41,7 @@ fn it_is_called_what_it_was_submitted_as() {
 }
 
 #[test]
-fn one_that_is_submitted_inactive_waits_for_its_activation() {
+fn a_topology_submitted_inactive_waits_for_activation() {
     let mut log = Log::new();
     log.done(Command::Submit(Box::new(Submit { inactive: true, ..submission("words") })));
     assert_eq!(log.deployed("words").lifecycle(), Lifecycle::Inactive);
@@ -49,7 +50,7 @@ fn one_that_is_submitted_inactive_waits_for_its_activation() {
 }
 
 #[test]
-fn a_name_that_is_taken_is_refused_unless_an_update_is_meant() {
+fn an_existing_name_is_refused_without_the_update_flag() {
     let mut log = Log::with_words();
     assert_eq!(log.refused(submit("words")), Refusal::NameTaken(name("words")));
     assert_eq!(log.reply(update("words", &words(3))), Reply::Version(version(2)));
@@ -57,7 +58,7 @@ fn a_name_that_is_taken_is_refused_unless_an_update_is_meant() {
 }
 
 #[test]
-fn an_update_of_a_topology_that_is_not_there_submits_it() {
+fn updating_a_missing_topology_submits_it() {
     assert_eq!(Log::new().reply(update("words", &words(2))), Reply::Version(version(1)));
 }
 
@@ -72,14 +73,14 @@ fn an_update_leaves_a_deactivated_topology_inactive_and_can_stop_an_active_one()
 }
 
 #[test]
-fn a_description_that_is_no_topology_is_refused_with_its_place() {
+fn an_unparsable_description_is_refused_with_line_and_column() {
     let mut log = Log::new();
     let refusal = log.refused(Command::Submit(Box::new(Submit { description: "{\n ?".into(), ..submission("words") })));
     assert_eq!(refusal, Refusal::Unreadable { name: name("words"), line: 2, column: 2 });
 }
 
 #[test]
-fn a_topology_that_is_not_valid_is_refused_with_its_problems_code() {
+fn an_invalid_topology_is_refused_with_the_problems_code() {
     let mut log = Log::new();
     let mut broken = words(2);
     broken.components.remove(0);
@@ -89,7 +90,7 @@ fn a_topology_that_is_not_valid_is_refused_with_its_problems_code() {
 }
 
 #[test]
-fn settings_win_over_the_description_and_go_to_the_component_they_name() {
+fn settings_apply_to_the_topology_or_the_named_component() {
     let mut log = Log::new();
     let config =
         BTreeMap::from([("count.limit".to_owned(), "10".to_owned()), ("path".to_owned(), "over there".to_owned())]);
@@ -100,7 +101,7 @@ fn settings_win_over_the_description_and_go_to_the_component_they_name() {
 }
 
 #[test]
-fn a_setting_for_a_component_that_is_not_there_names_the_nearest() {
+fn a_setting_for_an_unknown_component_suggests_the_closest() {
     let mut log = Log::new();
     let config = BTreeMap::from([("cuont.limit".to_owned(), "10".to_owned())]);
     let refusal = log.refused(Command::Submit(Box::new(Submit { config, ..submission("words") })));
@@ -109,7 +110,7 @@ fn a_setting_for_a_component_that_is_not_there_names_the_nearest() {
 }
 
 #[test]
-fn a_package_that_the_cluster_has_not_is_refused_for_now() {
+fn a_submission_with_a_missing_package_can_be_retried() {
     let mut log = Log::new();
     let envelope = log.envelope(with_package("words", 1, false));
     assert_eq!(log.apply(&envelope).reply, Err(Refusal::UnknownBlob(crate::common::blob(1))));
@@ -118,7 +119,7 @@ fn a_package_that_the_cluster_has_not_is_refused_for_now() {
 }
 
 #[test]
-fn unknown_topologies_are_refused_with_the_name_that_was_meant() {
+fn an_unknown_topology_is_refused_with_a_suggestion() {
     let mut log = Log::with_words();
     let meant = name("wrods");
     let commands = [
@@ -137,7 +138,7 @@ fn unknown_topologies_are_refused_with_the_name_that_was_meant() {
 }
 
 #[test]
-fn to_activate_what_is_active_is_no_change() {
+fn activate_and_deactivate_are_idempotent() {
     let mut log = Log::with_words();
     let before = log.deployed("words").revision();
     assert_eq!(log.done(Command::Activate(name("words"))), [""; 0]);
@@ -147,7 +148,7 @@ fn to_activate_what_is_active_is_no_change() {
 }
 
 #[test]
-fn a_killed_topology_takes_no_step_but_its_end() {
+fn a_killed_topology_refuses_other_operations() {
     let mut log = Log::with_words();
     log.done(kill("words", 5_000));
     let steps = [
@@ -164,7 +165,7 @@ fn a_killed_topology_takes_no_step_but_its_end() {
 }
 
 #[test]
-fn a_killed_topology_is_forgotten_once_its_wait_is_over_and_not_before() {
+fn a_killed_topology_is_removed_only_after_its_wait() {
     let mut log = Log::with_words();
     let stops_at = UnixMillis::new(log.now + 1 + 5_000);
     assert_eq!(log.reply(kill("words", 5_000)), Reply::StopsAt(stops_at));
@@ -178,21 +179,21 @@ fn a_killed_topology_is_forgotten_once_its_wait_is_over_and_not_before() {
 }
 
 #[test]
-fn one_that_was_not_killed_is_not_forgotten() {
+fn a_topology_must_be_killed_before_it_is_removed() {
     let mut log = Log::with_words();
     let refusal = log.refused(Command::FinishKill(name("words")));
     assert_eq!(refusal, Refusal::NotNow { name: name("words"), phase: Phase::Active, step: Step::Finish });
 }
 
 #[test]
-fn without_a_wait_of_its_own_a_kill_waits_for_the_message_timeout() {
+fn the_kill_wait_defaults_to_the_message_timeout() {
     let mut log = Log::with_words();
     let command = Command::Kill { name: name("words"), wait: None };
     assert_eq!(log.reply(command), Reply::StopsAt(UnixMillis::new(log.now + 30_000)));
 }
 
 #[test]
-fn a_second_kill_brings_the_end_nearer_and_never_further_off() {
+fn a_second_kill_can_only_shorten_the_wait() {
     let mut log = Log::with_words();
     log.done(kill("words", 60_000));
     let Reply::StopsAt(sooner) = log.reply(kill("words", 1_000)) else { panic!() };
@@ -209,11 +210,11 @@ fn a_rebalance_changes_executors_and_leaves_the_version() {
     assert_eq!((deployed.shape().executors().len(), deployed.current().version), (6, version(1)));
     assert_eq!(deployed.parallelism()[&ComponentId::from("count")].executors, 4);
     log.done(parallel("words", "words", 1));
-    assert_eq!(log.deployed("words").shape().executors().len(), 5, "what is not named keeps its number");
+    assert_eq!(log.deployed("words").shape().executors().len(), 5, "unlisted components keep their parallelism");
 }
 
 #[test]
-fn a_rebalance_leaves_tasks_as_they_are_unless_there_are_too_few_of_them() {
+fn a_rebalance_keeps_the_task_count_unless_executors_exceed_it() {
     for (level, expected) in [(4, [(4, 4), (1, 1), (4, 4)]), (5, [(4, 4), (1, 4), (4, 4)])] {
         let mut log = Log::at_level(level);
         log.done(submit("words"));
@@ -229,14 +230,14 @@ fn a_rebalance_leaves_tasks_as_they_are_unless_there_are_too_few_of_them() {
 }
 
 #[test]
-fn a_rebalance_to_what_is_not_valid_or_not_there_is_refused() {
+fn a_rebalance_with_an_invalid_count_or_unknown_component_is_refused() {
     let mut log = Log::with_words();
     assert_eq!(log.refused(parallel("words", "count", 0)).code(), codes::INVALID_TOPOLOGY);
     assert_eq!(log.refused(parallel("words", "cuont", 2)).code(), codes::NO_SUCH_COMPONENT);
 }
 
 #[test]
-fn a_rebalance_sets_the_most_slots_and_zero_takes_the_limit_away() {
+fn a_rebalance_sets_the_slot_limit_and_zero_removes_it() {
     let mut log = Log::with_words();
     let slots = |max_slots| Command::Rebalance(Rebalance { max_slots, ..rebalance("words") });
     for (asked, then) in [(Some(3), Some(3)), (None, Some(3)), (Some(0), None)] {
@@ -246,7 +247,7 @@ fn a_rebalance_sets_the_most_slots_and_zero_takes_the_limit_away() {
 }
 
 #[test]
-fn a_new_version_forgets_what_rebalances_have_set() {
+fn a_new_version_resets_rebalanced_parallelism() {
     let mut log = Log::with_words();
     log.done(parallel("words", "count", 8));
     log.done(update("words", &words(2)));
@@ -270,12 +271,12 @@ fn a_rollback_is_a_new_version_with_an_old_ones_content() {
 }
 
 #[test]
-fn there_is_no_going_back_to_what_is_current_dropped_or_was_never_there() {
+fn a_rollback_to_the_current_a_dropped_or_an_unknown_version_is_refused() {
     let mut log = Log::with_words();
     let none = log.refused(rollback(None));
     let (oldest, current) = (version(1), version(1));
     assert_eq!(none, Refusal::UnknownVersion { name: name("words"), version: version(0), oldest, current });
-    for number in 2..=VERSIONS_KEPT as u64 + 1 {
+    for number in 2..=MAX_RETAINED_VERSIONS as u64 + 1 {
         assert_eq!(log.reply(update("words", &words(2))), Reply::Version(version(number)));
     }
     let kept: Vec<_> = log.deployed("words").versions().map(|it| it.version.get()).collect();
@@ -291,7 +292,7 @@ fn there_is_no_going_back_to_what_is_current_dropped_or_was_never_there() {
 }
 
 #[test]
-fn key_groups_are_fixed_for_a_topologys_life() {
+fn the_number_of_key_groups_cannot_change() {
     let mut log = Log::with_words();
     let mut other = words(2);
     other.key_groups = 64;
@@ -300,7 +301,7 @@ fn key_groups_are_fixed_for_a_topologys_life() {
 }
 
 #[test]
-fn what_is_too_much_is_refused_with_the_limit() {
+fn an_oversized_submission_is_refused_with_the_limit() {
     let mut log = Log::new();
     let large = Submit { description: " ".repeat((1 << 20) + 1).into(), ..submission("words") };
     let config = BTreeMap::from([("k".to_owned(), "v".repeat(256 << 10))]);

@@ -54,9 +54,9 @@ type Sides = (u64, Vec<SlotId>, Option<(Stage, u64, Vec<SlotId>)>);
 fn sides(log: &Log) -> Sides {
     let distinct = |it: &squall_control::Deployed| it.slots().cloned().collect::<BTreeSet<_>>().into_iter().collect();
     let topology = log.deployed("words");
-    let beside = log.state.beside(&name("words"));
-    let beside = beside.map(|it| (it.stage(), it.other().current().version.get(), distinct(it.other())));
-    (topology.current().version.get(), distinct(topology), beside)
+    let standby = log.state.beside(&name("words"));
+    let standby = standby.map(|it| (it.stage(), it.other().current().version.get(), distinct(it.other())));
+    (topology.current().version.get(), distinct(topology), standby)
 }
 
 /// Returns a log with an upgrade at `stage`.
@@ -83,7 +83,7 @@ fn is_used(log: &Log, package: u8) -> bool {
 }
 
 #[test]
-fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_one_beside_it_until_it_ends() {
+fn the_new_version_is_standby_before_the_switch_and_the_old_one_after_it() {
     let (old, new) = (vec![slot("w1", 0), slot("w1", 1)], vec![slot("w2", 0), slot("w2", 1)]);
     let mut log = running();
     let begun = log.run(to_two(&log.state));
@@ -105,9 +105,9 @@ fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_o
     assert_eq!(
         (change.step, change.other.places.len()),
         (Step::Switch, 0),
-        "it is opened as what has come from nowhere"
+        "the new version opens as a migration without source slots"
     );
-    assert!(versions(&log).0 > before.0.max(before.1), "newer than all that either has had");
+    assert!(versions(&log).0 > before.0.max(before.1), "the assignment is newer than those of both versions");
     assert_eq!(log.state.slots().len(), 4);
     assert_eq!(log.done(step(&log, UpgradeStep::Finish)), ["upgrade-finished"]);
     assert_eq!(sides(&log), (2, new, None));
@@ -119,7 +119,7 @@ fn a_new_version_stands_beside_the_old_one_until_it_is_switched_to_and_the_old_o
 }
 
 #[test]
-fn what_is_undone_before_the_switch_was_not_and_its_number_is_nobodys_again() {
+fn a_rollback_before_the_switch_changes_nothing_and_retires_the_version_number() {
     for stage in [Stage::Prepare, Stage::Drain, Stage::Hand] {
         let mut log = at(stage);
         let before = log.deployed("words").clone();
@@ -134,10 +134,10 @@ fn what_is_undone_before_the_switch_was_not_and_its_number_is_nobodys_again() {
 }
 
 #[test]
-fn what_is_undone_after_the_switch_goes_back_once_the_new_version_has_ended() {
+fn a_rollback_after_the_switch_resumes_the_old_version_once_the_new_one_stops() {
     let mut log = at(Stage::Wait);
     let ran = log.deployed("words").parent();
-    log.passes(7);
+    log.advance_secs(7);
     let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
     let text = undone.events[0].text();
     assert!(text.contains("an operator requested it") && text.contains("in 7.0 s are discarded"), "{text}");
@@ -148,11 +148,15 @@ fn what_is_undone_after_the_switch_goes_back_once_the_new_version_has_ended() {
     assert_eq!(finished.events[0].text(), "version 2 of words has stopped; version 1 is running again");
     assert_eq!((sides(&log), log.state.slots().len(), is_used(&log, 2)), ((1, old, None), 2, false));
     assert_eq!(log.deployed("words").versions().count(), 1);
-    assert_eq!(log.reply(update("words", &words(2))), Reply::Version(TopologyVersion::new(3)), "in place, too");
+    assert_eq!(
+        log.reply(update("words", &words(2))),
+        Reply::Version(TopologyVersion::new(3)),
+        "an in-place update also skips the number"
+    );
 }
 
 #[test]
-fn no_stride_is_skipped_or_taken_twice() {
+fn upgrade_steps_cannot_be_skipped_or_repeated() {
     let all = [
         UpgradeStep::Drain,
         UpgradeStep::Hand,
@@ -167,23 +171,26 @@ fn no_stride_is_skipped_or_taken_twice() {
         (Stage::Wait, vec![3, 4]),
         (Stage::Return, vec![3]),
     ] {
-        for (number, stride) in all.iter().enumerate() {
+        for (number, upgrade_step) in all.iter().enumerate() {
             let mut log = at(stage);
-            let (fresh, stale) = (step(&log, stride.clone()), log.state.beside(&name("words")).unwrap().since());
+            let (fresh, stale) = (step(&log, upgrade_step.clone()), log.state.beside(&name("words")).unwrap().since());
             if fine.contains(&number) {
                 log.done(fresh);
-                let again = Command::StepUpgrade { name: name("words"), since: stale, to: stride.clone() };
+                let again = Command::StepUpgrade { name: name("words"), since: stale, to: upgrade_step.clone() };
                 let code = log.refused(again).code();
-                assert!([codes::UPGRADE_UNDER_WAY, codes::STALE_ASSIGNMENT].contains(&code), "{stage:?} {stride:?}");
+                assert!(
+                    [codes::UPGRADE_UNDER_WAY, codes::STALE_ASSIGNMENT].contains(&code),
+                    "{stage:?} {upgrade_step:?}"
+                );
             } else {
-                assert_eq!(log.refused(fresh).code(), codes::UPGRADE_UNDER_WAY, "{stage:?} {stride:?}");
+                assert_eq!(log.refused(fresh).code(), codes::UPGRADE_UNDER_WAY, "{stage:?} {upgrade_step:?}");
             }
         }
     }
 }
 
 #[test]
-fn while_a_topology_is_upgraded_nothing_else_changes_what_it_is() {
+fn an_upgrade_blocks_updates_rollbacks_rebalances_and_migrations() {
     for stage in [Stage::Prepare, Stage::Drain, Stage::Hand, Stage::Wait, Stage::Return] {
         let mut log = at(stage);
         let goal = next_assignment(log.deployed("words"), &[slot("w1", 3)]);
@@ -203,9 +210,9 @@ fn while_a_topology_is_upgraded_nothing_else_changes_what_it_is() {
 }
 
 #[test]
-fn a_version_goes_beside_only_where_all_of_it_has_free_slots() {
+fn an_upgrade_needs_free_slots_for_all_executors() {
     let mut log = running();
-    let Command::Upgrade(fine) = to_two(&log.state) else { unreachable!("it is one") };
+    let Command::Upgrade(fine) = to_two(&log.state) else { unreachable!("the command is an upgrade") };
     let with = |edit: &dyn Fn(&mut Assignment)| {
         let mut upgrade = (*fine).clone();
         upgrade.assignment.iter_mut().for_each(edit);
@@ -230,11 +237,11 @@ fn a_version_goes_beside_only_where_all_of_it_has_free_slots() {
     }
     log.done(Command::Upgrade(fine));
     let taken = log.assign("words", &[slot("w2", 0)]).reply.unwrap_err();
-    assert_eq!(taken.code(), codes::ASSIGNMENT_MISFIT, "nor does the topology come into its slots");
+    assert_eq!(taken.code(), codes::ASSIGNMENT_MISFIT, "the current version cannot take the standby's slots");
 }
 
 #[test]
-fn below_its_level_and_where_nothing_runs_there_are_no_upgrades() {
+fn an_upgrade_requires_level_5_and_an_assigned_topology() {
     let mut log = Log::at_level(4);
     log.done(register("w1", 1, 4));
     log.done(crate::common::submit("words"));
@@ -252,7 +259,7 @@ fn below_its_level_and_where_nothing_runs_there_are_no_upgrades() {
 }
 
 #[test]
-fn state_that_a_version_says_it_cant_read_is_refused_before_anything_is_touched() {
+fn an_upgrade_with_incompatible_state_is_refused_before_it_starts() {
     let refused = |was: StateFormat, edit: &dyn Fn(&mut Topology)| {
         let mut log = running();
         let mut old = words(2);
@@ -277,12 +284,16 @@ fn state_that_a_version_says_it_cant_read_is_refused_before_anything_is_touched(
     assert_eq!(refused(none, &shuffled), Err(codes::STATE_UNREADABLE));
     let partial = |it: &mut Topology| it.components[1].inputs[0].grouping = Grouping::PartialKey(Fields::new(["word"]));
     assert_eq!(refused(none, &partial), Err(codes::STATE_UNREADABLE));
-    assert_eq!(refused(none, &|it| it.components[1].id = "other".into()), Ok(()), "it begins empty, and that is shown");
+    assert_eq!(
+        refused(none, &|it| it.components[1].id = "other".into()),
+        Ok(()),
+        "a renamed component starts with empty state"
+    );
     assert_eq!(refused(none, &|it| it.key_groups = 7), Err(codes::KEY_GROUPS_CHANGED));
 }
 
 #[test]
-fn a_table_with_other_entries_is_refused_unless_the_new_version_says_that_it_reads_them() {
+fn a_changed_table_type_is_refused_unless_declared_compatible() {
     let entry = |value: &str| Entry { key: Form::new("str"), value: Form::new(value) };
     let keeps = |topology: &mut Topology, value: &str| {
         topology.components[1].keeps.insert("counts".into(), entry(value));
@@ -310,17 +321,17 @@ fn a_table_with_other_entries_is_refused_unless_the_new_version_says_that_it_rea
         keeps(it, "{count: i64}");
         it.components[1].state = StateFormat { version: 1, reads_from: 0 };
     };
-    assert_eq!(upgraded("i64", &counted), Ok(()), "its author says so");
-    assert_eq!(upgraded("i64", &|_| ()), Ok(()), "programs of a release before declare nothing");
+    assert_eq!(upgraded("i64", &counted), Ok(()), "the state version declares compatibility");
+    assert_eq!(upgraded("i64", &|_| ()), Ok(()), "programs from older releases declare no tables");
     let unknown = |it: &mut Topology| {
         let entry = Entry { key: Form::new("str"), value: Form::UNKNOWN };
         it.components[1].keeps.insert("counts".into(), entry);
     };
-    assert_eq!(upgraded("i64", &unknown), Ok(()), "it is found out by reading");
+    assert_eq!(upgraded("i64", &unknown), Ok(()), "an unknown type is checked when the state is read");
 }
 
 #[test]
-fn the_old_version_may_be_given_other_places_and_what_it_lost_isnt_handed_over() {
+fn reassigning_the_old_version_during_drain_or_transfer_rolls_the_upgrade_back() {
     for (stage, undone) in [(Stage::Prepare, false), (Stage::Drain, true), (Stage::Hand, true), (Stage::Return, false)]
     {
         let mut log = at(stage);
@@ -336,19 +347,19 @@ fn the_old_version_may_be_given_other_places_and_what_it_lost_isnt_handed_over()
 }
 
 #[test]
-fn a_kill_ends_what_stands_beside() {
+fn a_kill_removes_the_standby_version() {
     for stage in [Stage::Prepare, Stage::Drain, Stage::Hand, Stage::Wait, Stage::Return] {
         let mut log = at(stage);
         log.done(kill("words", 0));
         assert_eq!((sides(&log).2, log.state.slots().len()), (None, 2), "{stage:?}");
-        log.passes(1);
+        log.advance_secs(1);
         log.done(Command::FinishKill(name("words")));
         assert!(log.state.slots().is_empty() && !is_used(&log, 1) && !is_used(&log, 2));
     }
 }
 
 #[test]
-fn activating_and_deactivating_is_of_both_versions() {
+fn deactivation_applies_to_both_versions() {
     let mut log = at(Stage::Wait);
     log.done(Command::Deactivate(name("words")));
     log.done(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
@@ -362,7 +373,7 @@ fn activating_and_deactivating_is_of_both_versions() {
 }
 
 #[test]
-fn a_state_with_an_upgrade_is_read_back_and_read_by_no_build_that_knows_of_none() {
+fn a_state_with_an_upgrade_round_trips_and_older_builds_reject_it() {
     for stage in [Stage::Prepare, Stage::Hand, Stage::Wait, Stage::Return] {
         let log = at(stage);
         let bytes = log.state.encode();
@@ -384,7 +395,7 @@ fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
         some => some.to_vec(),
     };
     let package = 1 + u8::try_from(detail % 3).unwrap();
-    let strides = [
+    let upgrade_steps = [
         UpgradeStep::Drain,
         UpgradeStep::Hand,
         UpgradeStep::Switch,
@@ -394,7 +405,7 @@ fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
     match kind {
         0 | 1 => upgrade(&log.state, target(&words(u32::from(detail % 3) + 1), package), &slots(2)),
         2 => upgrade(&log.state, Target::Earlier(None), &slots(2)),
-        3..=9 => step(log, strides[usize::from(detail) % 5].clone()),
+        3..=9 => step(log, upgrade_steps[usize::from(detail) % 5].clone()),
         10 => with_package("words", package, true),
         11 => Command::Rollback { name: name("words"), to: None },
         12 => {
@@ -416,7 +427,7 @@ fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
     #[test]
-    fn versions_never_share_a_slot_or_a_number_and_packages_are_kept_as_long_as_a_version_has_them(
+    fn versions_never_share_a_slot_or_number_and_referenced_packages_are_retained(
         commands in prop::collection::vec((0..18u8, any::<u16>()), 1..40),
     ) {
         let mut log = running();
@@ -424,11 +435,11 @@ proptest! {
         let mut newest = BTreeMap::new();
         for given in commands {
             let command = command(&log, given);
-            log.passes(1);
+            log.advance_secs(1);
             let forgotten = matches!(command, Command::FinishKill(_));
             let outcome = log.run(command);
             if let Ok(Reply::Version(version)) = outcome.reply {
-                prop_assert!(numbers.insert(version), "version {} is called so twice", version);
+                prop_assert!(numbers.insert(version), "version {} was reused", version);
             }
             if forgotten && outcome.reply.is_ok() {
                 numbers.clear();
@@ -444,10 +455,10 @@ proptest! {
                 let last = newest.entry(topology.current().version).or_insert(parent);
                 prop_assert!(parent >= *last);
                 *last = parent;
-                if let Some(beside) = log.state.beside(&name("words")) {
-                    prop_assert!(beside.other().slots().all(|slot| !owned.contains(slot)));
-                    owned.extend(beside.other().slots().cloned());
-                    used.extend(beside.other().current().package);
+                if let Some(standby) = log.state.beside(&name("words")) {
+                    prop_assert!(standby.other().slots().all(|slot| !owned.contains(slot)));
+                    owned.extend(standby.other().slots().cloned());
+                    used.extend(standby.other().current().package);
                 }
             } else {
                 newest.clear();

@@ -13,11 +13,11 @@ use crate::plan::*;
 /// Places a spout and two bolts, joined by local edges and with three executors each, on three workers.
 fn placed() -> World {
     let mut world = world().workers(3, 1).topology("a", &[("spout", 3), ("split", 3), ("count", 3)]).joined(&["a"]);
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     world
 }
 
-fn carry_out(world: &mut World) -> Plan {
+fn plan_and_apply(world: &mut World) -> Plan {
     let made = plan(&world.input);
     assert_eq!(check(&world.input, &made), []);
     world.adopt(&made);
@@ -49,7 +49,7 @@ fn explained(world: &World, which: usize) -> Explanation {
 }
 
 #[test]
-fn executors_of_the_same_number_share_a_slot_and_units_are_spread() {
+fn executors_with_the_same_index_share_a_slot_and_units_are_spread() {
     let world = placed();
     assert!(are_together(&world));
     let mut spread = workers(&world)[0].clone();
@@ -61,13 +61,13 @@ fn executors_of_the_same_number_share_a_slot_and_units_are_spread() {
 fn a_unit_moves_as_one() {
     let mut world = placed();
     let at = workers(&world)[0][0].clone().unwrap();
-    world.stand(&at, WorkerStatus::Dead);
-    assert_eq!(carry_out(&mut world).moves.len(), 3);
+    world.set_status(&at, WorkerStatus::Dead);
+    assert_eq!(plan_and_apply(&mut world).moves.len(), 3);
     assert!(are_together(&world));
 }
 
 #[test]
-fn a_unit_goes_where_all_of_it_has_room_and_all_its_tags_are() {
+fn a_unit_is_placed_on_a_worker_with_its_total_resources_and_tags() {
     let mut world = world().workers(3, 1).topology("a", &[("spout", 1), ("bolt", 1)]).joined(&["a"]);
     world.edit("a", |it| {
         it.options.hard_memory = true;
@@ -77,12 +77,12 @@ fn a_unit_goes_where_all_of_it_has_room_and_all_its_tags_are() {
     tag(&mut world, "w0", &["gpu"]);
     tag(&mut world, "w2", &["gpu"]);
     world.input.workers.get_mut(&"w2".parse().unwrap()).unwrap().memory_mib = 10_000;
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     assert_eq!(workers(&world), vec![vec![Some("w2".to_owned())]; 2]);
 }
 
 #[test]
-fn a_unit_that_no_worker_can_take_is_torn_before_an_executor_has_no_place() {
+fn a_unit_is_split_rather_than_leaving_an_executor_unplaced() {
     let mut world = world().workers(2, 1).topology("a", &[("spout", 1), ("split", 1), ("count", 1)]).joined(&["a"]);
     world.edit("a", |it| {
         it.components[0].tags = ["ssd".to_owned()].into();
@@ -90,59 +90,59 @@ fn a_unit_that_no_worker_can_take_is_torn_before_an_executor_has_no_place() {
     });
     tag(&mut world, "w0", &["ssd"]);
     tag(&mut world, "w1", &["gpu"]);
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     // The unconstrained executor stays with its upstream neighbour.
     assert_eq!(workers(&world), [["w0"], ["w0"], ["w1"]].map(|it| it.map(|it| Some(it.to_owned())).to_vec()));
-    let Some(Unit::Parted { mates, nowhere }) = explained(&world, 1).unit else { panic!("it is parted") };
-    let at: Vec<_> = mates.iter().map(|it| (it.component.to_string(), it.at.clone().unwrap().to_string())).collect();
+    let Some(Unit::Split { peers, nowhere }) = explained(&world, 1).unit else { panic!("the unit should be split") };
+    let at: Vec<_> = peers.iter().map(|it| (it.component.to_string(), it.at.clone().unwrap().to_string())).collect();
     assert_eq!(at, [("spout".to_owned(), "w0/0".to_owned()), ("count".to_owned(), "w1/0".to_owned())]);
     assert_eq!(nowhere, Some(Unplaced::NoWorkerWithTags(vec!["gpu".to_owned(), "ssd".to_owned()])));
 }
 
 #[test]
-fn a_unit_whose_worker_loses_a_tag_goes_elsewhere_as_one_or_what_may_stay_stays() {
+fn losing_a_tag_moves_the_whole_unit_or_keeps_the_members_that_can_stay() {
     for elsewhere in [true, false] {
         let mut world = world().workers(2, 1).topology("a", &[("spout", 1), ("bolt", 1)]).joined(&["a"]);
         world.edit("a", |it| it.components[1].tags = ["gpu".to_owned()].into());
         tag(&mut world, "w0", &["gpu"]);
-        carry_out(&mut world);
+        plan_and_apply(&mut world);
         tag(&mut world, "w0", &[]);
         tag(&mut world, "w1", if elsewhere { &["gpu"] } else { &[] });
-        let made = carry_out(&mut world);
-        let said: Vec<_> = made.moves.iter().map(|it| it.reason.to_string()).collect();
+        let made = plan_and_apply(&mut world);
+        let text: Vec<_> = made.moves.iter().map(|it| it.reason.to_string()).collect();
         if elsewhere {
             assert_eq!(
-                said,
+                text,
                 ["it is co-located with [2 2], which requires a tag that the worker lacks", "w0 lacks a required tag"]
             );
             assert!(are_together(&world));
         } else {
-            assert_eq!(said, ["w0 lacks a required tag"]);
+            assert_eq!(text, ["w0 lacks a required tag"]);
             assert_eq!(workers(&world), [vec![Some("w0".to_owned())], vec![None]]);
         }
     }
 }
 
 #[test]
-fn a_drained_worker_is_emptied_even_if_that_tears_a_unit() {
+fn draining_splits_a_unit_if_necessary() {
     let mut world = world().workers(2, 1).topology("a", &[("spout", 1), ("bolt", 1)]).joined(&["a"]);
     world.edit("a", |it| it.components[1].tags = ["gpu".to_owned()].into());
     tag(&mut world, "w0", &["gpu"]);
-    carry_out(&mut world);
-    world.stand("w0", WorkerStatus::Draining);
-    let made = carry_out(&mut world);
+    plan_and_apply(&mut world);
+    world.set_status("w0", WorkerStatus::Draining);
+    let made = plan_and_apply(&mut world);
     assert_eq!((made.moves.len(), made.stuck.len()), (1, 1));
     assert_eq!(workers(&world), [["w1"], ["w0"]].map(|it| it.map(|it| Some(it.to_owned())).to_vec()));
 }
 
 #[test]
-fn what_is_added_behind_joins_what_is_there_and_what_is_parted_is_joined_by_an_even_spread_alone() {
+fn newly_placed_members_join_their_unit_and_a_split_unit_rejoins_on_an_even_spread() {
     let mut world = placed();
     let places = |world: &mut World, change: &dyn Fn(&mut BTreeMap<ExecutorId, SlotId>)| {
         world.edit("a", |it| change(&mut it.current.as_mut().unwrap().places));
     };
     places(&mut world, &|it| it.retain(|id, _| id.first.get() <= 6));
-    assert_eq!(carry_out(&mut world).moves.len(), 3);
+    assert_eq!(plan_and_apply(&mut world).moves.len(), 3);
     assert!(are_together(&world));
 
     let slots: Vec<SlotId> =
@@ -152,21 +152,21 @@ fn what_is_added_behind_joins_what_is_there_and_what_is_parted_is_joined_by_an_e
     });
     assert!(!are_together(&world));
     assert!(plan(&world.input).is_empty());
-    let said = explained(&world, 0).to_string();
-    assert!(said.contains("it is separated from split [4 4] on "), "{said}");
-    assert!(said.contains("a rebalance with --evenly puts them together"), "{said}");
+    let text = explained(&world, 0).to_string();
+    assert!(text.contains("it is separated from split [4 4] on "), "{text}");
+    assert!(text.contains("a rebalance with --evenly puts them together"), "{text}");
     world.edit("a", |it| it.evenly = true);
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     assert!(are_together(&world));
-    let said = explained(&world, 0).to_string();
+    let text = explained(&world, 0).to_string();
     assert!(
-        said.contains("it shares its slot with split [4 4], count [7 7]: rows between them stay in the process"),
-        "{said}"
+        text.contains("it shares its slot with split [4 4], count [7 7]: rows between them stay in the process"),
+        "{text}"
     );
 }
 
 #[test]
-fn other_numbers_of_executors_are_no_units() {
+fn components_with_different_executor_counts_form_no_units() {
     let world = world().topology("a", &[("spout", 3), ("split", 3), ("count", 4), ("sink", 4)]).joined(&["a"]);
     let topology = world.input.topologies.values().next().unwrap();
     assert_eq!(topology.trees(), [vec![0, 1], vec![2, 3]]);

@@ -7,7 +7,7 @@ use super::{World, history, world};
 use crate::plan::*;
 
 /// Returns the executors of all topologies.
-fn everyone(input: &Input) -> Vec<(TopologyName, ExecutorId)> {
+fn all_executors(input: &Input) -> Vec<(TopologyName, ExecutorId)> {
     let of = |(name, topology): (&TopologyName, &Topology)| {
         topology.executors().map(|(_, id)| (name.clone(), id)).collect::<Vec<_>>()
     };
@@ -19,9 +19,9 @@ fn place(input: &Input, name: &TopologyName, executor: ExecutorId) -> Option<Slo
 }
 
 #[test]
-fn nobody_and_nothing_are_not_explained() {
+fn an_unknown_topology_or_executor_has_no_explanation() {
     let world = world().workers(1, 1).topology("a", &[("spout", 1)]);
-    let (name, executor) = everyone(&world.input).remove(0);
+    let (name, executor) = all_executors(&world.input).remove(0);
     assert!(explain(&world.input, &"b".parse().unwrap(), executor).is_none());
     let stray = ExecutorId { first: squall_types::TaskId::new(9), last: executor.last };
     assert!(explain(&world.input, &name, stray).is_none());
@@ -32,7 +32,7 @@ fn nobody_and_nothing_are_not_explained() {
 /// Explains the executor of `a` at index `which`.
 fn of_a(world: &World, which: usize) -> Explanation {
     let (name, executor) =
-        everyone(&world.input).into_iter().filter(|(name, _)| name.as_str() == "a").nth(which).unwrap();
+        all_executors(&world.input).into_iter().filter(|(name, _)| name.as_str() == "a").nth(which).unwrap();
     explain(&world.input, &name, executor).unwrap()
 }
 
@@ -48,7 +48,7 @@ fn drawbacks(explained: &Explanation) -> Vec<Drawback> {
 }
 
 #[test]
-fn a_place_that_is_as_good_as_any_is_kept_and_the_others_say_what_they_lack() {
+fn the_current_slot_ranks_first_and_the_others_have_drawbacks() {
     let world = spread();
     let explained = of_a(&world, 0);
     assert_eq!(explained.candidates[0].slot, explained.at.clone().unwrap());
@@ -60,20 +60,20 @@ fn a_place_that_is_as_good_as_any_is_kept_and_the_others_say_what_they_lack() {
 }
 
 #[test]
-fn quarantine_and_load_decide_against_a_worker() {
+fn quarantine_and_overload_lower_a_workers_rank() {
     let mut world = spread();
-    world.stand("w0", WorkerStatus::Quarantined);
+    world.set_status("w0", WorkerStatus::Quarantined);
     let last = |world: &World, which| of_a(world, which).candidates.last().cloned().unwrap();
     let quarantined = last(&world, 0);
     assert_eq!((quarantined.slot.worker.as_str(), quarantined.behind), ("w0", Some(Drawback::Quarantined)));
-    world.stand("w0", WorkerStatus::Open);
+    world.set_status("w0", WorkerStatus::Open);
     world.input.workers.get_mut(&"w1".parse().unwrap()).unwrap().cpu_percent = 25;
     let overloaded = last(&world, 0);
     assert_eq!((overloaded.slot.worker.as_str(), overloaded.behind), ("w1", Some(Drawback::Overloaded)));
 }
 
 #[test]
-fn each_obstacle_is_named_in_the_order_in_which_it_is_looked_for() {
+fn exclusions_are_reported_in_the_order_of_the_checks() {
     let mut world = spread().topology("b", &[("spout", 1)]);
     let kept_off = |world: &World| of_a(world, 0).refused.into_iter().map(|it| it.why).collect::<Vec<_>>();
     world.edit("b", |it| it.options.anti_affinity = ["a".parse().unwrap()].into());
@@ -87,7 +87,7 @@ fn each_obstacle_is_named_in_the_order_in_which_it_is_looked_for() {
 }
 
 #[test]
-fn limits_and_ceilings_are_named_with_their_numbers() {
+fn exclusions_by_slot_and_resource_limits_include_their_numbers() {
     let mut world = spread().workers(1, 1);
     world.edit("a", |it| it.options.max_slots = 3);
     assert_eq!(of_a(&world, 0).refused[0].why, Exclusion::Ceiling { max_slots: 3 });
@@ -106,7 +106,7 @@ fn limits_and_ceilings_are_named_with_their_numbers() {
 }
 
 #[test]
-fn what_is_said_of_places_can_be_read() {
+fn drawbacks_and_exclusions_have_display_text() {
     let against = Comparison { here: 2, best: 1 };
     for (drawback, words) in [
         (Drawback::Apart, "the executors to co-locate with are in another slot"),
@@ -139,10 +139,10 @@ fn what_is_said_of_places_can_be_read() {
 }
 
 #[test]
-fn what_leaves_and_what_waits_is_said_as_it_is() {
+fn the_verdict_describes_leaving_stuck_and_unplaced_executors() {
     let mut world = spread();
     let at = of_a(&world, 0).at.unwrap().worker;
-    world.stand(at.as_str(), WorkerStatus::Dead);
+    world.set_status(at.as_str(), WorkerStatus::Dead);
     assert!(of_a(&world, 0).verdict().ends_with(&format!("with the next plan: {at} is dead")));
     world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Draining);
     assert!(of_a(&world, 0).verdict().contains(" for now, though "), "{}", of_a(&world, 0));
@@ -154,19 +154,19 @@ fn what_leaves_and_what_waits_is_said_as_it_is() {
 
 proptest! {
     #[test]
-    fn each_worker_is_a_candidate_or_says_why_not_and_who_has_no_place_has_no_candidate((mut world, steps) in history()) {
+    fn each_worker_is_a_candidate_or_excluded_and_unplaced_executors_have_no_candidates((mut world, steps) in history()) {
         for step in steps {
             for (worker, standing) in world.input.workers.values_mut().zip(step) {
                 worker.standing = standing;
             }
             world.adopt(&plan(&world.input));
-            for (name, executor) in everyone(&world.input) {
+            for (name, executor) in all_executors(&world.input) {
                 let it = explain(&world.input, &name, executor).unwrap();
-                let mut told: Vec<_> = it.refused.iter().map(|it| it.worker.clone()).collect();
-                told.extend(it.candidates.iter().map(|it| it.slot.worker.clone()));
-                told.sort();
-                told.dedup();
-                prop_assert_eq!(told.len(), world.input.workers.len());
+                let mut listed: Vec<_> = it.refused.iter().map(|it| it.worker.clone()).collect();
+                listed.extend(it.candidates.iter().map(|it| it.slot.worker.clone()));
+                listed.sort();
+                listed.dedup();
+                prop_assert_eq!(listed.len(), world.input.workers.len());
                 prop_assert!(it.candidates.iter().skip(1).all(|it| it.behind.is_some()));
                 let unplaced = &world.input.topologies[&name].current.as_ref().unwrap().unplaced;
                 match (&it.at, &it.leaves) {
@@ -191,17 +191,17 @@ proptest! {
         if !made.stuck.is_empty() || made.assignments.values().any(|it| !it.unplaced.is_empty()) {
             return Ok(());
         }
-        let everyone = everyone(&world.input);
-        let (name, executor) = everyone[which.index(everyone.len())].clone();
+        let all_executors = all_executors(&world.input);
+        let (name, executor) = all_executors[which.index(all_executors.len())].clone();
         let explained = explain(&world.input, &name, executor).unwrap();
         let best = explained.candidates.first().map(|it| it.slot.clone());
-        let mates = match explained.unit {
-            Some(Unit::Together(mates)) => mates.into_iter().map(|mate| mate.executor).collect(),
+        let peers = match explained.unit {
+            Some(Unit::Together(peers)) => peers.into_iter().map(|peer| peer.executor).collect(),
             _ => Vec::new(),
         };
         world.edit(name.as_str(), |it| {
             let places = &mut it.current.as_mut().unwrap().places;
-            mates.iter().chain([&executor]).for_each(|id| drop(places.remove(id)));
+            peers.iter().chain([&executor]).for_each(|id| drop(places.remove(id)));
         });
         world.adopt(&plan(&world.input));
         prop_assert_eq!(best, place(&world.input, &name, executor));

@@ -15,9 +15,9 @@ use crate::plan::*;
 /// A change to the worker or topology at the given index.
 #[derive(Clone, Debug)]
 enum ClusterChange {
-    Stands(usize, WorkerStatus),
+    Status(usize, WorkerStatus),
     Slots(usize, u16),
-    Has(usize, u64, u64),
+    Capacity(usize, u64, u64),
     Retained(usize, bool),
     Lost(usize, bool),
     Tagged(usize, bool),
@@ -26,35 +26,35 @@ enum ClusterChange {
     WantsTag(usize, usize, bool),
     Limits(usize, bool, bool),
     Ceiling(usize, u32),
-    KeepsAway(usize, Option<usize>),
+    AntiAffinity(usize, Option<usize>),
     Evenly(usize),
     /// Sets whether a component has a local edge from the previous one.
     Joined(usize, usize, bool),
     /// Sets a component's executor count in a new topology version.
     Parallelism(usize, usize, u16),
     /// Redistributes a component's tasks over this many executors.
-    Dealt(usize, usize, u16),
-    Ends(usize),
-    Comes(usize),
+    Rebalance(usize, usize, u16),
+    Remove(usize),
+    Submit(usize),
 }
 
 const WORKERS: usize = 5;
 const TOPOLOGIES: usize = 4;
 
-fn standings() -> impl Strategy<Value = WorkerStatus> {
+fn any_status() -> impl Strategy<Value = WorkerStatus> {
     use WorkerStatus::{CutOff, Dead, Draining, Left, Open, Quarantined, Suspect, Unheard};
     prop::sample::select(vec![Open, Open, Open, Quarantined, Draining, Draining, Unheard, Suspect, CutOff, Left, Dead])
 }
 
-fn happens() -> impl Strategy<Value = ClusterChange> {
+fn any_change() -> impl Strategy<Value = ClusterChange> {
     let (worker, topology, bit) = (0..WORKERS, 0..TOPOLOGIES, any::<bool>());
     let needs = (prop::sample::select(vec![0_u32, 10, 60, 150]), prop::sample::select(vec![0_u32, 128, 3_000]));
     let needs = needs.prop_map(|(cpu_percent, memory_mib)| Resources { cpu_percent, memory_mib });
     let place: Range<usize> = 0..3;
     prop_oneof![
-        6 => (worker.clone(), standings()).prop_map(|(it, standing)| ClusterChange::Stands(it, standing)),
+        6 => (worker.clone(), any_status()).prop_map(|(it, standing)| ClusterChange::Status(it, standing)),
         1 => (worker.clone(), 0_u16..4).prop_map(|(it, slots)| ClusterChange::Slots(it, slots)),
-        2 => (worker.clone(), 0_u64..400, 0_u64..9_000).prop_map(|(it, cpu, memory)| ClusterChange::Has(it, cpu, memory)),
+        2 => (worker.clone(), 0_u64..400, 0_u64..9_000).prop_map(|(it, cpu, memory)| ClusterChange::Capacity(it, cpu, memory)),
         1 => (worker.clone(), bit).prop_map(|(it, lost)| ClusterChange::Lost(it, lost)),
         1 => (worker.clone(), bit).prop_map(|(it, kept)| ClusterChange::Retained(it, kept)),
         1 => (worker.clone(), bit).prop_map(|(it, tagged)| ClusterChange::Tagged(it, tagged)),
@@ -63,13 +63,13 @@ fn happens() -> impl Strategy<Value = ClusterChange> {
         1 => (topology.clone(), place.clone(), bit).prop_map(|(it, place, wants)| ClusterChange::WantsTag(it, place, wants)),
         2 => (topology.clone(), bit, bit).prop_map(|(it, cpu, memory)| ClusterChange::Limits(it, cpu, memory)),
         2 => (topology.clone(), 0_u32..4).prop_map(|(it, slots)| ClusterChange::Ceiling(it, slots)),
-        2 => (topology.clone(), prop::option::of(topology.clone())).prop_map(|(it, other)| ClusterChange::KeepsAway(it, other)),
+        2 => (topology.clone(), prop::option::of(topology.clone())).prop_map(|(it, other)| ClusterChange::AntiAffinity(it, other)),
         1 => topology.clone().prop_map(ClusterChange::Evenly),
         2 => (topology.clone(), 1_usize..3, bit).prop_map(|(it, place, joined)| ClusterChange::Joined(it, place, joined)),
         3 => (topology.clone(), place, 2_u16..6).prop_map(|(it, place, count)| ClusterChange::Parallelism(it, place, count)),
-        3 => (topology.clone(), 0_usize..3, 1_u16..6).prop_map(|(it, place, count)| ClusterChange::Dealt(it, place, count)),
-        1 => topology.clone().prop_map(ClusterChange::Ends),
-        1 => topology.prop_map(ClusterChange::Comes),
+        3 => (topology.clone(), 0_usize..3, 1_u16..6).prop_map(|(it, place, count)| ClusterChange::Rebalance(it, place, count)),
+        1 => topology.clone().prop_map(ClusterChange::Remove),
+        1 => topology.prop_map(ClusterChange::Submit),
     ]
 }
 
@@ -77,11 +77,11 @@ fn name(topology: usize) -> String {
     format!("t{topology}")
 }
 
-fn come(world: World, topology: usize) -> World {
+fn add_topology(world: World, topology: usize) -> World {
     world.topology(&name(topology), &[("spout", 3), ("split", 3), ("count", 4)]).joined(&[&name(topology)])
 }
 
-fn happen(mut world: World, what: &ClusterChange) -> World {
+fn apply_change(mut world: World, what: &ClusterChange) -> World {
     let worker = |world: &mut World, it: usize, change: &dyn Fn(&mut Worker)| {
         world.input.workers.values_mut().nth(it).into_iter().for_each(change);
     };
@@ -89,9 +89,9 @@ fn happen(mut world: World, what: &ClusterChange) -> World {
         world.input.topologies.get_mut(&name(it).parse().unwrap()).into_iter().for_each(change);
     };
     match what {
-        ClusterChange::Stands(it, standing) => worker(&mut world, *it, &|it| it.standing = *standing),
+        ClusterChange::Status(it, standing) => worker(&mut world, *it, &|it| it.standing = *standing),
         ClusterChange::Slots(it, slots) => worker(&mut world, *it, &|it| it.slots = *slots),
-        ClusterChange::Has(it, cpu, memory) => {
+        ClusterChange::Capacity(it, cpu, memory) => {
             worker(&mut world, *it, &|it| (it.cpu_percent, it.memory_mib) = (*cpu, *memory));
         }
         ClusterChange::Retained(it, kept) => {
@@ -110,7 +110,7 @@ fn happen(mut world: World, what: &ClusterChange) -> World {
             topology(&mut world, *it, &|it| (it.options.hard_cpu, it.options.hard_memory) = (*cpu, *memory));
         }
         ClusterChange::Ceiling(it, slots) => topology(&mut world, *it, &|it| it.options.max_slots = *slots),
-        ClusterChange::KeepsAway(it, other) => topology(&mut world, *it, &|it| {
+        ClusterChange::AntiAffinity(it, other) => topology(&mut world, *it, &|it| {
             it.options.anti_affinity = other.map(|other| name(other).parse().unwrap()).into_iter().collect();
         }),
         ClusterChange::Evenly(it) => topology(&mut world, *it, &|it| it.evenly = true),
@@ -123,7 +123,7 @@ fn happen(mut world: World, what: &ClusterChange) -> World {
             it.components[*place].executors = (first..first + count).map(executor).collect();
             it.version = it.version.next();
         }),
-        ClusterChange::Dealt(it, place, count) => topology(&mut world, *it, &|it| {
+        ClusterChange::Rebalance(it, place, count) => topology(&mut world, *it, &|it| {
             let executors = &mut it.components[*place].executors;
             let (first, last) = (executors[0].first.get(), executors[executors.len() - 1].last.get());
             let tasks = last + 1 - first;
@@ -133,8 +133,8 @@ fn happen(mut world: World, what: &ClusterChange) -> World {
                 |number| ExecutorId { first: TaskId::new(begin(number)), last: TaskId::new(begin(number + 1) - 1) };
             *executors = (0..count).map(executor).collect();
         }),
-        ClusterChange::Ends(it) => drop(world.input.topologies.remove(&name(*it).parse().unwrap())),
-        ClusterChange::Comes(it) => return come(world, *it),
+        ClusterChange::Remove(it) => drop(world.input.topologies.remove(&name(*it).parse().unwrap())),
+        ClusterChange::Submit(it) => return add_topology(world, *it),
     }
     world
 }
@@ -145,10 +145,10 @@ fn gpu(tagged: bool) -> std::collections::BTreeSet<String> {
 
 proptest! {
     #[test]
-    fn whatever_happens_plans_hold_and_settle(steps in vec(vec(happens(), 1..4), 1..12)) {
-        let mut world = (0..TOPOLOGIES).fold(world().workers(WORKERS, 2), come);
+    fn plans_are_valid_and_converge_after_any_cluster_changes(steps in vec(vec(any_change(), 1..4), 1..12)) {
+        let mut world = (0..TOPOLOGIES).fold(world().workers(WORKERS, 2), add_topology);
         for step in &steps {
-            world = step.iter().fold(world, happen);
+            world = step.iter().fold(world, apply_change);
             let made = plan(&world.input);
             prop_assert_eq!(check(&world.input, &made), []);
             world.adopt(&made);

@@ -66,7 +66,7 @@ impl World {
         self
     }
 
-    pub(crate) fn stand(&mut self, worker: &str, standing: WorkerStatus) {
+    pub(crate) fn set_status(&mut self, worker: &str, standing: WorkerStatus) {
         self.input.workers.get_mut(&worker.parse::<WorkerName>().unwrap()).unwrap().standing = standing;
     }
 
@@ -145,7 +145,7 @@ fn neighbours_share_a_slot() {
 fn a_dead_workers_executors_move_and_no_others() {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 6)]).topology("b", &[("spout", 6)]);
     world.settle();
-    world.stand("w1", WorkerStatus::Dead);
+    world.set_status("w1", WorkerStatus::Dead);
     let plan = world.settle();
     assert!(!plan.moves.is_empty());
     assert!(plan.moves.iter().all(|it| it.reason == Reason::Died("w1".parse().unwrap())), "{:?}", plan.moves);
@@ -153,12 +153,12 @@ fn a_dead_workers_executors_move_and_no_others() {
 }
 
 #[test]
-fn a_worker_that_comes_back_gets_nothing_until_it_is_asked_for() {
+fn a_returning_worker_gets_no_executors_until_a_rebalance() {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 6)]);
     world.settle();
-    world.stand("w1", WorkerStatus::Dead);
+    world.set_status("w1", WorkerStatus::Dead);
     world.settle();
-    world.stand("w1", WorkerStatus::Open);
+    world.set_status("w1", WorkerStatus::Open);
     assert!(plan(&world.input).is_empty());
     world.edit("a", |it| it.evenly = true);
     let plan = world.settle();
@@ -167,11 +167,11 @@ fn a_worker_that_comes_back_gets_nothing_until_it_is_asked_for() {
 }
 
 #[test]
-fn silent_and_cut_off_workers_keep_their_work_and_get_none() {
+fn suspect_and_unreachable_workers_keep_their_executors_and_get_no_new_ones() {
     for standing in [WorkerStatus::Suspect, WorkerStatus::CutOff, WorkerStatus::Unheard] {
         let mut world = world().workers(2, 2).topology("a", &[("spout", 4)]);
         world.settle();
-        world.stand("w0", standing);
+        world.set_status("w0", standing);
         assert!(plan(&world.input).is_empty(), "{standing:?}");
         world = world.topology("b", &[("spout", 4)]);
         world.settle();
@@ -180,13 +180,13 @@ fn silent_and_cut_off_workers_keep_their_work_and_get_none() {
 }
 
 #[test]
-fn a_drained_worker_gives_its_work_away_and_keeps_what_has_no_other_place() {
+fn a_draining_worker_keeps_only_executors_that_fit_nowhere_else() {
     let mut world = world().workers(2, 1).topology("a", &[("spout", 4)]);
     world.settle();
-    world.stand("w0", WorkerStatus::Draining);
+    world.set_status("w0", WorkerStatus::Draining);
     world.settle();
     assert_eq!(world.workers_of("a").into_keys().collect::<Vec<_>>(), ["w1"]);
-    world.stand("w1", WorkerStatus::Draining);
+    world.set_status("w1", WorkerStatus::Draining);
     let plan = plan(&world.input);
     assert!(plan.is_empty());
     assert_eq!(plan.stuck.len(), 4);
@@ -194,18 +194,18 @@ fn a_drained_worker_gives_its_work_away_and_keeps_what_has_no_other_place() {
 }
 
 #[test]
-fn quarantine_yields_before_an_executor_stays_unplaced() {
+fn a_quarantined_worker_is_used_only_as_a_last_resort() {
     let mut world = world().workers(2, 1).topology("a", &[("spout", 2)]);
-    world.stand("w0", WorkerStatus::Quarantined);
+    world.set_status("w0", WorkerStatus::Quarantined);
     world.settle();
     assert_eq!(world.workers_of("a").into_keys().collect::<Vec<_>>(), ["w1"]);
-    world.stand("w1", WorkerStatus::Dead);
+    world.set_status("w1", WorkerStatus::Dead);
     world.settle();
     assert_eq!(world.workers_of("a").into_keys().collect::<Vec<_>>(), ["w0"]);
 }
 
 #[test]
-fn each_executor_without_a_place_says_what_stands_in_its_way() {
+fn each_unplaced_executor_has_a_reason() {
     let mut nobody = world().topology("a", &[("spout", 1)]);
     nobody.settle();
     assert_eq!(nobody.reasons("a"), [Unplaced::NoWorkers].into());
@@ -240,7 +240,7 @@ fn each_executor_without_a_place_says_what_stands_in_its_way() {
 }
 
 #[test]
-fn a_topology_opens_no_more_slots_than_it_may() {
+fn a_topology_respects_its_slot_limit() {
     let mut world = world().workers(5, 2).topology("a", &[("spout", 10), ("bolt", 10)]);
     world.edit("a", |it| it.options.max_slots = 2);
     world.settle();
@@ -323,7 +323,7 @@ fn history() -> impl Strategy<Value = (World, Vec<Vec<WorkerStatus>>)> {
 
 proptest! {
     #[test]
-    fn no_plan_breaks_a_rule_and_each_settles_at_once((mut world, steps) in history()) {
+    fn plans_are_valid_deterministic_and_converge_in_one_step((mut world, steps) in history()) {
         for step in steps {
             for (worker, standing) in world.input.workers.values_mut().zip(step) {
                 worker.standing = standing;
@@ -337,11 +337,11 @@ proptest! {
     }
 
     #[test]
-    fn the_death_of_one_worker_moves_only_its_own((mut world, _) in history(), which in 0_usize..7) {
+    fn a_workers_death_moves_only_its_executors((mut world, _) in history(), which in 0_usize..7) {
         world.adopt(&plan(&world.input));
         world.adopt(&plan(&world.input));
         let name = world.input.workers.keys().nth(which % world.input.workers.len()).unwrap().clone();
-        world.stand(name.as_str(), WorkerStatus::Dead);
+        world.set_status(name.as_str(), WorkerStatus::Dead);
         for moved in plan(&world.input).moves {
             // An unplaced executor may have taken a freed slot.
             prop_assert!(moved.from.as_ref().is_none_or(|from| from.worker == name), "{}", moved);

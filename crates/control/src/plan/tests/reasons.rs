@@ -13,11 +13,11 @@ use crate::plan::*;
 /// Returns three workers with two slots each, and `a` placed on all of them.
 fn placed() -> World {
     let mut world = world().workers(3, 2).topology("a", &[("spout", 3), ("bolt", 3)]);
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     world
 }
 
-fn carry_out(world: &mut World) -> Plan {
+fn plan_and_apply(world: &mut World) -> Plan {
     let made = plan(&world.input);
     assert_eq!(check(&world.input, &made), []);
     world.adopt(&made);
@@ -39,62 +39,62 @@ fn moves(plan: &Plan) -> (BTreeSet<Reason>, BTreeSet<WorkerName>) {
 }
 
 #[test]
-fn a_worker_that_left_gives_its_work_away() {
+fn executors_leave_a_worker_that_shut_down() {
     let mut world = placed();
-    world.stand("w2", WorkerStatus::Left);
-    assert_eq!(moves(&carry_out(&mut world)).0, [Reason::Left(worker("w2"))].into());
+    world.set_status("w2", WorkerStatus::Left);
+    assert_eq!(moves(&plan_and_apply(&mut world)).0, [Reason::Left(worker("w2"))].into());
 }
 
 #[test]
-fn a_worker_that_isnt_known_any_more_gives_its_work_away() {
+fn executors_leave_an_unregistered_worker() {
     let mut world = placed();
     world.input.workers.remove(&worker("w2"));
-    assert_eq!(moves(&carry_out(&mut world)).0, [Reason::Forgotten(worker("w2"))].into());
+    assert_eq!(moves(&plan_and_apply(&mut world)).0, [Reason::Forgotten(worker("w2"))].into());
 }
 
 #[test]
-fn a_drained_worker_gives_its_work_away() {
+fn executors_leave_a_draining_worker() {
     let mut world = placed();
-    world.stand("w2", WorkerStatus::Draining);
-    assert_eq!(moves(&carry_out(&mut world)).0, [Reason::Drained(worker("w2"))].into());
+    world.set_status("w2", WorkerStatus::Draining);
+    assert_eq!(moves(&plan_and_apply(&mut world)).0, [Reason::Drained(worker("w2"))].into());
 }
 
 #[test]
-fn a_slot_that_is_gone_or_lost_gives_its_work_away() {
+fn executors_leave_a_removed_or_lost_slot() {
     let mut world = placed();
     world.input.workers.get_mut(&worker("w1")).unwrap().slots = 0;
-    let (reasons, from) = moves(&carry_out(&mut world));
+    let (reasons, from) = moves(&plan_and_apply(&mut world));
     assert_eq!((reasons, from), ([Reason::SlotGone(slot("w1", 0))].into(), [worker("w1")].into()));
 
     let mut world = placed();
-    world.stand("w1", WorkerStatus::CutOff);
+    world.set_status("w1", WorkerStatus::CutOff);
     world.input.workers.get_mut(&worker("w1")).unwrap().lost.insert(0);
-    let (reasons, from) = moves(&carry_out(&mut world));
+    let (reasons, from) = moves(&plan_and_apply(&mut world));
     assert_eq!((reasons, from), ([Reason::SlotLost(slot("w1", 0))].into(), [worker("w1")].into()));
 }
 
 #[test]
-fn a_slot_with_a_process_of_before_a_restore_is_no_place() {
+fn a_slot_held_by_an_earlier_epochs_process_is_not_used() {
     let mut world = placed();
     world.input.workers.get_mut(&worker("w1")).unwrap().kept.insert(0);
-    let (reasons, from) = moves(&carry_out(&mut world));
+    let (reasons, from) = moves(&plan_and_apply(&mut world));
     assert_eq!((reasons, from), ([Reason::SlotKept(slot("w1", 0))].into(), [worker("w1")].into()));
     let used = world.input.topologies.values().flat_map(|it| &it.current).flat_map(|it| it.places.values());
     assert!(used.clone().count() > 0 && used.clone().all(|it| *it != slot("w1", 0)), "{:?}", used.collect::<Vec<_>>());
 }
 
 #[test]
-fn a_slot_that_two_topologies_hold_stays_the_firsts() {
+fn the_first_topology_keeps_a_contested_slot() {
     let mut world = placed().topology("b", &[("spout", 3), ("bolt", 3)]);
     let current = world.input.topologies.values().next().unwrap().current.clone();
     world.edit("b", |it| it.current = current);
-    let made = carry_out(&mut world);
+    let made = plan_and_apply(&mut world);
     assert!(made.moves.iter().all(|it| it.topology.as_str() == "b" && matches!(it.reason, Reason::SlotTaken(_))));
     assert_eq!(made.moves.len(), 6);
 }
 
 #[test]
-fn a_worker_that_lost_a_tag_gives_away_what_needs_it() {
+fn only_executors_that_need_a_removed_tag_move() {
     let mut world = placed();
     world.edit("a", |it| {
         it.components[1].tags.insert("gpu".to_owned());
@@ -102,67 +102,67 @@ fn a_worker_that_lost_a_tag_gives_away_what_needs_it() {
     for name in ["w0", "w1"] {
         world.input.workers.get_mut(&worker(name)).unwrap().tags.insert("gpu".to_owned());
     }
-    let made = carry_out(&mut world);
+    let made = plan_and_apply(&mut world);
     assert_eq!(moves(&made).0, [Reason::Tags(worker("w2"))].into());
     assert!(made.moves.iter().all(|it| it.component.as_ref().unwrap().as_str() == "bolt"));
 }
 
 #[test]
-fn topologies_that_come_to_keep_apart_part_and_the_first_stays() {
+fn new_anti_affinity_separates_topologies_and_the_first_stays() {
     let mut world = world().workers(2, 2).topology("a", &[("spout", 1)]).topology("b", &[("spout", 2)]);
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     world.edit("a", |it| {
         it.options.anti_affinity.insert("b".parse().unwrap());
     });
-    let made = carry_out(&mut world);
+    let made = plan_and_apply(&mut world);
     assert_eq!(made.moves.len(), 1);
     assert!(matches!(&made.moves[0].reason, Reason::AntiAffinity { topology, .. } if topology.as_str() == "a"));
 }
 
 #[test]
-fn a_limit_that_comes_to_be_broken_moves_what_is_too_much() {
+fn exceeding_a_hard_limit_moves_only_the_excess() {
     for (memory, reason) in [(true, Reason::Memory(worker("w0"))), (false, Reason::Cpu(worker("w0")))] {
         let mut world = world().workers(1, 2).topology("a", &[("spout", 4)]);
-        carry_out(&mut world);
+        plan_and_apply(&mut world);
         world = world.workers(1, 2);
         world.edit("a", |it| {
             (it.options.hard_memory, it.options.hard_cpu) = (memory, !memory);
             it.components[0].needs = squall_types::topology::Resources { cpu_percent: 150, memory_mib: 3_000 };
         });
-        let made = carry_out(&mut world);
+        let made = plan_and_apply(&mut world);
         assert_eq!((moves(&made).0, made.moves.len()), ([reason].into(), 2));
     }
 }
 
 #[test]
-fn a_lower_ceiling_moves_what_is_in_the_slots_beyond_it() {
+fn lowering_the_slot_limit_empties_the_excess_slots() {
     let mut world = placed();
     world.edit("a", |it| it.options.max_slots = 2);
-    assert_eq!(moves(&carry_out(&mut world)).0, [Reason::Ceiling(2)].into());
+    assert_eq!(moves(&plan_and_apply(&mut world)).0, [Reason::Ceiling(2)].into());
 }
 
 #[test]
-fn what_is_stuck_on_a_drained_worker_takes_no_slot_from_the_rest() {
+fn a_stuck_executors_slot_does_not_count_towards_the_slot_limit() {
     let mut world = world().workers(1, 1).topology("a", &[("gpu", 1), ("plain", 1)]);
     world.input.workers.values_mut().for_each(|it| it.tags.extend(["gpu".to_owned()]));
     world.edit("a", |it| {
         it.options.max_slots = 1;
         it.components[0].tags.insert("gpu".to_owned());
     });
-    carry_out(&mut world);
+    plan_and_apply(&mut world);
     let mut world = world.workers(1, 1);
-    world.stand("w0", WorkerStatus::Draining);
-    let plan = carry_out(&mut world);
+    world.set_status("w0", WorkerStatus::Draining);
+    let plan = plan_and_apply(&mut world);
     assert_eq!(moves(&plan).0, BTreeSet::from([Reason::Drained(worker("w0"))]));
     assert_eq!((plan.moves.len(), plan.stuck.len()), (1, 1));
 }
 
 #[test]
-fn a_limit_of_one_topology_holds_for_all_on_its_worker() {
+fn one_topologys_hard_limit_applies_to_the_whole_worker() {
     let mut world = world().workers(1, 2).topology("a", &[("spout", 1)]).topology("b", &[("spout", 1)]);
     world.edit("a", |it| (it.options.hard_memory, it.components[0].needs.memory_mib) = (true, 8_000));
     world.edit("b", |it| it.components[0].needs.memory_mib = 300);
-    let made = carry_out(&mut world);
+    let made = plan_and_apply(&mut world);
     let why: Vec<_> = made.assignments.values().flat_map(|it| it.unplaced.values().cloned()).collect();
     assert_eq!(why, [Unplaced::NoMemory { needed_mib: 300, most_mib: 192 }]);
 }
@@ -171,19 +171,19 @@ fn a_limit_of_one_topology_holds_for_all_on_its_worker() {
 fn a_plan_follows_the_assignment_that_it_was_made_from() {
     let mut world = placed();
     world.edit("a", |it| it.current.as_mut().unwrap().version = AssignmentVersion::new(41));
-    world.stand("w2", WorkerStatus::Dead);
-    let made = carry_out(&mut world);
+    world.set_status("w2", WorkerStatus::Dead);
+    let made = plan_and_apply(&mut world);
     let next = made.assignments.values().next().unwrap();
     assert_eq!((next.parent, next.version), (AssignmentVersion::new(41), AssignmentVersion::new(42)));
 }
 
 #[test]
-fn what_a_plan_says_can_be_read() {
+fn moves_and_stuck_executors_have_display_text() {
     let mut world = placed();
-    world.stand("w2", WorkerStatus::Dead);
+    world.set_status("w2", WorkerStatus::Dead);
     let made = plan(&world.input);
-    let said: BTreeSet<String> = made.moves.iter().map(ToString::to_string).collect();
-    assert!(said.iter().all(|line| line.starts_with("> a/") && line.ends_with(": w2 is dead")), "{said:?}");
+    let text: BTreeSet<String> = made.moves.iter().map(ToString::to_string).collect();
+    assert!(text.iter().all(|line| line.starts_with("> a/") && line.ends_with(": w2 is dead")), "{text:?}");
 
     world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Draining);
     let stuck = plan(&world.input).stuck;
@@ -195,7 +195,7 @@ fn what_a_plan_says_can_be_read() {
 }
 
 #[test]
-fn each_reason_why_there_is_no_place_says_what_to_do() {
+fn each_unplaced_reason_suggests_a_fix() {
     let all = [
         Unplaced::NoWorkers,
         Unplaced::NoWorkerWithTags(vec!["gpu".to_owned()]),
@@ -207,8 +207,8 @@ fn each_reason_why_there_is_no_place_says_what_to_do() {
     ];
     for why in all {
         let text = why.to_string();
-        let (_, cure) = text.split_once(';').unwrap();
-        assert!(["start", "undrain", "tag", "slots", "rebalance"].iter().any(|word| cure.contains(word)), "{text}");
+        let (_, advice) = text.split_once(';').unwrap();
+        assert!(["start", "undrain", "tag", "slots", "rebalance"].iter().any(|word| advice.contains(word)), "{text}");
     }
 }
 
@@ -218,7 +218,7 @@ fn a_large_cluster_is_filled_evenly() {
     for number in 0..10 {
         world = world.topology(&format!("t{number}"), &[("spout", 40), ("split", 80), ("count", 80)]);
     }
-    let made = carry_out(&mut world);
+    let made = plan_and_apply(&mut world);
     assert!(made.assignments.values().all(|it| it.unplaced.is_empty()));
     let mut loads: BTreeMap<&WorkerName, usize> = world.input.workers.keys().map(|name| (name, 0)).collect();
     for slot in made.assignments.values().flat_map(|it| it.places.values()) {
@@ -229,11 +229,11 @@ fn a_large_cluster_is_filled_evenly() {
 }
 
 #[test]
-fn topologies_dont_all_begin_on_the_same_worker() {
+fn topologies_do_not_all_start_on_the_same_worker() {
     let mut firsts = BTreeSet::new();
     for number in 0..20 {
         let mut world = world().workers(8, 1).topology(&format!("t{number}"), &[("spout", 1)]);
-        let made = carry_out(&mut world);
+        let made = plan_and_apply(&mut world);
         firsts.extend(made.moves.into_iter().filter_map(|it| it.to));
     }
     assert!(firsts.len() > 3, "{firsts:?}");
@@ -241,7 +241,7 @@ fn topologies_dont_all_begin_on_the_same_worker() {
 
 proptest! {
     #[test]
-    fn the_order_in_which_things_come_changes_nothing(
+    fn input_order_does_not_affect_the_plan(
         order in Just((0..6_usize).collect::<Vec<_>>()).prop_shuffle(),
         count in 1_u16..8,
     ) {
@@ -255,11 +255,11 @@ proptest! {
     #[test]
     fn an_even_spread_differs_by_one_at_most(workers in 1_usize..6, more in 0_usize..4, spouts in 1_u16..20) {
         let mut world = world().workers(workers, 2).topology("a", &[("spout", spouts)]);
-        carry_out(&mut world);
+        plan_and_apply(&mut world);
         world = world.workers(more, 2);
         prop_assert!(plan(&world.input).is_empty());
         world.edit("a", |it| it.evenly = true);
-        carry_out(&mut world);
+        plan_and_apply(&mut world);
         let mut loads: BTreeMap<WorkerName, usize> = BTreeMap::new();
         for slot in world.input.topologies.values().flat_map(|it| it.current.as_ref().unwrap().places.values()) {
             *loads.entry(slot.worker.clone()).or_default() += 1;
@@ -271,13 +271,13 @@ proptest! {
     }
 
     #[test]
-    fn a_worker_more_never_leaves_more_without_a_place(workers in 0_usize..4, topologies in 1_usize..6) {
+    fn each_added_worker_places_one_unplaced_topology(workers in 0_usize..4, topologies in 1_usize..6) {
         let mut few = world().workers(workers, 1);
         for number in 0..topologies {
             few = few.topology(&format!("t{number}"), &[("spout", 2)]);
         }
         let unplaced = |plan: &Plan| plan.assignments.values().map(|it| it.unplaced.len()).sum::<usize>();
-        let before = unplaced(&carry_out(&mut few));
+        let before = unplaced(&plan_and_apply(&mut few));
         few = few.workers(1, 1);
         let after = plan(&few.input);
         prop_assert_eq!(check(&few.input, &after), []);
@@ -286,7 +286,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_becomes_of_workers_plans_hold_and_settle(
+    fn plans_are_valid_and_converge_after_any_worker_changes(
         topologies in proptest::collection::vec((1_u16..6, 0_u16..6, 0_u32..3, any::<[bool; 4]>()), 1..5),
         steps in proptest::collection::vec((0_usize..5, 0_u16..4, 0_u64..400, any::<[bool; 4]>()), 1..12),
     ) {
@@ -311,7 +311,7 @@ proptest! {
                 (_, true) => WorkerStatus::Dead,
                 _ => WorkerStatus::Open,
             };
-            carry_out(&mut world);
+            plan_and_apply(&mut world);
             prop_assert!(plan(&world.input).is_empty(), "a second plan moves {:?}", plan(&world.input).moves);
         }
     }

@@ -20,7 +20,7 @@ use squall_types::cluster::{
 use squall_types::topology::{Component, Fields, Grouping, Input, Kind, StreamDecl, Topology};
 
 /// Returns `true` if golden files should be rewritten instead of compared.
-#[allow(clippy::disallowed_methods, reason = "only how tests are called says so")]
+#[allow(clippy::disallowed_methods, reason = "the environment selects golden mode")]
 pub fn writes_golden() -> bool {
     std::env::var_os("SQUALL_WRITE_GOLDEN").is_some()
 }
@@ -47,7 +47,7 @@ pub fn slot(on: &str, number: u16) -> SlotId {
     SlotId { worker: worker(on), number }
 }
 
-pub fn seat(name: &str, voter: bool) -> RaftMember {
+pub fn raft_member(name: &str, voter: bool) -> RaftMember {
     RaftMember { name: name.parse().unwrap(), address: Line::lossy(&format!("{name}:7400")), voter }
 }
 
@@ -57,7 +57,7 @@ pub fn seed(level: u64) -> Seed {
         cluster: ClusterId::new(7).unwrap(),
         at: UnixMillis::new(START),
         level: FeatureLevel::new(level),
-        members: [(1, "a"), (2, "b"), (3, "c")].map(|(id, name)| (raft_id(id), seat(name, true))).into(),
+        members: [(1, "a"), (2, "b"), (3, "c")].map(|(id, name)| (raft_id(id), raft_member(name, true))).into(),
     }
 }
 
@@ -192,7 +192,7 @@ impl Log {
         log
     }
 
-    pub fn passes(&mut self, seconds: u64) {
+    pub fn advance_secs(&mut self, seconds: u64) {
         self.now += seconds * 1_000;
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::common::{
-    Log, blob, kill, name, next_assignment, parallel, raft_id, rebalance, register, seat, seed, slot, store,
+    Log, blob, kill, name, next_assignment, parallel, raft_id, raft_member, rebalance, register, seed, slot, store,
     submission, token, words, worker,
 };
 use proptest::prelude::*;
@@ -32,7 +32,7 @@ struct Step {
     which: u8,
     detail: u8,
     /// The delay before the entry, in milliseconds.
-    passes: u64,
+    delay_ms: u64,
     /// How far the caller's clock is ahead of the leader's, in milliseconds.
     ahead: i64,
     /// Selects the expected revision: 0 for none, 1 for the current one, and 2 for a wrong one.
@@ -42,15 +42,15 @@ struct Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let passes = prop_oneof![40 => 0_u64..2_000, 4 => 0_u64..100_000, 1 => Just(3_700_000)];
+    let delay_ms = prop_oneof![40 => 0_u64..2_000, 4 => 0_u64..100_000, 1 => Just(3_700_000)];
     let ahead = prop_oneof![20 => -2_000_i64..2_000, 1 => -130_000_i64..130_000];
     let expects = prop_oneof![8 => Just(0_u8), 1 => Just(1), 1 => Just(2)];
-    (0_u8..31, 0_u8..3, any::<u8>(), passes, ahead, expects, any::<Index>()).prop_map(
-        |(kind, which, detail, passes, ahead, expects, earlier)| Step {
+    (0_u8..31, 0_u8..3, any::<u8>(), delay_ms, ahead, expects, any::<Index>()).prop_map(
+        |(kind, which, detail, delay_ms, ahead, expects, earlier)| Step {
             kind,
             which,
             detail,
-            passes,
+            delay_ms,
             ahead,
             expects,
             earlier,
@@ -140,8 +140,8 @@ fn upgrade(of: &str, detail: u8, state: &State) -> Command {
 fn step_upgrade(of: &str, detail: u8, state: &State) -> Command {
     let any = state.upgrades().next().map(|(name, _)| name.clone());
     let name = Some(name(of)).filter(|name| state.beside(name).is_some() || any.is_none()).or(any).unwrap();
-    let beside = state.beside(&name);
-    let to = match beside.map(StandbyVersion::stage) {
+    let standby = state.beside(&name);
+    let to = match standby.map(StandbyVersion::stage) {
         _ if detail.is_multiple_of(7) => UpgradeStep::Undo(RollbackReason::ByHand),
         _ if detail.is_multiple_of(11) => UpgradeStep::Switch,
         Some(Stage::Prepare) | None => UpgradeStep::Drain,
@@ -149,7 +149,7 @@ fn step_upgrade(of: &str, detail: u8, state: &State) -> Command {
         Some(Stage::Hand) => UpgradeStep::Switch,
         Some(Stage::Wait | Stage::Return) => UpgradeStep::Finish,
     };
-    Command::StepUpgrade { name: name.clone(), since: beside.map_or(Revision::ZERO, StandbyVersion::since), to }
+    Command::StepUpgrade { name: name.clone(), since: standby.map_or(Revision::ZERO, StandbyVersion::since), to }
 }
 
 /// Returns up to `count` slots that match `wanted`.
@@ -247,7 +247,7 @@ fn running() -> Vec<Next> {
 }
 
 fn write(step: &Step, log: &mut Log, envelopes: &mut Vec<Envelope>) {
-    log.now += step.passes;
+    log.now += step.delay_ms;
     let mut envelope = if step.detail.is_multiple_of(6) && !envelopes.is_empty() {
         Envelope { at: UnixMillis::new(log.now), ..envelopes[step.earlier.index(envelopes.len())].clone() }
     } else {
@@ -283,18 +283,18 @@ fn check(state: &State) -> Result<(), TestCaseError> {
             pair[0].next() == pair[1] || pair[0] < pair[1] && state.level() >= Supported::UPGRADES
         };
         prop_assert!(numbers.windows(2).all(follows), "{numbers:?}");
-        prop_assert!(numbers.len() <= squall_control::VERSIONS_KEPT);
+        prop_assert!(numbers.len() <= squall_control::MAX_RETAINED_VERSIONS);
         for version in it.versions() {
             if let Some(package) = version.package {
                 used.entry(package).or_default().insert((name.clone(), version.version));
             }
         }
-        let beside = state.beside(name).map(StandbyVersion::other);
-        if let Some((other, package)) = beside.and_then(|it| Some((it, it.current().package?))) {
+        let standby = state.beside(name).map(StandbyVersion::other);
+        if let Some((other, package)) = standby.and_then(|it| Some((it, it.current().package?))) {
             used.entry(package).or_default().insert((name.clone(), other.current().version));
         }
         let others = state.change(name).into_iter().flat_map(|change| change.other.places.values());
-        let others = others.chain(beside.into_iter().flat_map(squall_control::Deployed::slots));
+        let others = others.chain(standby.into_iter().flat_map(squall_control::Deployed::slots));
         for slot in it.slots().chain(others) {
             let owner = slots.entry(slot.clone()).or_insert(name);
             prop_assert_eq!(*owner, name, "{} belongs to two", slot);
@@ -330,7 +330,7 @@ fn check_step(before: &State, envelope: &Envelope, outcome: &Outcome, after: &St
         prop_assert_eq!(before.blobs(), after.blobs());
     } else if let Some((expected, subject)) = envelope.expected.zip(envelope.command.subject()) {
         let there = before.changed_at(&subject).unwrap_or(Revision::ZERO);
-        prop_assert_eq!(there, expected, "{} was changed by who hadn't seen it", subject);
+        prop_assert_eq!(there, expected, "{} was changed despite a stale expected revision", subject);
     }
     for (name, new) in after.topologies() {
         let old = before.topology(name);
@@ -352,7 +352,7 @@ proptest! {
     })]
 
     #[test]
-    fn any_history_keeps_what_must_hold(steps in proptest::collection::vec(step(), 1..80)) {
+    fn any_history_preserves_the_invariants(steps in proptest::collection::vec(step(), 1..80)) {
         let mut state = State::new(seed(1));
         for envelope in written(&steps) {
             let before = state.clone();
@@ -363,7 +363,7 @@ proptest! {
     }
 
     #[test]
-    fn any_cut_leads_to_the_same_state_and_the_same_answers(
+    fn restoring_a_snapshot_at_any_point_gives_the_same_state_and_responses(
         steps in proptest::collection::vec(step(), 1..80),
         cuts in proptest::collection::vec(any::<Index>(), 1..4),
     ) {
@@ -391,8 +391,8 @@ proptest! {
     ) {
         let mut envelopes = written(&steps);
         let mut at = envelopes[envelopes.len() - 1].at;
-        for (earlier, passes) in retries {
-            at = at.plus(Duration::from_millis(passes));
+        for (earlier, delay_ms) in retries {
+            at = at.plus(Duration::from_millis(delay_ms));
             envelopes.push(Envelope { at, ..envelopes[earlier.index(envelopes.len())].clone() });
         }
         let mut state = State::new(seed(1));
@@ -414,7 +414,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_left_out_is_told_by_the_digest(steps in proptest::collection::vec(step(), 2..40), left_out: Index) {
+    fn omitting_a_command_changes_the_digest(steps in proptest::collection::vec(step(), 2..40), left_out: Index) {
         let mut envelopes = written(&steps);
         let whole = replayed(&envelopes);
         envelopes.remove(left_out.index(envelopes.len()));
@@ -424,7 +424,7 @@ proptest! {
 }
 
 #[test]
-fn histories_have_upgrades_that_come_to_every_end() {
+fn generated_histories_cover_every_upgrade_step() {
     let mut runner = TestRunner::deterministic();
     let mut taken = BTreeSet::new();
     for _ in 0..100 {
@@ -457,7 +457,7 @@ fn masters_of_two_releases_agree_while_they_are_upgraded_one_by_one() {
     let new = || Command::Quarantine { worker: worker("w1"), until: None, strikes: 0 };
     let report = |of: u64, level| Command::ReportMember {
         raft_id: raft_id(of),
-        name: seat(["a", "b", "c"][usize::try_from(of - 1).unwrap()], true).name,
+        name: raft_member(["a", "b", "c"][usize::try_from(of - 1).unwrap()], true).name,
         address: Line::lossy("here"),
         level: FeatureLevel::new(level),
     };
@@ -477,7 +477,7 @@ fn masters_of_two_releases_agree_while_they_are_upgraded_one_by_one() {
         log.apply(&envelope);
         let bytes = envelope.encode().unwrap();
         for (state, build) in states.iter_mut().zip(builds) {
-            let read = Envelope::decode(&bytes, build).expect("only what all understand is proposed");
+            let read = Envelope::decode(&bytes, build).expect("only commands that all masters support are proposed");
             state.apply(state.revision().next(), &read);
             assert_eq!(state.digest(), log.state.digest());
         }

@@ -68,7 +68,7 @@ fn recorded() -> BTreeMap<u64, String> {
 }
 
 #[test]
-fn histories_of_builds_of_earlier_levels_lead_to_the_states_that_they_led_to_there() {
+fn recorded_histories_replay_to_the_same_states() {
     let newest = Supported::NEWEST.get();
     if crate::common::writes_golden() {
         std::fs::write(folder().join(format!("history-{newest}.txt")), record()).unwrap();
@@ -87,7 +87,7 @@ fn histories_of_builds_of_earlier_levels_lead_to_the_states_that_they_led_to_the
             assert_eq!(line(&mut state, &envelope), written, "line {} of level {level}: {envelope:?}", number + 1);
             assert_eq!(State::decode(&state.encode(), held).unwrap(), state);
         }
-        assert_eq!(state.level().get(), level, "something of each level up to this is in it");
+        assert_eq!(state.level().get(), level, "the history reaches its own level");
     }
 }
 

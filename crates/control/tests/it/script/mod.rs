@@ -11,23 +11,23 @@ use squall_types::topology::{Component, Fields, Grouping, Input as Edge, Kind, S
 use squall_types::{ComponentId, StreamId, TaskId};
 
 /// An error in a script.
-pub type Fault = String;
+pub type ScriptError = String;
 
 /// Runs a script and returns it with each command's output inserted.
-pub fn run(script: &str) -> Result<String, Fault> {
+pub fn run(script: &str) -> Result<String, ScriptError> {
     let mut world = World::default();
-    let mut told = String::new();
+    let mut output = String::new();
     for line in script.lines().filter(|line| !line.starts_with("  ")) {
-        told.push_str(line);
-        told.push('\n');
+        output.push_str(line);
+        output.push('\n');
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        for said in world.run(line).map_err(|fault| format!("{line}: {fault}"))? {
-            told.push_str(&format!("  {said}\n"));
+        for output_line in world.run(line).map_err(|error| format!("{line}: {error}"))? {
+            output.push_str(&format!("  {output_line}\n"));
         }
     }
-    Ok(told)
+    Ok(output)
 }
 
 #[derive(Default)]
@@ -39,18 +39,18 @@ struct World {
 type Settings<'a> = BTreeMap<&'a str, &'a str>;
 
 impl World {
-    fn run(&mut self, line: &str) -> Result<Vec<String>, Fault> {
+    fn run(&mut self, line: &str) -> Result<Vec<String>, ScriptError> {
         let mut words = line.split_whitespace();
-        let verb = words.next().unwrap_or_default();
+        let command = words.next().unwrap_or_default();
         let rest: Vec<&str> = words.collect();
-        match verb {
+        match command {
             "add-worker" => self.add_worker(&rest)?,
-            "kill-worker" => self.stand(&rest, WorkerStatus::Dead)?,
-            "return" | "undrain" => self.stand(&rest, WorkerStatus::Open)?,
-            "drain" => self.stand(&rest, WorkerStatus::Draining)?,
-            "cut-off" => self.stand(&rest, WorkerStatus::CutOff)?,
-            "quarantine" => self.stand(&rest, WorkerStatus::Quarantined)?,
-            "leave" => self.stand(&rest, WorkerStatus::Left)?,
+            "kill-worker" => self.set_status(&rest, WorkerStatus::Dead)?,
+            "return" | "undrain" => self.set_status(&rest, WorkerStatus::Open)?,
+            "drain" => self.set_status(&rest, WorkerStatus::Draining)?,
+            "cut-off" => self.set_status(&rest, WorkerStatus::CutOff)?,
+            "quarantine" => self.set_status(&rest, WorkerStatus::Quarantined)?,
+            "leave" => self.set_status(&rest, WorkerStatus::Left)?,
             "lose-slot" => self.mark(&rest, |worker| &mut worker.lost)?,
             "keep-slot" => self.mark(&rest, |worker| &mut worker.kept)?,
             "submit" => self.submit(&rest)?,
@@ -64,7 +64,7 @@ impl World {
         Ok(Vec::new())
     }
 
-    fn add_worker(&mut self, words: &[&str]) -> Result<(), Fault> {
+    fn add_worker(&mut self, words: &[&str]) -> Result<(), ScriptError> {
         let (name, settings) = split(words)?;
         let tags = settings.get("tags").copied().unwrap_or_default();
         let worker = Worker {
@@ -81,24 +81,24 @@ impl World {
         Ok(())
     }
 
-    fn worker(&mut self, name: &str) -> Result<&mut Worker, Fault> {
+    fn worker(&mut self, name: &str) -> Result<&mut Worker, ScriptError> {
         let name: WorkerName = parse(name)?;
         self.input.workers.get_mut(&name).ok_or_else(|| format!("there is no worker {name}"))
     }
 
-    fn stand(&mut self, words: &[&str], standing: WorkerStatus) -> Result<(), Fault> {
+    fn set_status(&mut self, words: &[&str], standing: WorkerStatus) -> Result<(), ScriptError> {
         self.worker(split(words)?.0)?.standing = standing;
         Ok(())
     }
 
-    fn mark(&mut self, words: &[&str], slots: fn(&mut Worker) -> &mut BTreeSet<u16>) -> Result<(), Fault> {
+    fn mark(&mut self, words: &[&str], slots: fn(&mut Worker) -> &mut BTreeSet<u16>) -> Result<(), ScriptError> {
         let (worker, slot) = split(words)?.0.split_once('/').ok_or("a slot is WORKER/NUMBER")?;
         slots(self.worker(worker)?).insert(parse(slot)?);
         Ok(())
     }
 
     /// Runs `submit NAME COMPONENT=EXECUTORS[/TASKS] …`, which adds a linear topology. Settings begin with `--`.
-    fn submit(&mut self, words: &[&str]) -> Result<(), Fault> {
+    fn submit(&mut self, words: &[&str]) -> Result<(), ScriptError> {
         let (name, settings) = split(words)?;
         let name: TopologyName = parse(name)?;
         let mut topology = Topology::new(name.as_str());
@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Rebuilds the planner's topology from its description, keeping the current assignment.
-    fn describe(&mut self, name: &TopologyName, options: Options) -> Result<(), Fault> {
+    fn describe(&mut self, name: &TopologyName, options: Options) -> Result<(), ScriptError> {
         let checked = self.described[name].clone().validate().map_err(|invalid| invalid.to_string())?;
         let mut planned = Planned::new(&checked, TopologyVersion::new(1), options);
         planned.current = self.input.topologies.get(name).and_then(|it| it.current.clone());
@@ -130,7 +130,7 @@ impl World {
         Ok(())
     }
 
-    fn rebalance(&mut self, words: &[&str]) -> Result<(), Fault> {
+    fn rebalance(&mut self, words: &[&str]) -> Result<(), ScriptError> {
         let (name, settings) = split(words)?;
         let name: TopologyName = parse(name)?;
         let topology = self.described.get_mut(&name).ok_or("there is no such topology")?;
@@ -147,7 +147,7 @@ impl World {
         Ok(())
     }
 
-    fn kill(&mut self, words: &[&str]) -> Result<(), Fault> {
+    fn kill(&mut self, words: &[&str]) -> Result<(), ScriptError> {
         let name: TopologyName = parse(split(words)?.0)?;
         self.input.topologies.remove(&name).map(drop).ok_or_else(|| "there is no such topology".to_owned())
     }
@@ -156,24 +156,24 @@ impl World {
     fn plan(&mut self) -> Vec<String> {
         let made = plan(&self.input);
         assert_eq!(check(&self.input, &made), [], "{made:?}");
-        let mut said: Vec<String> = made.moves.iter().map(ToString::to_string).collect();
+        let mut lines: Vec<String> = made.moves.iter().map(ToString::to_string).collect();
         for (name, assignment) in &made.assignments {
             let unplaced = assignment.unplaced.iter();
-            said.extend(unplaced.map(|(executor, why)| format!("? {name} {executor}: {why}")));
+            lines.extend(unplaced.map(|(executor, why)| format!("? {name} {executor}: {why}")));
         }
-        said.extend(made.stuck.iter().map(ToString::to_string));
-        if said.is_empty() {
-            said.push("nothing to do".to_owned());
+        lines.extend(made.stuck.iter().map(ToString::to_string));
+        if lines.is_empty() {
+            lines.push("nothing to do".to_owned());
         }
         for (name, assignment) in made.assignments {
             if let Some(topology) = self.input.topologies.get_mut(&name) {
                 (topology.current, topology.evenly) = (Some(assignment), false);
             }
         }
-        said
+        lines
     }
 
-    fn show(&self, words: &[&str]) -> Result<Vec<String>, Fault> {
+    fn show(&self, words: &[&str]) -> Result<Vec<String>, ScriptError> {
         let topology = self.topology(split(words)?.0)?;
         let mut slots: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for (executor, slot) in topology.current.iter().flat_map(|current| &current.places) {
@@ -183,13 +183,13 @@ impl World {
         Ok(slots.into_iter().map(|(slot, executors)| format!("{slot}: {}", executors.join(", "))).collect())
     }
 
-    fn topology(&self, name: &str) -> Result<&Planned, Fault> {
+    fn topology(&self, name: &str) -> Result<&Planned, ScriptError> {
         let name: TopologyName = parse(name)?;
         self.input.topologies.get(&name).ok_or_else(|| format!("there is no topology {name}"))
     }
 
     /// Runs `why NAME [FIRST LAST]`, which explains an executor's placement.
-    fn why(&self, words: &[&str]) -> Result<Vec<String>, Fault> {
+    fn why(&self, words: &[&str]) -> Result<Vec<String>, ScriptError> {
         let name: TopologyName = parse(split(words)?.0)?;
         let explained = explain(&self.input, &name, executor(&words[1..])?).ok_or("there is no such executor")?;
         Ok(explained.to_string().lines().map(str::to_owned).collect())
@@ -197,7 +197,12 @@ impl World {
 }
 
 /// Builds a component of a linear topology: a spout if it is the first, and otherwise a bolt with a shuffle grouping.
-fn component(id: &str, size: &str, before: Option<ComponentId>, settings: &Settings<'_>) -> Result<Component, Fault> {
+fn component(
+    id: &str,
+    size: &str,
+    before: Option<ComponentId>,
+    settings: &Settings<'_>,
+) -> Result<Component, ScriptError> {
     let kind = if before.is_none() { Kind::Spout } else { Kind::Bolt };
     let mut component = Component::new(id.into(), kind);
     let (executors, tasks) = size.split_once('/').unwrap_or((size, size));
@@ -210,23 +215,23 @@ fn component(id: &str, size: &str, before: Option<ComponentId>, settings: &Setti
     Ok(component)
 }
 
-fn executor(words: &[&str]) -> Result<ExecutorId, Fault> {
+fn executor(words: &[&str]) -> Result<ExecutorId, ScriptError> {
     let text = words.join(" ");
     let (first, last) = text.trim_matches(['[', ']']).split_once(' ').ok_or("an executor is [FIRST LAST]")?;
     Ok(ExecutorId { first: TaskId::new(parse(first)?), last: TaskId::new(parse(last)?) })
 }
 
 /// Splits arguments into a name and the `KEY=VALUE` settings that follow it.
-fn split<'a>(words: &[&'a str]) -> Result<(&'a str, Settings<'a>), Fault> {
+fn split<'a>(words: &[&'a str]) -> Result<(&'a str, Settings<'a>), ScriptError> {
     let name = words.first().ok_or("it lacks a name")?;
     let settings = words[1..].iter().filter_map(|word| word.split_once('=')).collect();
     Ok((name, settings))
 }
 
-fn number<T: FromStr<Err: Display>>(settings: &Settings<'_>, key: &str, otherwise: T) -> Result<T, Fault> {
+fn number<T: FromStr<Err: Display>>(settings: &Settings<'_>, key: &str, otherwise: T) -> Result<T, ScriptError> {
     settings.get(key).map_or(Ok(otherwise), |text| parse(text))
 }
 
-fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, Fault> {
+fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, ScriptError> {
     text.parse().map_err(|error: T::Err| format!("{text}: {error}"))
 }

@@ -13,7 +13,7 @@ const SLOTS: u16 = 2;
 
 /// An action in a generated history.
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Submit(usize),
     Update(usize),
     RollBack(usize),
@@ -22,7 +22,7 @@ enum Act {
     Finish(usize),
     Register(usize),
     Forget(usize),
-    Reborn,
+    BeginEpoch,
     /// A plan that maps topologies to slot numbers, applied immediately or prepared as a migration.
     Plan {
         prepare: bool,
@@ -35,35 +35,35 @@ enum Act {
     },
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     let of = || 0..TOPOLOGIES.len();
     let all = SLOTS * u16::try_from(WORKERS.len()).unwrap();
     let goals = prop::collection::btree_map(of(), prop::collection::btree_set(0..all, 1..3), 1..3);
     let to =
         prop::sample::select(vec![Advance::Switch, Advance::Switch, Advance::Finish, Advance::Finish, Advance::Undo]);
     prop_oneof![
-        3 => of().prop_map(Act::Submit),
-        1 => of().prop_map(Act::Update),
-        1 => of().prop_map(Act::RollBack),
-        1 => (of(), 1_u32..4).prop_map(|(of, executors)| Act::Scale(of, executors)),
-        1 => of().prop_map(Act::Kill),
-        1 => of().prop_map(Act::Finish),
-        1 => (0..WORKERS.len()).prop_map(Act::Register),
-        1 => (0..WORKERS.len()).prop_map(Act::Forget),
-        1 => Just(Act::Reborn),
-        12 => (any::<bool>(), goals).prop_map(|(prepare, goals)| Act::Plan { prepare, goals }),
-        9 => (of(), to, prop::bool::weighted(0.1)).prop_map(|(of, to, stale)| Act::Advance { of, to, stale }),
+        3 => of().prop_map(Action::Submit),
+        1 => of().prop_map(Action::Update),
+        1 => of().prop_map(Action::RollBack),
+        1 => (of(), 1_u32..4).prop_map(|(of, executors)| Action::Scale(of, executors)),
+        1 => of().prop_map(Action::Kill),
+        1 => of().prop_map(Action::Finish),
+        1 => (0..WORKERS.len()).prop_map(Action::Register),
+        1 => (0..WORKERS.len()).prop_map(Action::Forget),
+        1 => Just(Action::BeginEpoch),
+        12 => (any::<bool>(), goals).prop_map(|(prepare, goals)| Action::Plan { prepare, goals }),
+        9 => (of(), to, prop::bool::weighted(0.1)).prop_map(|(of, to, stale)| Action::Advance { of, to, stale }),
     ]
 }
 
 /// A placement and the topology version that it is for.
 #[derive(Clone, Debug, PartialEq)]
-struct Side {
+struct Placement {
     topology: TopologyVersion,
     places: BTreeMap<ExecutorId, SlotId>,
 }
 
-impl Side {
+impl Placement {
     fn slots(&self) -> impl Iterator<Item = &SlotId> {
         self.places.values()
     }
@@ -71,23 +71,23 @@ impl Side {
 
 /// The model of one topology.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Run {
+struct TopologyModel {
     head: AssignmentVersion,
     versions: u64,
     killed: bool,
-    now: Option<Side>,
-    change: Option<(Step, Side)>,
+    now: Option<Placement>,
+    change: Option<(Step, Placement)>,
 }
 
-impl Run {
+impl TopologyModel {
     fn slots(&self) -> impl Iterator<Item = &SlotId> {
-        self.now.iter().chain(self.change.iter().map(|(_, other)| other)).flat_map(Side::slots)
+        self.now.iter().chain(self.change.iter().map(|(_, other)| other)).flat_map(Placement::slots)
     }
 
     /// Returns the slots that the topology retains after a plan is applied.
     fn kept(&self, prepare: bool) -> impl Iterator<Item = &SlotId> {
         let other = self.change.iter().filter(|(step, _)| *step == Step::Switch).map(|(_, other)| other);
-        self.now.iter().filter(move |_| prepare).chain(other).flat_map(Side::slots)
+        self.now.iter().filter(move |_| prepare).chain(other).flat_map(Placement::slots)
     }
 
     /// Starts a new version, which discards any migration.
@@ -114,18 +114,18 @@ impl Run {
 /// The expected state.
 #[derive(Clone, Debug, Default)]
 struct Model {
-    runs: BTreeMap<usize, Run>,
+    runs: BTreeMap<usize, TopologyModel>,
     retired: AssignmentVersion,
     workers: BTreeSet<usize>,
 }
 
 impl Model {
-    fn running(&mut self, of: usize) -> Option<&mut Run> {
+    fn running(&mut self, of: usize) -> Option<&mut TopologyModel> {
         self.runs.get_mut(&of).filter(|it| !it.killed)
     }
 
     /// Returns `true` if the plan is valid, checking each slot separately.
-    fn takes(&self, prepare: bool, goals: &BTreeMap<usize, Side>) -> bool {
+    fn takes(&self, prepare: bool, goals: &BTreeMap<usize, Placement>) -> bool {
         let is_ready = |of: &usize| {
             self.runs.get(of).is_some_and(|it| {
                 let runs = it.now.as_ref().is_some_and(|now| now.topology == TopologyVersion::new(it.versions));
@@ -146,7 +146,7 @@ impl Model {
             && goals.iter().all(|(of, goal)| goal.slots().all(|slot| is_there(slot) && !is_others(*of, slot)))
     }
 
-    fn plan(&mut self, prepare: bool, goals: BTreeMap<usize, Side>) -> bool {
+    fn plan(&mut self, prepare: bool, goals: BTreeMap<usize, Placement>) -> bool {
         let takes = self.takes(prepare, &goals);
         for (of, goal) in goals.into_iter().filter(|_| takes) {
             let run = self.runs.get_mut(&of).unwrap();
@@ -162,7 +162,7 @@ impl Model {
     }
 
     fn submit(&mut self, of: usize) -> bool {
-        let new = Run { head: self.retired, versions: 1, ..Run::default() };
+        let new = TopologyModel { head: self.retired, versions: 1, ..TopologyModel::default() };
         let is_free = !self.runs.contains_key(&of);
         self.runs.entry(of).or_insert(new);
         is_free
@@ -177,16 +177,16 @@ impl Model {
     }
 
     fn forget(&mut self, of: usize) -> bool {
-        let is_used = self.runs.values().flat_map(Run::slots).any(|slot| slot.worker.as_str() == WORKERS[of]);
+        let is_used = self.runs.values().flat_map(TopologyModel::slots).any(|slot| slot.worker.as_str() == WORKERS[of]);
         !is_used && self.workers.remove(&of)
     }
 }
 
 /// Converts the actual state to the model's form.
-fn seen(state: &State) -> BTreeMap<usize, Run> {
-    let side = |it: &squall_control::Assignment| Side { topology: it.topology, places: it.places.clone() };
+fn observed(state: &State) -> BTreeMap<usize, TopologyModel> {
+    let side = |it: &squall_control::Assignment| Placement { topology: it.topology, places: it.places.clone() };
     let run = |(name, it): (&TopologyName, &Deployed)| {
-        let run = Run {
+        let run = TopologyModel {
             head: it.parent(),
             versions: it.current().version.get(),
             killed: matches!(it.lifecycle(), squall_control::Lifecycle::Killed { .. }),
@@ -214,40 +214,40 @@ fn number(name: &TopologyName) -> usize {
 }
 
 /// Applies an action to the log and the model. Returns whether each accepted it.
-fn carry_out(act: &Act, log: &mut Log, model: &mut Model) -> (bool, bool) {
-    let (command, expected) = match act {
-        Act::Submit(of) => (submit(TOPOLOGIES[*of]), model.submit(*of)),
-        Act::Update(of) => {
-            let taken = model.submit(*of) || model.running(*of).map(Run::renew).is_some();
+fn apply(action: &Action, log: &mut Log, model: &mut Model) -> (bool, bool) {
+    let (command, expected) = match action {
+        Action::Submit(of) => (submit(TOPOLOGIES[*of]), model.submit(*of)),
+        Action::Update(of) => {
+            let taken = model.submit(*of) || model.running(*of).map(TopologyModel::renew).is_some();
             (update(TOPOLOGIES[*of], &words(2)), taken)
         }
-        Act::RollBack(of) => {
+        Action::RollBack(of) => {
             let run = model.running(*of).filter(|it| it.versions > 1);
-            (Command::Rollback { name: name(TOPOLOGIES[*of]), to: None }, run.map(Run::renew).is_some())
+            (Command::Rollback { name: name(TOPOLOGIES[*of]), to: None }, run.map(TopologyModel::renew).is_some())
         }
-        Act::Scale(of, executors) => {
+        Action::Scale(of, executors) => {
             let is_still = model.running(*of).is_some_and(|it| it.change.is_none());
             (parallel(TOPOLOGIES[*of], "count", *executors), is_still)
         }
-        Act::Kill(of) => {
+        Action::Kill(of) => {
             let run = model.runs.get_mut(of);
             (kill(TOPOLOGIES[*of], 0), run.map(|it| it.killed = true).is_some())
         }
-        Act::Finish(of) => (Command::FinishKill(name(TOPOLOGIES[*of])), model.finish(*of)),
-        Act::Register(of) => {
+        Action::Finish(of) => (Command::FinishKill(name(TOPOLOGIES[*of])), model.finish(*of)),
+        Action::Register(of) => {
             model.workers.insert(*of);
             (register(WORKERS[*of], 1, SLOTS), true)
         }
-        Act::Forget(of) => (Command::ForgetWorker(worker(WORKERS[*of])), model.forget(*of)),
-        Act::Reborn => (Command::BeginEpoch(RecoveryKind::Recovered), true),
-        Act::Plan { prepare, goals: wanted } => {
+        Action::Forget(of) => (Command::ForgetWorker(worker(WORKERS[*of])), model.forget(*of)),
+        Action::BeginEpoch => (Command::BeginEpoch(RecoveryKind::Recovered), true),
+        Action::Plan { prepare, goals: wanted } => {
             let assignments = goals(log, wanted);
-            let side = |it: &squall_control::Assignment| Side { topology: it.topology, places: it.places.clone() };
+            let side = |it: &squall_control::Assignment| Placement { topology: it.topology, places: it.places.clone() };
             let taken = model.plan(*prepare, assignments.iter().map(|(of, it)| (number(of), side(it))).collect());
             let assign = Assign { planned_at: Revision::new(log.revision), assignments };
             (if *prepare { Command::Prepare(assign) } else { Command::Assign(assign) }, taken)
         }
-        Act::Advance { of, to, stale } => {
+        Action::Advance { of, to, stale } => {
             let head = model.runs.get(of).map_or(model.retired, |it| it.head);
             let parent = if *stale { head.next() } else { head };
             let taken = !stale && model.runs.get_mut(of).is_some_and(|it| it.advance(*to));
@@ -258,11 +258,13 @@ fn carry_out(act: &Act, log: &mut Log, model: &mut Model) -> (bool, bool) {
 }
 
 /// Returns a cluster with both workers and two running topologies.
-fn begun() -> (Log, Model) {
+fn initial() -> (Log, Model) {
     let (mut log, mut model) = (Log::at_level(4), Model::default());
-    let goal = |of, slot| Act::Plan { prepare: false, goals: [(of, [slot].into())].into() };
-    for act in [Act::Register(0), Act::Register(1), Act::Submit(0), Act::Submit(1), goal(0, 0), goal(1, 2)] {
-        assert_eq!(carry_out(&act, &mut log, &mut model), (true, true), "{act:?}");
+    let goal = |of, slot| Action::Plan { prepare: false, goals: [(of, [slot].into())].into() };
+    for action in
+        [Action::Register(0), Action::Register(1), Action::Submit(0), Action::Submit(1), goal(0, 0), goal(1, 2)]
+    {
+        assert_eq!(apply(&action, &mut log, &mut model), (true, true), "{action:?}");
     }
     (log, model)
 }
@@ -271,19 +273,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_while_executors_move_leads_where_it_should(
-        acts in prop::collection::vec((act(), prop::bool::weighted(0.2)), 1..60),
+    fn random_migration_histories_match_the_model(
+        actions in prop::collection::vec((action(), prop::bool::weighted(0.2)), 1..60),
     ) {
-        let (mut log, mut model) = begun();
-        for (at, (act, restores)) in acts.iter().enumerate() {
+        let (mut log, mut model) = initial();
+        for (at, (action, restores)) in actions.iter().enumerate() {
             let before = log.state.clone();
-            let (taken, expected) = carry_out(act, &mut log, &mut model);
-            prop_assert_eq!(taken, expected, "{}: {:?} after {:?}", at, act, seen(&before));
-            prop_assert_eq!(&seen(&log.state), &model.runs, "{}: {:?}", at, act);
+            let (taken, expected) = apply(action, &mut log, &mut model);
+            prop_assert_eq!(taken, expected, "{}: {:?} after {:?}", at, action, observed(&before));
+            prop_assert_eq!(&observed(&log.state), &model.runs, "{}: {:?}", at, action);
             let owned = model.runs.iter().flat_map(|(of, run)| run.slots().map(|it| (it.clone(), name(TOPOLOGIES[*of]))));
             let owners: BTreeSet<_> = owned.collect();
             let slots: BTreeMap<_, _> = owners.iter().cloned().collect();
-            prop_assert_eq!(owners.len(), slots.len(), "{}: a slot belongs to two after {:?}", at, act);
+            prop_assert_eq!(owners.len(), slots.len(), "{}: a slot belongs to two after {:?}", at, action);
             prop_assert_eq!(log.state.slots(), &slots);
             if *restores {
                 let restored = State::decode(&log.state.encode(), Supported::newest()).unwrap();

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::{
-    Log, blob, kill, name, next_assignment, parallel, raft_id, rebalance, register, seat, slot, submission, submit,
-    update, words, worker,
+    Log, blob, kill, name, next_assignment, parallel, raft_id, raft_member, rebalance, register, slot, submission,
+    submit, update, words, worker,
 };
 use proptest::prelude::*;
 use squall_control::{
@@ -48,12 +48,12 @@ fn sides(log: &Log) -> (Vec<SlotId>, Option<(Step, Vec<SlotId>)>) {
 }
 
 #[test]
-fn what_is_prepared_and_switched_to_and_finished_is_a_chain_of_assignments() {
+fn prepare_switch_and_finish_each_append_an_assignment() {
     let mut log = preparing();
     let (one, two) = (slot("w1", 0), slot("w2", 0));
     let version = |log: &Log| log.deployed("words").assignment().unwrap().version.get();
     assert_eq!((version(&log), sides(&log)), (2, (vec![one.clone()], Some((Step::Prepare, vec![two.clone()])))));
-    assert_eq!(log.state.slots().len(), 2, "both are its own");
+    assert_eq!(log.state.slots().len(), 2, "the topology owns both slots");
     let switched = log.run(advance(&log, Advance::Switch));
     assert_eq!(switched.events[0].kind(), "move-switched");
     assert!(
@@ -68,7 +68,7 @@ fn what_is_prepared_and_switched_to_and_finished_is_a_chain_of_assignments() {
 }
 
 #[test]
-fn what_is_undone_was_not() {
+fn a_cancelled_migration_leaves_the_placement_unchanged() {
     let mut log = preparing();
     log.done(advance(&log, Advance::Undo));
     assert_eq!(sides(&log), (vec![slot("w1", 0)], None));
@@ -77,7 +77,7 @@ fn what_is_undone_was_not() {
 }
 
 #[test]
-fn no_step_is_skipped_taken_twice_or_gone_back_on() {
+fn migration_steps_cannot_be_skipped_repeated_or_reversed() {
     let mut log = preparing();
     assert_eq!(log.refused(advance(&log, Advance::Finish)).code(), codes::EXECUTORS_MOVING);
     let stale = Command::Advance { name: name("words"), parent: AssignmentVersion::new(1), to: Advance::Switch };
@@ -91,7 +91,7 @@ fn no_step_is_skipped_taken_twice_or_gone_back_on() {
 }
 
 #[test]
-fn while_executors_move_nothing_else_moves_them_but_a_death_or_a_new_version() {
+fn only_a_reassignment_a_new_version_or_removal_interrupts_a_migration() {
     let mut log = preparing();
     for command in [Command::Rebalance(rebalance("words")), prepare(&log.state, &[slot("w2", 1)])] {
         assert!(matches!(log.refused(command), Refusal::Moving { .. }));
@@ -104,16 +104,16 @@ fn while_executors_move_nothing_else_moves_them_but_a_death_or_a_new_version() {
     assert_eq!(sides(&log).1, None);
     let mut log = preparing();
     log.assign("words", &[slot("w1", 1)]).reply.unwrap();
-    assert_eq!(sides(&log), (vec![slot("w1", 1)], None), "what was being prepared is no more");
+    assert_eq!(sides(&log), (vec![slot("w1", 1)], None), "the prepared migration is cancelled");
     let mut log = preparing();
     log.done(kill("words", 0));
-    log.passes(1);
+    log.advance_secs(1);
     log.done(Command::FinishKill(name("words")));
     assert!(log.state.slots().is_empty());
 }
 
 #[test]
-fn a_state_with_a_move_is_read_back_and_read_by_no_build_that_knows_of_none() {
+fn a_state_with_a_migration_round_trips_and_older_builds_reject_it() {
     let log = preparing();
     let bytes = log.state.encode();
     assert_eq!(State::decode(&bytes, Supported::newest()).unwrap(), log.state);
@@ -126,7 +126,7 @@ fn a_state_with_a_move_is_read_back_and_read_by_no_build_that_knows_of_none() {
 }
 
 #[test]
-fn before_all_masters_understand_it_nothing_is_prepared() {
+fn a_migration_is_refused_below_its_feature_level() {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
     assert!(log.state.level() < Supported::MOVES);
@@ -163,16 +163,16 @@ fn as_step(it: &Assignment, parent: AssignmentVersion) -> Assignment {
 }
 
 #[test]
-fn each_command_leads_from_each_stage_where_it_should_or_is_refused() {
+fn each_command_has_the_expected_effect_at_each_migration_stage() {
     type Commands = fn(&Log) -> Command;
-    type Leads = Result<Option<Step>, Code>;
-    const MOVING: Leads = Err(codes::EXECUTORS_MOVING);
+    type Expected = Result<Option<Step>, Code>;
+    const MOVING: Expected = Err(codes::EXECUTORS_MOVING);
     let (prepare_at, switch_at) = (Ok(Some(Step::Prepare)), Ok(Some(Step::Switch)));
     let assigned: Commands = |log| {
         let goal = next_assignment(log.deployed("words"), &[slot("w1", 3)]);
         crate::common::assignment_of("words", goal, log.revision)
     };
-    let table: [(&str, Commands, [Leads; 3]); 12] = [
+    let table: [(&str, Commands, [Expected; 3]); 12] = [
         ("prepare", |log| prepare(&log.state, &[slot("w2", 1)]), [prepare_at, MOVING, MOVING]),
         ("switch", |log| advance(log, Advance::Switch), [MOVING, switch_at, MOVING]),
         ("finish", |log| advance(log, Advance::Finish), [MOVING, MOVING, Ok(None)]),
@@ -205,7 +205,7 @@ fn each_command_leads_from_each_stage_where_it_should_or_is_refused() {
 }
 
 #[test]
-fn what_is_undone_gives_back_exactly_what_was_and_what_is_finished_leaves_exactly_what_was_wanted() {
+fn undo_restores_the_source_placement_and_finish_leaves_the_target_placement() {
     let mut log = Log::at_level(4);
     log.done(register("w1", 1, 4));
     log.done(register("w2", 1, 4));
@@ -256,30 +256,34 @@ fn taken(of: &str, slot: SlotId, owner: &str) -> Refusal {
 }
 
 #[test]
-fn what_moves_keeps_its_slot_until_it_has_left_it_even_from_others_of_its_plan() {
+fn a_migration_reserves_its_source_slot_even_within_one_plan() {
     let (one, away) = (slot("w1", 0), slot("w2", 0));
     let mut log = two();
     let into_its_place = both(&log, &away, &one);
     assert_eq!(log.refused(Command::Prepare(into_its_place.clone())), taken("other", one.clone(), "words"));
-    assert_eq!(log.state.changes().count(), 0, "all begin, or none");
+    assert_eq!(log.state.changes().count(), 0, "migrations start atomically");
     log.done(Command::Assign(into_its_place));
 
     let mut log = two();
     log.done(prepare(&log.state, std::slice::from_ref(&away)));
     log.done(advance(&log, Advance::Switch));
     let into_its_place = Command::Assign(both(&log, &away, &one));
-    assert_eq!(log.refused(into_its_place), taken("other", one.clone(), "words"), "it still hands over from there");
+    assert_eq!(
+        log.refused(into_its_place),
+        taken("other", one.clone(), "words"),
+        "the source slot is still transferring state"
+    );
     log.done(advance(&log, Advance::Finish));
     log.done(Command::Assign(both(&log, &away, &one)));
 
     let mut log = two();
     log.done(prepare(&log.state, &[away]));
     log.done(Command::Assign(both(&log, &slot("w2", 1), &one)));
-    assert_eq!(log.state.changes().count(), 0, "what was being prepared keeps no slot");
+    assert_eq!(log.state.changes().count(), 0, "a cancelled migration reserves no slot");
 }
 
 #[test]
-fn a_prepared_plan_that_does_not_fit_begins_nothing() {
+fn an_invalid_plan_starts_no_migration() {
     type Spoil = fn(&mut Assignment);
     let log = two();
     let fine = |log: &Log| both(log, &slot("w2", 0), &slot("w2", 1));
@@ -305,7 +309,7 @@ fn a_prepared_plan_that_does_not_fit_begins_nothing() {
 }
 
 #[test]
-fn a_worker_on_either_side_of_a_move_is_not_forgotten() {
+fn a_migrations_source_and_target_workers_cannot_be_removed() {
     for step in [Step::Prepare, Step::Switch] {
         let mut log = at(Some(step));
         for of in ["w1", "w2"] {
@@ -318,19 +322,19 @@ fn a_worker_on_either_side_of_a_move_is_not_forgotten() {
 }
 
 #[test]
-fn a_topology_that_is_killed_while_it_moves_ends_and_its_name_begins_anew_above() {
+fn a_topology_killed_during_a_migration_is_removed_and_its_name_can_be_reused() {
     for step in [Step::Prepare, Step::Switch] {
         let mut log = at(Some(step));
         log.done(kill("words", 0));
         assert_eq!(log.refused(submit("words")).code(), codes::NAME_TAKEN);
         let last = log.deployed("words").parent();
-        log.passes(1);
+        log.advance_secs(1);
         log.done(Command::FinishKill(name("words")));
         assert_eq!((log.state.changes().count(), log.state.slots().len(), log.state.retired()), (0, 0, last));
         let late = Command::Advance { name: name("words"), parent: last, to: Advance::Switch };
         assert_eq!(log.refused(late.clone()).code(), codes::UNKNOWN_TOPOLOGY);
         log.done(submit("words"));
-        assert_eq!(log.refused(late).code(), codes::EXECUTORS_MOVING, "the new one doesn't move");
+        assert_eq!(log.refused(late).code(), codes::EXECUTORS_MOVING, "the new topology has no migration");
         log.assign("words", &[slot("w1", 0)]).reply.unwrap();
         assert_eq!(now(&log).version, last.next());
 
@@ -338,12 +342,12 @@ fn a_topology_that_is_killed_while_it_moves_ends_and_its_name_begins_anew_above(
         log.done(kill("words", 60_000));
         let (end, to) = if step == Step::Prepare { (Advance::Undo, "w1") } else { (Advance::Finish, "w2") };
         log.done(advance(&log, end));
-        assert_eq!(sides(&log), (vec![slot(to, 0)], None), "who drains may end its move");
+        assert_eq!(sides(&log), (vec![slot(to, 0)], None), "a killed topology can end its migration");
     }
 }
 
 #[test]
-fn a_new_version_ends_a_move_where_executors_are_now() {
+fn a_new_version_discards_a_migration_and_keeps_the_current_placement() {
     let new: [fn() -> Command; 2] =
         [|| update("words", &words(3)), || Command::Rollback { name: name("words"), to: None }];
     for (step, at_now) in [(Step::Prepare, "w1"), (Step::Switch, "w2")] {
@@ -362,29 +366,33 @@ fn a_new_version_ends_a_move_where_executors_are_now() {
             log.done(new());
             assert_eq!(sides(&log), (vec![slot(at_now, 0)], None));
             assert_eq!(now(&log), before, "the planner places the new version");
-            assert_eq!(log.state.slots().len(), 1, "the other side is free");
+            assert_eq!(log.state.slots().len(), 1, "the migration's other slot is released");
             let early = prepare(&log.state, &[slot("w2", 1)]);
-            assert_eq!(log.refused(early).code(), codes::STALE_ASSIGNMENT, "it has to be placed before it moves");
+            assert_eq!(
+                log.refused(early).code(),
+                codes::STALE_ASSIGNMENT,
+                "a version must be placed before it migrates"
+            );
         }
     }
 }
 
 #[test]
-fn a_cluster_that_is_reborn_knows_of_no_move_and_the_slots_of_now_alone() {
+fn recovery_discards_migrations_and_keeps_only_the_assigned_slots() {
     for (step, of) in [(Step::Prepare, "w1"), (Step::Switch, "w2")] {
         let log = at(Some(step));
         let last = now(&log);
-        let birth = NewEpoch {
+        let new_epoch = NewEpoch {
             by: RecoveryKind::Recovered,
             at: UnixMillis::new(log.now + 1_000),
             random: 7,
             actor: None,
             origin: Line::lossy("offline on a"),
-            master: (raft_id(9), seat("a", true)),
+            master: (raft_id(9), raft_member("a", true)),
             packages: BTreeSet::new(),
             heard: Epoch::ZERO,
         };
-        let state = log.state.clone().reborn(birth);
+        let state = log.state.clone().reborn(new_epoch);
         let mut log = Log { revision: state.revision().get(), state, now: log.now + 2_000, requests: log.requests };
         assert_eq!((sides(&log), log.state.slots().len()), ((vec![slot(of, 0)], None), 1));
         assert_eq!((now(&log).parent, &now(&log).places), (last.version, &last.places));
@@ -395,7 +403,7 @@ fn a_cluster_that_is_reborn_knows_of_no_move_and_the_slots_of_now_alone() {
 }
 
 #[test]
-fn an_even_spread_is_still_to_come_until_it_is_switched_to() {
+fn an_even_spread_is_pending_until_the_migration_switches() {
     let mut log = preparing_at(5);
     log.done(advance(&log, Advance::Undo));
     log.done(Command::Rebalance(Rebalance { evenly: true, ..rebalance("words") }));
@@ -405,7 +413,7 @@ fn an_even_spread_is_still_to_come_until_it_is_switched_to() {
         Command::Prepare(Assign { planned_at, assignments: [(name("words"), goal)].into() })
     };
     let unaware = prepare(&log, Revision::new(asked.get() - 1));
-    assert_eq!(log.refused(unaware).code(), codes::STALE_ASSIGNMENT, "it was planned before");
+    assert_eq!(log.refused(unaware).code(), codes::STALE_ASSIGNMENT, "the plan predates the request");
     for (to, left) in [(Advance::Undo, Some(asked)), (Advance::Switch, None)] {
         log.done(prepare(&log, asked));
         assert_eq!(log.deployed("words").evenly_since(), Some(asked));
@@ -415,7 +423,7 @@ fn an_even_spread_is_still_to_come_until_it_is_switched_to() {
 }
 
 #[test]
-fn other_numbers_of_executors_are_moved_to_and_gone_back_from() {
+fn a_migration_to_a_new_parallelism_can_be_cancelled_or_switched() {
     let mut log = at(None);
     let was = now(&log);
     log.done(parallel("words", "count", 1));
@@ -423,8 +431,11 @@ fn other_numbers_of_executors_are_moved_to_and_gone_back_from() {
     let command = prepare(&log.state, &[slot("w1", 0), slot("w2", 0)]);
     let prepared = log.run(command);
     let text = prepared.events[0].text();
-    assert_eq!(text, "1 executor of words is starting in its target slot (assignment 4)", "of three");
-    assert!(!log.deployed("words").is_assigned_as_it_is(), "not before it is switched to");
+    assert_eq!(
+        text, "1 executor of words is starting in its target slot (assignment 4)",
+        "only one of three executors moves"
+    );
+    assert!(!log.deployed("words").is_assigned_as_it_is(), "the assignment is outdated until the switch");
     let before = log.state.clone();
     log.done(advance(&log, Advance::Undo));
     assert_eq!(now(&log).places, was.places);
@@ -434,7 +445,7 @@ fn other_numbers_of_executors_are_moved_to_and_gone_back_from() {
 }
 
 #[test]
-fn executors_of_before_a_rebalance_may_come_up_elsewhere_but_nothing_of_them_is_prepared() {
+fn executors_from_before_a_rebalance_can_be_reassigned_but_not_migrated() {
     let mut log = Log::at_level(5);
     log.done(register("w1", 1, 4));
     log.done(register("w2", 1, 4));
@@ -447,14 +458,14 @@ fn executors_of_before_a_rebalance_may_come_up_elsewhere_but_nothing_of_them_is_
         assignments: [(name("words"), assignment.clone())].into(),
     };
     assert_eq!(log.done(Command::Assign(assign(&elsewhere))), ["topology-assigned"]);
-    assert!(!log.deployed("words").is_assigned_as_it_is(), "others are to have their tasks");
+    assert!(!log.deployed("words").is_assigned_as_it_is(), "the new executors are not assigned yet");
     let (parent, version) = (elsewhere.version, elsewhere.version.next());
     let back = Assignment { parent, version, ..elsewhere };
     assert_eq!(log.refused(Command::Prepare(assign(&back))).code(), codes::ASSIGNMENT_MISFIT);
 }
 
 #[test]
-fn each_step_is_told_in_words() {
+fn finished_and_cancelled_migrations_have_event_text() {
     let ends = [(vec![Advance::Undo], "move-undone"), (vec![Advance::Switch, Advance::Finish], "move-finished")];
     let texts = ends.map(|(steps, kind)| {
         let mut log = preparing();
@@ -469,7 +480,7 @@ fn each_step_is_told_in_words() {
 }
 
 #[test]
-fn what_came_with_level_4_is_proposed_from_level_4_on() {
+fn level_4_commands_are_refused_below_level_4() {
     let lost = Audit::StateLost { topology: name("words"), slot: slot("w1", 0), components: Line::lossy("count") };
     for level in 1..=4 {
         let mut log = Log::at_level(level);
@@ -477,21 +488,21 @@ fn what_came_with_level_4_is_proposed_from_level_4_on() {
         log.done(submit("words"));
         log.assign("words", &[slot("w1", 0)]).reply.unwrap();
         let prepared = prepare(&log.state, &[slot("w1", 1)]);
-        let news = [
+        let commands = [
             prepared.clone(),
             advance(&log, Advance::Switch),
             Command::LoseBlobs { master: raft_id(1), ids: BTreeSet::from([blob(1)]) },
             Command::Audit(lost.clone()),
         ];
-        for command in news {
+        for command in commands {
             let needed = FeatureLevel::new(4);
             let not_yet = (level < 4).then(|| Refusal::NotYetKnown { needed, current: FeatureLevel::new(level) });
             assert_eq!(log.state.may_propose(&command).err(), not_yet);
             let bytes = log.envelope(command.clone()).encode().unwrap();
             let read = Envelope::decode(&bytes, Supported::level(FeatureLevel::new(level)));
-            assert_eq!(read.is_ok(), level == 4, "who is held at a level below can't read it");
+            assert_eq!(read.is_ok(), level == 4, "a build held at a lower level cannot decode it");
             if let Some(not_yet) = not_yet {
-                assert_eq!(log.refused(command), not_yet, "a state holds only what builds of its level know");
+                assert_eq!(log.refused(command), not_yet, "apply also checks the level");
             }
         }
         assert_eq!(log.run(prepared).reply.is_ok(), level == 4);
@@ -501,18 +512,18 @@ fn what_came_with_level_4_is_proposed_from_level_4_on() {
 
 /// Encodes the state with `changes` appended as a trailing section.
 fn with_changes(state: &State, changes: &BTreeMap<TopologyName, Change>) -> Vec<u8> {
-    sealed([state.encode(), postcard::to_allocvec(changes).unwrap()].concat())
+    with_checksum([state.encode(), postcard::to_allocvec(changes).unwrap()].concat())
 }
 
 /// Recomputes the checksum in the header.
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = xxh3_64(&bytes[21..]);
     bytes[13..21].copy_from_slice(&sum.to_le_bytes());
     bytes
 }
 
 #[test]
-fn a_change_is_read_only_where_there_can_be_one() {
+fn an_inconsistent_migration_section_fails_to_decode() {
     let still = at(None).state;
     let moving = preparing().state;
     let change = moving.change(&name("words")).unwrap().clone();
@@ -521,25 +532,25 @@ fn a_change_is_read_only_where_there_can_be_one() {
         matches!(State::decode(bytes, Supported::newest()).unwrap_err(), DecodeError::Malformed { what: "state", .. })
     };
     assert!(State::decode(&with_changes(&still, &of("words", &change)), Supported::newest()).is_ok());
-    assert!(fails(&with_changes(&still, &BTreeMap::new())), "none is written by none");
+    assert!(fails(&with_changes(&still, &BTreeMap::new())), "an empty section is never written");
     assert!(fails(&with_changes(&still, &of("nobody", &change))));
-    assert!(fails(&with_changes(&moving, &of("words", &change))), "they stand there once");
+    assert!(fails(&with_changes(&moving, &of("words", &change))), "the section appears only once");
     let other = Assignment { topology: change.other.topology.next(), ..Assignment::clone(&change.other) };
     let newer = Change { other: other.into(), ..change };
-    assert!(fails(&with_changes(&still, &of("words", &newer))), "nothing moves into another version");
+    assert!(fails(&with_changes(&still, &of("words", &newer))), "a migration cannot change the topology version");
     let mut old = Log::at_level(3);
     old.done(register("w1", 1, 4));
     old.done(submit("words"));
     old.assign("words", &[slot("w1", 0)]).reply.unwrap();
-    assert!(fails(&with_changes(&old.state, &of("words", &change))), "before level 4 there is none");
+    assert!(fails(&with_changes(&old.state, &of("words", &change))), "migrations require level 4");
     let mut new = Log::at_level(4);
     new.done(Command::Submit(Box::new(Submit { inactive: true, ..submission("words") })));
-    assert!(fails(&with_changes(&new.state, &of("words", &change))), "what has no place moves nowhere");
+    assert!(fails(&with_changes(&new.state, &of("words", &change))), "an unassigned topology cannot migrate");
 }
 
 proptest! {
     #[test]
-    fn a_state_that_moves_is_read_from_any_bytes_or_refused_and_then_goes_on(
+    fn a_mutated_migration_section_is_rejected_or_stays_usable(
         switched: bool,
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
@@ -551,7 +562,7 @@ proptest! {
             let place = from + place.index(bytes.len() - from);
             bytes[place] = byte;
         }
-        if let Ok(state) = State::decode(&sealed(bytes), Supported::newest()) {
+        if let Ok(state) = State::decode(&with_checksum(bytes), Supported::newest()) {
             let mut log = Log { state, ..log };
             for to in [Advance::Undo, Advance::Switch, Advance::Finish] {
                 log.run(advance(&log, to));
