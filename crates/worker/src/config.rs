@@ -143,7 +143,7 @@ impl WorkerConfig {
     }
 
     /// Returns the configured name, or else the advertised host, plus the port if it is not the default.
-    pub fn called(&self, bound: SocketAddr) -> WorkerName {
+    pub fn name_at(&self, bound: SocketAddr) -> WorkerName {
         self.name.clone().unwrap_or_else(|| {
             let name = name_of(&self.advertised(bound), PORT);
             WorkerName::new(&name).expect("a host's letters are a name's, and it is short enough")
@@ -179,8 +179,8 @@ impl Configured for WorkerConfig {
         if self.masters.is_empty() {
             broken.push(Violation::NoMasters);
         }
-        if self.slots.count > MOST_SLOTS {
-            broken.push(Violation::TooManySlots { count: self.slots.count, most: MOST_SLOTS });
+        if self.slots.count > MAX_SLOTS {
+            broken.push(Violation::TooManySlots { count: self.slots.count, most: MAX_SLOTS });
         }
         broken
     }
@@ -192,7 +192,7 @@ impl Configured for WorkerConfig {
 }
 
 /// The largest slot count that masters accept.
-const MOST_SLOTS: u32 = 1_024;
+const MAX_SLOTS: u32 = 1_024;
 
 squall_daemon::settings! {
     WorkerConfig;
@@ -270,29 +270,29 @@ mod tests {
 
     use super::*;
 
-    fn held(path: &str, text: &str) {
+    fn assert_golden(path: &str, text: &str) {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path);
         if std::env::var_os("SQUALL_WRITE_GOLDEN").is_some() {
             std::fs::write(&path, text).unwrap();
         }
         let written = std::fs::read_to_string(&path).unwrap_or_default();
-        assert_eq!(written, text, "{} is not what the code says; write it with SQUALL_WRITE_GOLDEN=1", path.display());
+        assert_eq!(written, text, "{} is out of date; regenerate it with SQUALL_WRITE_GOLDEN=1", path.display());
     }
 
     #[test]
-    fn the_commented_file_is_the_defaults() {
+    fn sample_file_matches_the_defaults() {
         let text = sample::<WorkerConfig>();
-        held("config/worker.toml", &text);
+        assert_golden("config/worker.toml", &text);
         let layers = Layers { file: Some(("w.toml".into(), text)), ..Layers::default() };
         assert_eq!(load::<WorkerConfig>(&layers, Some("/data".into())).unwrap().config, WorkerConfig::new("/data"));
     }
 
     #[test]
-    fn the_page_is_what_the_code_says() {
+    fn reference_page_matches_the_settings() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
         let page = std::fs::read_to_string(path).unwrap();
         let (before, _) = page.split_once("## Settings of a worker\n").unwrap();
-        held("docs/configuration.md", &format!("{before}{}", section::<WorkerConfig>()));
+        assert_golden("docs/configuration.md", &format!("{before}{}", section::<WorkerConfig>()));
     }
 
     #[test]
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_do_not_go_together_are_refused() {
+    fn conflicting_settings_are_rejected() {
         for (file, hint) in [
             ("masters = []\n", "masters is empty"),
             ("listen = \"0.0.0.0:1\"\n", "TLS is not configured"),

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cells::{Cells, Scope};
 use crate::config::WorkerConfig;
 use crate::core::{
-    Core, DesiredSlot, Effect, Event, HealthIssue, Neighbours, NotStarted, Orders, PersistedState, State, Timeouts,
+    Core, DesiredSlot, Effect, Event, HealthIssue, Neighbours, Orders, PersistedState, StartError, State, Timeouts,
 };
 use crate::error::WorkerError;
 use crate::keys::Keys;
@@ -32,13 +32,13 @@ use crate::user::SlotUser;
 use crate::wire::{self, Reach};
 
 /// The capacity of the event queues.
-pub(crate) const EVENTS: usize = 1_024;
+pub(crate) const EVENT_QUEUE_CAPACITY: usize = 1_024;
 /// The interval between garbage collections of the package cache.
-const COLLECT: Duration = Duration::from_secs(60);
+const GC_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between attempts to persist the state at startup while the disk is full.
-const ROOM: Duration = Duration::from_secs(1);
+const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long slot processes may take to stop at shutdown.
-const LEAVING: Duration = Duration::from_secs(8);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The dependencies of the event loop.
 pub(crate) struct Parts {
@@ -58,12 +58,12 @@ pub(crate) struct Parts {
     pub user: Option<SlotUser>,
     pub limits: Option<Cgroups>,
     /// The error, if the configured resource limits cannot be enforced.
-    pub unlimited: Option<String>,
+    pub limits_error: Option<String>,
     pub metrics: Metrics,
     pub readiness: watch::Sender<Readiness>,
-    pub said: watch::Sender<Arc<WorkerStatus>>,
+    pub status: watch::Sender<Arc<WorkerStatus>>,
     pub neighbours: watch::Sender<Arc<Neighbours>>,
-    pub heard: mpsc::Receiver<LinkEvent>,
+    pub link_events: mpsc::Receiver<LinkEvent>,
     pub stats: mpsc::Sender<v1::SlotStats>,
     pub leave: CancellationToken,
 }
@@ -73,9 +73,9 @@ impl Parts {
     /// shut down first.
     ///
     /// Retries while the disk is full: the slots keep running, and exiting would not help.
-    async fn is_written(&self, memory: &PersistedState) -> Result<bool, WorkerError> {
+    async fn persist_incarnation(&self, persisted: &PersistedState) -> Result<bool, WorkerError> {
         loop {
-            let error = match self.store.write(memory) {
+            let error = match self.store.write(persisted) {
                 Ok(()) => return Ok(true),
                 Err(error) => error,
             };
@@ -88,13 +88,13 @@ impl Parts {
                 self.config.data_dir.display(),
                 chain(&error)
             );
-            let news = Readiness::NotReady { reason: reason.clone() };
-            if self.readiness.send_if_modified(|now| std::mem::replace(now, news.clone()) != news) {
+            let not_ready = Readiness::NotReady { reason: reason.clone() };
+            if self.readiness.send_if_modified(|now| std::mem::replace(now, not_ready.clone()) != not_ready) {
                 tracing::error!("{reason}");
             }
             tokio::select! {
                 () = self.leave.cancelled() => return Ok(false),
-                () = tokio::time::sleep(ROOM) => {}
+                () = tokio::time::sleep(DISK_RETRY_INTERVAL) => {}
             }
         }
     }
@@ -104,12 +104,12 @@ impl Parts {
 pub(crate) struct Daemon {
     parts: Parts,
     core: Core,
-    began: Instant,
+    started_at: Instant,
     slots: BTreeMap<u16, Handle>,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     tasks: JoinSet<()>,
     /// The error, if the last attempt to persist the state failed.
-    unwritten: Option<String>,
+    persist_error: Option<String>,
     linked: bool,
 }
 
@@ -117,26 +117,27 @@ impl Daemon {
     /// Loads the persisted state and starts adopting slot processes. Returns `None` if the worker is shut down while it
     /// waits for disk space.
     pub(crate) async fn begin(parts: Parts) -> Result<Option<Self>, WorkerError> {
-        let (memory, folders) = (parts.store.read()?, parts.store.slots()?);
+        let (persisted, folders) = (parts.store.read()?, parts.store.slots()?);
         let now_ms = parts.clock.now().get();
-        let mut core = Core::new(Timeouts::DEFAULT, Duration::ZERO, now_ms, memory, folders.iter().copied().collect());
-        if !parts.is_written(core.memory()).await? {
+        let mut core =
+            Core::new(Timeouts::DEFAULT, Duration::ZERO, now_ms, persisted, folders.iter().copied().collect());
+        if !parts.persist_incarnation(core.memory()).await? {
             return Ok(None);
         }
         core.take_dirty();
         let mut daemon = Self {
             parts,
             core,
-            began: Instant::now(),
+            started_at: Instant::now(),
             slots: BTreeMap::new(),
-            events: mpsc::channel(EVENTS),
+            events: mpsc::channel(EVENT_QUEUE_CAPACITY),
             tasks: JoinSet::new(),
-            unwritten: None,
+            persist_error: None,
             linked: false,
         };
         daemon.parts.cells.set_masters(daemon.masters());
         for number in folders {
-            let (handle, work) = slots::adopt(daemon.place(number));
+            let (handle, work) = slots::adopt(daemon.slot_context(number));
             daemon.slots.insert(number, handle);
             daemon.tasks.spawn(work);
         }
@@ -149,18 +150,18 @@ impl Daemon {
     pub(crate) async fn run(mut self) -> Result<(), WorkerError> {
         let mut ticks = interval(Timeouts::DEFAULT.tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut collects = interval(COLLECT);
+        let mut collects = interval(GC_INTERVAL);
         let leave = self.parts.leave.clone();
         let mut leave_by = None;
         loop {
             let event = tokio::select! {
                 biased;
                 () = leave.cancelled(), if leave_by.is_none() => {
-                    leave_by = Some(Instant::now() + LEAVING);
+                    leave_by = Some(Instant::now() + SHUTDOWN_TIMEOUT);
                     Some(Event::Leave)
                 }
                 Some(event) = self.events.1.recv() => Some(event),
-                Some(heard) = self.parts.heard.recv() => self.hear(heard),
+                Some(event) = self.parts.link_events.recv() => self.on_link_event(event),
                 Some(ended) = self.tasks.join_next() => {
                     if ended.is_err() {
                         return Err(WorkerError::Part { part: "a slot supervisor", panicked: true });
@@ -182,20 +183,20 @@ impl Daemon {
         }
     }
 
-    fn hear(&mut self, heard: LinkEvent) -> Option<Event> {
-        match heard {
+    fn on_link_event(&mut self, event: LinkEvent) -> Option<Event> {
+        match event {
             LinkEvent::Welcome { masters } => {
-                self.core.met_masters(masters);
+                self.core.set_masters(masters);
                 self.parts.cells.set_masters(self.masters());
                 self.linked = true;
                 self.parts.metrics.linked.set(1);
                 self.parts.readiness.send_replace(Readiness::Ready);
-                self.pass_on();
-                Some(Event::Heard)
+                self.forward_master_contact();
+                Some(Event::MasterContact)
             }
             LinkEvent::Beat => {
-                self.pass_on();
-                Some(Event::Heard)
+                self.forward_master_contact();
+                Some(Event::MasterContact)
             }
             LinkEvent::Incarnation(incarnation) => {
                 self.core.raise_incarnation(incarnation);
@@ -213,9 +214,9 @@ impl Daemon {
     }
 
     /// Forwards contact with a master to the slots whose topologies stop when isolated.
-    fn pass_on(&self) {
+    fn forward_master_contact(&self) {
         let wanted = self.core.memory().wanted.iter().filter(|(_, wanted)| wanted.isolated.is_some());
-        wanted.filter_map(|(number, _)| self.slots.get(number)).for_each(Handle::heard);
+        wanted.filter_map(|(number, _)| self.slots.get(number)).for_each(Handle::master_contact);
     }
 
     async fn handle(&mut self, event: Event) {
@@ -227,15 +228,15 @@ impl Daemon {
             tracing::info!("slot {number}, incarnation {incarnation}: {}", exit.how);
             self.slots.remove(number);
         }
-        let obeyed = matches!(event, Event::Desired(_) | Event::Leave);
-        let effects = self.core.handle(self.began.elapsed(), self.parts.random.number(), event);
+        let may_change_neighbours = matches!(event, Event::Desired(_) | Event::Leave);
+        let effects = self.core.handle(self.started_at.elapsed(), self.parts.random.number(), event);
         // Persist first, so that the next daemon does not repeat these effects.
-        self.remember().await;
+        self.persist().await;
         for effect in effects {
-            self.carry_out(effect).await;
+            self.perform(effect).await;
         }
         self.publish();
-        if obeyed {
+        if may_change_neighbours {
             self.publish_neighbours();
         }
     }
@@ -245,25 +246,25 @@ impl Daemon {
         self.parts.neighbours.send_replace(Arc::new(neighbours));
     }
 
-    async fn remember(&mut self) {
+    async fn persist(&mut self) {
         if !self.core.take_dirty() {
             return;
         }
-        let (store, memory) = (self.parts.store.clone(), self.core.memory().clone());
-        let written = tokio::task::spawn_blocking(move || store.write(&memory)).await;
+        let (store, persisted) = (self.parts.store.clone(), self.core.memory().clone());
+        let written = tokio::task::spawn_blocking(move || store.write(&persisted)).await;
         match written.map_err(std::io::Error::other).flatten() {
-            Ok(()) => self.unwritten = None,
+            Ok(()) => self.persist_error = None,
             Err(error) => {
-                self.core.not_written();
+                self.core.mark_dirty();
                 let why = format!("cannot persist the worker's state: {}", chain(&error));
-                if self.unwritten.replace(why.clone()).is_none() {
+                if self.persist_error.replace(why.clone()).is_none() {
                     tracing::error!(code = %codes::WORKER_DISK, "{why}");
                 }
             }
         }
     }
 
-    async fn carry_out(&mut self, effect: Effect) {
+    async fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Fetch(package) => self.fetch(package),
             Effect::Start { number, incarnation, package } => self.start(number, incarnation, package).await,
@@ -299,8 +300,8 @@ impl Daemon {
     }
 
     async fn start(&mut self, number: u16, incarnation: SlotIncarnation, package: BlobId) {
-        let place = self.place(number);
-        let made = std::fs::create_dir_all(&place.folder).map_err(|error| slots::refused(&error));
+        let context = self.slot_context(number);
+        let made = std::fs::create_dir_all(&context.folder).map_err(|error| slots::start_error(&error));
         let launch = match made {
             Ok(()) => launch(&self.parts.packages, package, self.core.memory().wanted.get(&number)).await,
             Err(error) => Err(error),
@@ -309,7 +310,7 @@ impl Daemon {
         match launch.and_then(|launch| slots::check_platform(&launch.program, tags).map(|()| launch)) {
             Ok(launch) => {
                 self.parts.metrics.starts.inc();
-                let (handle, work) = slots::start(place, incarnation, launch);
+                let (handle, work) = slots::start(context, incarnation, launch);
                 self.slots.insert(number, handle);
                 self.tasks.spawn(work);
             }
@@ -321,7 +322,7 @@ impl Daemon {
         }
     }
 
-    fn place(&self, number: u16) -> SlotContext {
+    fn slot_context(&self, number: u16) -> SlotContext {
         let slots = &self.parts.config.slots;
         SlotContext {
             number,
@@ -348,8 +349,8 @@ impl Daemon {
 
     /// Publishes the worker's current status and metrics.
     fn publish(&self) {
-        let Parts { name, address, config, capacity, said, metrics, keys, .. } = &self.parts;
-        let (memory, reports) = (self.core.memory(), self.core.reports(self.began.elapsed()));
+        let Parts { name, address, config, capacity, status, metrics, keys, .. } = &self.parts;
+        let (persisted, reports) = (self.core.memory(), self.core.reports(self.started_at.elapsed()));
         for (kind, state) in [
             ("waiting", State::Waiting),
             ("starting", State::Starting),
@@ -360,18 +361,18 @@ impl Daemon {
             let count = reports.iter().filter(|report| report.state == state).count();
             metrics.slots.get_or_create(&Kind { kind }).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
-        metrics.revision.set(i64::try_from(memory.age.revision.get()).unwrap_or(i64::MAX));
+        metrics.revision.set(i64::try_from(persisted.age.revision.get()).unwrap_or(i64::MAX));
         let hello = v1::Hello {
             name: name.to_string(),
-            incarnation: memory.incarnation.get(),
-            cluster_id: memory.cluster.as_ref().map_or_else(String::new, ClusterId::to_string),
+            incarnation: persisted.incarnation.get(),
+            cluster_id: persisted.cluster.as_ref().map_or_else(String::new, ClusterId::to_string),
             zone: config.zone.clone(),
             tags: config.tags.clone(),
             address: address.clone(),
             slots: config.slots.count,
             capacity: Some(*capacity),
-            epoch: memory.age.epoch.get(),
-            revision: memory.age.revision.get(),
+            epoch: persisted.age.epoch.get(),
+            revision: persisted.age.revision.get(),
             reports: reports
                 .iter()
                 .map(|it| wire::report(it, keys.fingerprint(name, it.number, &it.program)))
@@ -381,25 +382,30 @@ impl Daemon {
             started_ms: 0,
             platform: Platform::host().to_string(),
         };
-        let unwritten = self.unwritten.iter().map(|cause| HealthIssue {
+        let persist_error = self.persist_error.iter().map(|cause| HealthIssue {
             code: codes::WORKER_DISK,
             cause: cause.clone(),
             next_step: "free disk space in the worker's data directory".to_owned(),
         });
-        let unlimited = self.parts.unlimited.iter().map(|why| HealthIssue {
+        let limits_error = self.parts.limits_error.iter().map(|why| HealthIssue {
             code: codes::LIMITS_NOT_KEPT,
             cause: format!("cannot enforce slot CPU and memory limits: {why}"),
             next_step:
                 "delegate a cgroup to the worker (docs/operations.md), or unset slots.cpu_percent and slots.memory"
                     .to_owned(),
         });
-        let concerns =
-            self.core.concerns().into_iter().chain(unwritten).chain(unlimited).chain(self.parts.cells.issue());
+        let concerns = self
+            .core
+            .health_issues()
+            .into_iter()
+            .chain(persist_error)
+            .chain(limits_error)
+            .chain(self.parts.cells.issue());
         let new = WorkerStatus { hello, concerns: concerns.map(|it| wire::concern(name, &it)).collect() };
-        said.send_if_modified(|said| {
-            let changed = **said != new;
+        status.send_if_modified(|status| {
+            let changed = **status != new;
             if changed {
-                *said = Arc::new(new);
+                *status = Arc::new(new);
             }
             changed
         });
@@ -420,10 +426,10 @@ impl Daemon {
 }
 
 /// Verifies the cached files that a slot needs.
-async fn launch(packages: &Packages, package: BlobId, wanted: Option<&DesiredSlot>) -> Result<Launch, NotStarted> {
-    let lost = |error: std::io::Error| NotStarted::Package(error.to_string());
+async fn launch(packages: &Packages, package: BlobId, wanted: Option<&DesiredSlot>) -> Result<Launch, StartError> {
+    let lost = |error: std::io::Error| StartError::Package(error.to_string());
     let program = packages.program(package).await.map_err(lost)?;
-    let wanted = wanted.ok_or_else(|| NotStarted::System("the slot has no assignment".to_owned()))?;
+    let wanted = wanted.ok_or_else(|| StartError::System("the slot has no assignment".to_owned()))?;
     let listed: Vec<_> = wanted.attachments.iter().map(|(name, id)| (name.to_owned(), id)).collect();
     let mut attachments = Vec::new();
     for (name, id) in listed {

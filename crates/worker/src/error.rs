@@ -51,7 +51,7 @@ pub enum WorkerError {
     Monitoring(#[source] Arc<NotServed>),
     /// Slots cannot run as the configured user.
     #[error("{0}")]
-    NoUser(String),
+    InvalidUser(String),
     /// A background task stopped unexpectedly.
     #[error("{part} stopped unexpectedly{}", if *.panicked { ": it panicked" } else { "" })]
     Part {
@@ -72,7 +72,7 @@ impl WorkerError {
             Self::Disk { .. } | Self::PathTooLong(_) => codes::WORKER_DISK,
             Self::Certificate(error) => error.code(),
             Self::Monitoring(error) => error.code(),
-            Self::NoUser(_) => codes::NO_SLOT_USER,
+            Self::InvalidUser(_) => codes::NO_SLOT_USER,
             Self::Part { .. } => codes::WORKER_PART_ENDED,
         }
     }
@@ -89,7 +89,9 @@ impl WorkerError {
             Self::PathTooLong(_) => "set a shorter data_dir",
             Self::Certificate(error) => error.next_step(),
             Self::Monitoring(error) => error.next_step(),
-            Self::NoUser(_) => "run the worker as root and set slots.run_as to a local user, or unset slots.run_as",
+            Self::InvalidUser(_) => {
+                "run the worker as root and set slots.run_as to a local user, or unset slots.run_as"
+            }
             Self::Part { .. } => "restart the worker, and report this bug with the worker's log",
         }
     }

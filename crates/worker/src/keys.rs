@@ -22,7 +22,7 @@ pub(crate) struct Keys {
     folder: PathBuf,
     /// Returns the CAs that sign for daemons, in DER. `None` if slots use plain text.
     authorities: Option<Arc<Authorities>>,
-    held: Arc<Mutex<BTreeMap<u16, StoredCredential>>>,
+    cache: Arc<Mutex<BTreeMap<u16, StoredCredential>>>,
 }
 
 type Authorities = dyn Fn() -> Vec<Vec<u8>> + Send + Sync;
@@ -50,17 +50,17 @@ impl Keys {
     /// Uses the certificates in `folder`. A new slot trusts the CAs that the worker trusts at that time.
     pub(crate) fn of(folder: PathBuf, worker: Option<DaemonCertificate>) -> Self {
         let authorities = worker.map(|it| Arc::new(move || it.authorities()) as Arc<Authorities>);
-        Self { folder, authorities, held: Arc::default() }
+        Self { folder, authorities, cache: Arc::default() }
     }
 
     #[cfg(test)]
     pub(crate) fn new(folder: PathBuf, authorities: Option<Vec<Vec<u8>>>) -> Self {
         let authorities = authorities.map(|it| Arc::new(move || it.clone()) as Arc<Authorities>);
-        Self { folder, authorities, held: Arc::default() }
+        Self { folder, authorities, cache: Arc::default() }
     }
 
     /// Returns `true` if slots must use TLS.
-    pub(crate) const fn wanted(&self) -> bool {
+    pub(crate) const fn uses_tls(&self) -> bool {
         self.authorities.is_some()
     }
 
@@ -77,29 +77,30 @@ impl Keys {
     /// Returns the slot's certificate for `program`, and creates it if needed. Returns `None` if slots use plain text.
     pub(crate) fn credential(&self, worker: &WorkerName, number: u16, program: &Program) -> Option<SlotCredential> {
         self.authorities.as_ref()?;
-        let mut all = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let path = self.folder.join(number.to_string());
-        let held = all.get(&number).filter(|it| it.is_for(program)).cloned();
-        if let Some(held) = held.or_else(|| read(&path).filter(|it| it.is_for(program))) {
-            let credential = held.credential();
-            all.insert(number, held);
+        let stored = all.get(&number).filter(|it| it.is_for(program)).cloned();
+        if let Some(stored) = stored.or_else(|| read(&path).filter(|it| it.is_for(program))) {
+            let credential = stored.credential();
+            all.insert(number, stored);
             return Some(credential);
         }
-        let made = SlotCredential::generate(&SlotId { worker: worker.clone(), number }, &program.topology);
-        let made = made.inspect_err(|error| tracing::error!(code = %error.code(), "{}", chain(error))).ok()?;
-        let held = StoredCredential {
+        let generated = SlotCredential::generate(&SlotId { worker: worker.clone(), number }, &program.topology);
+        let generated =
+            generated.inspect_err(|error| tracing::error!(code = %error.code(), "{}", chain(error))).ok()?;
+        let stored = StoredCredential {
             topology: program.topology.clone(),
             version: program.version,
-            certificate: made.certificate.clone(),
-            key: made.key.clone(),
+            certificate: generated.certificate.clone(),
+            key: generated.key.clone(),
         };
         // An unsaved certificate works until this daemon exits. The next daemon then has to restart the slot.
-        if let Err(error) = write(&path, &held) {
+        if let Err(error) = write(&path, &stored) {
             let why = chain(&error);
             tracing::warn!(code = %codes::WORKER_DISK, "cannot save the certificate of slot {number}: {why}");
         }
-        all.insert(number, held);
-        Some(made)
+        all.insert(number, stored);
+        Some(generated)
     }
 }
 
@@ -108,11 +109,11 @@ fn read(path: &Path) -> Option<StoredCredential> {
 }
 
 /// Writes the file atomically, readable only by the worker's user.
-fn write(path: &Path, held: &StoredCredential) -> io::Result<()> {
+fn write(path: &Path, stored: &StoredCredential) -> io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let new = path.with_extension("new");
     let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
-    file.write_all(&serde_json::to_vec(held)?)?;
+    file.write_all(&serde_json::to_vec(stored)?)?;
     file.sync_all()?;
     std::fs::rename(new, path)
 }
@@ -129,13 +130,17 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_keeps_its_certificate_as_long_as_it_runs_the_same() {
+    fn a_slot_keeps_its_certificate_for_one_topology_version() {
         let (dir, worker) = (tempfile::tempdir().unwrap(), "w".parse().unwrap());
         let keys = Keys::new(dir.path().to_owned(), Some(vec![vec![1]]));
         let first = keys.fingerprint(&worker, 0, &program("a", 1)).unwrap();
         assert_eq!(keys.fingerprint(&worker, 0, &program("a", 1)), Some(first));
         let later = Keys::new(dir.path().to_owned(), Some(vec![]));
-        assert_eq!(later.fingerprint(&worker, 0, &program("a", 1)), Some(first), "also over a restart of the daemon");
+        assert_eq!(
+            later.fingerprint(&worker, 0, &program("a", 1)),
+            Some(first),
+            "the certificate survives a daemon restart"
+        );
         assert_ne!(later.fingerprint(&worker, 1, &program("a", 1)), Some(first));
         let newer = later.fingerprint(&worker, 0, &program("a", 2)).unwrap();
         assert_ne!(newer, first);
@@ -143,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_owner_may_read_it_and_in_plain_text_there_is_none() {
+    fn key_files_are_private_and_exist_only_with_tls() {
         use std::os::unix::fs::PermissionsExt as _;
         let (dir, worker) = (tempfile::tempdir().unwrap(), "w".parse().unwrap());
         assert_eq!(Keys::new(dir.path().to_owned(), None).fingerprint(&worker, 0, &program("a", 1)), None);

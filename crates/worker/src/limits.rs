@@ -8,11 +8,11 @@ use squall_daemon::config::Size;
 
 /// The cgroup mount point, and the file that names this process's cgroup.
 const ROOT: &str = "/sys/fs/cgroup";
-const OWN: &str = "/proc/self/cgroup";
+const SELF_CGROUP: &str = "/proc/self/cgroup";
 /// The daemon's own cgroup, a sibling of the slots' cgroups. A cgroup with children may not contain processes.
 const DAEMON: &str = "daemon";
 /// The CPU quota period, in microseconds.
-const PERIOD: u64 = 100_000;
+const CPU_PERIOD_MICROS: u64 = 100_000;
 
 /// The resource limits of one slot. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Cgroups {
     /// # Errors
     /// Fails if the host does not provide or delegate the required controllers.
     pub(crate) fn open(limits: Limits) -> Result<Option<Self>, LimitError> {
-        let own = std::fs::read_to_string(OWN).unwrap_or_default();
+        let own = std::fs::read_to_string(SELF_CGROUP).unwrap_or_default();
         Self::at(Path::new(ROOT), &own, limits)
     }
 
@@ -65,20 +65,20 @@ impl Cgroups {
         let group = group(root, own).ok_or(LimitError::NoCgroups)?;
         // Check the parent's controllers: the daemon's cgroup has only those enabled below, and none at the first
         // start.
-        let above = group.parent().filter(|_| group.ends_with(DAEMON));
-        let base = above.unwrap_or(&group).to_owned();
+        let parent = group.parent().filter(|_| group.ends_with(DAEMON));
+        let base = parent.unwrap_or(&group).to_owned();
         let controllers =
             std::fs::read_to_string(base.join("cgroup.controllers")).map_err(|_| LimitError::NoCgroups)?;
         let has = |name: &str| controllers.split_whitespace().any(|it| it == name);
         if let Some(missing) = wanted.iter().copied().find(|name| !has(name)) {
             return Err(LimitError::NoController { group: base, missing });
         }
-        if above.is_none() {
+        if parent.is_none() {
             if base.extension().is_some_and(|it| it == "service") {
                 return Err(LimitError::NotDelegated(base));
             }
             let daemon = base.join(DAEMON);
-            make(&daemon)?;
+            create(&daemon)?;
             write(&daemon.join("cgroup.procs"), &std::process::id().to_string())?;
             empty_container_group(&base, &daemon)?;
         }
@@ -91,12 +91,12 @@ impl Cgroups {
     ///
     /// # Errors
     /// Fails if the slot's cgroup cannot be created or written.
-    pub(crate) fn put(&self, number: u16, pid: u32) -> Result<(), LimitError> {
+    pub(crate) fn add_process(&self, number: u16, pid: u32) -> Result<(), LimitError> {
         let group = self.base.join(format!("slot-{number}"));
-        make(&group)?;
+        create(&group)?;
         if let Some(percent) = self.limits.cpu_percent {
-            let quota = u64::from(percent) * PERIOD / 100;
-            write(&group.join("cpu.max"), &format!("{quota} {PERIOD}"))?;
+            let quota = u64::from(percent) * CPU_PERIOD_MICROS / 100;
+            write(&group.join("cpu.max"), &format!("{quota} {CPU_PERIOD_MICROS}"))?;
         }
         if let Some(memory) = self.limits.memory {
             write(&group.join("memory.max"), &memory.get().to_string())?;
@@ -112,7 +112,7 @@ impl Cgroups {
     }
 
     /// Returns how many of a slot's processes the OOM killer has killed so far.
-    pub(crate) fn starved(&self, number: u16) -> u64 {
+    pub(crate) fn oom_kills(&self, number: u16) -> u64 {
         let events =
             std::fs::read_to_string(self.base.join(format!("slot-{number}/memory.events"))).unwrap_or_default();
         events.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or(0)
@@ -121,7 +121,7 @@ impl Cgroups {
 
 /// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes, or `None` if there is none.
 pub(crate) fn memory_limit() -> Option<u64> {
-    memory_within(Path::new(ROOT), &std::fs::read_to_string(OWN).unwrap_or_default())
+    memory_within(Path::new(ROOT), &std::fs::read_to_string(SELF_CGROUP).unwrap_or_default())
 }
 
 fn memory_within(root: &Path, own: &str) -> Option<u64> {
@@ -162,7 +162,7 @@ fn empty_container_group(base: &Path, to: &Path) -> Result<(), LimitError> {
     Ok(())
 }
 
-fn make(group: &Path) -> Result<(), LimitError> {
+fn create(group: &Path) -> Result<(), LimitError> {
     std::fs::create_dir_all(group).map_err(|source| LimitError::Refused { path: group.to_owned(), source })
 }
 
@@ -188,11 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_put_into_a_group_of_its_own_with_its_limits() {
+    fn each_slot_gets_a_cgroup_with_its_limits() {
         for (own, base) in [("box", "box"), ("squall-worker.service/daemon", "squall-worker.service")] {
             let root = host(base, "cpuset cpu io memory pids\n");
             let groups = Cgroups::at(root.path(), &format!("1:name=x:/\n0::/{own}\n"), BOTH).unwrap().unwrap();
-            groups.put(3, 4_711).unwrap();
+            groups.add_process(3, 4_711).unwrap();
             let read = |name: &str| std::fs::read_to_string(root.path().join(base).join(name)).unwrap();
             assert_eq!(read("cgroup.subtree_control"), "+cpu +memory");
             assert_eq!(
@@ -200,10 +200,10 @@ mod tests {
                 ("150000 100000".into(), "67108864".into())
             );
             assert_eq!(read("slot-3/cgroup.procs"), "4711");
-            assert_eq!(groups.starved(3), 0);
+            assert_eq!(groups.oom_kills(3), 0);
             let events = "low 0\nhigh 0\nmax 47\noom 1\noom_kill 2\noom_group_kill 1\n";
             std::fs::write(root.path().join(base).join("slot-3/memory.events"), events).unwrap();
-            assert_eq!(groups.starved(3), 2);
+            assert_eq!(groups.oom_kills(3), 2);
         }
     }
 
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_host_lacks_is_said_and_without_limits_it_is_not_asked() {
+    fn missing_cgroup_support_is_an_error_only_with_limits() {
         let no_memory = host("box", "cpu pids");
         let refused = |root: &Path, own: &str| Cgroups::at(root, own, BOTH).unwrap_err();
         assert!(matches!(refused(no_memory.path(), "0::/box"), LimitError::NoController { missing: "memory", .. }));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_that_a_group_or_one_around_it_may_use_is_its_memory() {
+    fn memory_limit_is_the_lowest_among_ancestors() {
         let root = host("pod/box", "memory");
         let limit =
             |group: &str, limit: &str| std::fs::write(root.path().join(group).join("memory.max"), limit).unwrap();

@@ -24,13 +24,13 @@ use crate::neighbours::LastSeen;
 use crate::wire;
 
 /// How long a master may take to send its welcome message.
-const WELCOME: Duration = Duration::from_millis(500);
+const WELCOME_TIMEOUT: Duration = Duration::from_millis(500);
 /// The capacity of the queue to the master.
-const UP: usize = 64;
+const SEND_QUEUE_CAPACITY: usize = 64;
 /// The maximum number of distinct connection errors logged per outage.
-const TOLD: usize = 32;
+const MAX_LOGGED_ERRORS: usize = 32;
 /// The maximum number of concurrent probes. Further requests are left to other workers.
-const PROBES: usize = 256;
+const MAX_PROBES: usize = 256;
 
 /// The slowest transfer of a large message that does not count as silence.
 const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
@@ -67,12 +67,12 @@ pub(crate) struct Link {
     pub peers: Peers,
     /// Runs the probes that the leader requests.
     pub prober: Prober,
-    pub said: watch::Receiver<Arc<WorkerStatus>>,
+    pub status: watch::Receiver<Arc<WorkerStatus>>,
     /// The time at which each neighbour was last seen.
-    pub signs: watch::Receiver<Arc<LastSeen>>,
+    pub last_seen: watch::Receiver<Arc<LastSeen>>,
     /// Slot metrics to forward to the leader.
     pub stats: mpsc::Receiver<v1::SlotStats>,
-    pub heard: mpsc::Sender<LinkEvent>,
+    pub link_events: mpsc::Sender<LinkEvent>,
     /// The ticket that the leader must present to read logs.
     pub ticket: Ticket,
     /// The worker's certificate, whose issues are reported with each heartbeat.
@@ -83,7 +83,7 @@ pub(crate) struct Link {
     /// Cancelled when the leader reports that no more work will move off the draining worker.
     pub settled: CancellationToken,
     /// Whether the worker has connected since the last connection error.
-    pub welcome: bool,
+    pub was_connected: bool,
 }
 
 /// The reason a stream ended.
@@ -91,32 +91,32 @@ enum Disconnect {
     /// The worker sent its goodbye message.
     Left,
     /// The event receiver was dropped, because the daemon is exiting.
-    Unheard,
+    DaemonExited,
     Lost(String),
 }
 
 impl Link {
     /// Connects and reconnects until the worker shuts down.
     pub(crate) async fn run(mut self) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         // Log each error once per outage, because the worker retries several times a second.
-        let mut told = BTreeSet::new();
+        let mut logged = BTreeSet::new();
         loop {
-            match self.masters.next(began.elapsed()) {
-                Next::Nobody => return std::future::pending().await,
-                Next::Wait(until) => sleep_until(began + until).await,
-                Next::Try(master) => match self.keep(&master, began).await {
-                    Disconnect::Left | Disconnect::Unheard => return,
+            match self.masters.next(started_at.elapsed()) {
+                Next::NoMasters => return std::future::pending().await,
+                Next::Wait(until) => sleep_until(started_at + until).await,
+                Next::Try(master) => match self.connect(&master, started_at).await {
+                    Disconnect::Left | Disconnect::DaemonExited => return,
                     Disconnect::Lost(why) => {
                         self.masters.failed();
                         let line = format!("{master}: {why}");
-                        if std::mem::take(&mut self.welcome) {
-                            told.clear();
+                        if std::mem::take(&mut self.was_connected) {
+                            logged.clear();
                         }
-                        if told.len() < TOLD && told.insert(line.clone()) {
+                        if logged.len() < MAX_LOGGED_ERRORS && logged.insert(line.clone()) {
                             tracing::warn!("no connection to master {line}");
                         }
-                        if self.heard.send(LinkEvent::Lost(line)).await.is_err() {
+                        if self.link_events.send(LinkEvent::Lost(line)).await.is_err() {
                             return;
                         }
                     }
@@ -139,11 +139,11 @@ impl Link {
         self.certificate.iter().flat_map(|it| it.issues(Machine.now())).map(concern).collect()
     }
 
-    async fn keep(&mut self, master: &str, began: Instant) -> Disconnect {
-        let (up, upward) = mpsc::channel(UP);
-        let mut hello = self.said.borrow_and_update().hello.clone();
-        hello.witnessed = self.signs.borrow().all(Instant::now());
-        let uptime_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    async fn connect(&mut self, master: &str, started_at: Instant) -> Disconnect {
+        let (up, upward) = mpsc::channel(SEND_QUEUE_CAPACITY);
+        let mut hello = self.status.borrow_and_update().hello.clone();
+        hello.witnessed = self.last_seen.borrow().all(Instant::now());
+        let uptime_ms = u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         hello.started_ms = Machine.now().get().saturating_sub(uptime_ms);
         // The queue is new, so this cannot fail.
         let _ = up.try_send(WorkerMessage { kind: Some(Up::Hello(hello)) });
@@ -156,7 +156,7 @@ impl Link {
                 Some(_) | None => Err("the master sent no welcome message".to_owned()),
             }
         };
-        let (down, welcome) = match timeout(WELCOME, opened).await {
+        let (down, welcome) = match timeout(WELCOME_TIMEOUT, opened).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(why)) => return Disconnect::Lost(why),
             Err(_) => return Disconnect::Lost("the master did not respond".to_owned()),
@@ -164,18 +164,22 @@ impl Link {
         if welcome.next_incarnation > 0 {
             let event = LinkEvent::Incarnation(WorkerIncarnation::new(welcome.next_incarnation));
             let why = "a wrong clock made this worker's incarnation too low; reconnecting with a higher one";
-            return self.heard.send(event).await.map_or(Disconnect::Unheard, |()| Disconnect::Lost(why.to_owned()));
+            return self
+                .link_events
+                .send(event)
+                .await
+                .map_or(Disconnect::DaemonExited, |()| Disconnect::Lost(why.to_owned()));
         }
         let cluster = match welcome.cluster_id.parse::<ClusterId>() {
             Ok(cluster) => cluster,
             Err(error) => return Disconnect::Lost(error.to_string()),
         };
         tracing::info!("connected to cluster {cluster} through {master}");
-        self.welcome = true;
-        self.masters.told(&welcome.masters);
-        self.ticket.is(welcome.ticket.clone());
-        if self.heard.send(LinkEvent::Welcome { masters: welcome.masters }).await.is_err() {
-            return Disconnect::Unheard;
+        self.was_connected = true;
+        self.masters.set_discovered(&welcome.masters);
+        self.ticket.set(welcome.ticket.clone());
+        if self.link_events.send(LinkEvent::Welcome { masters: welcome.masters }).await.is_err() {
+            return Disconnect::DaemonExited;
         }
         let pause = Duration::from_millis(welcome.heartbeat_ms.clamp(10, 10_000));
         let stream =
@@ -201,57 +205,57 @@ impl Stream<'_> {
         let silence = Masters::silence().max(pause.saturating_mul(2));
         let mut beats = interval(pause);
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut heard_at = Instant::now();
+        let mut last_message_at = Instant::now();
         let (leave, retire) = (self.link.leave.clone(), self.link.retire.clone());
-        let mut retires = retire.is_cancelled();
+        let mut is_retiring = retire.is_cancelled();
         loop {
-            let over = tokio::select! {
+            let disconnect = tokio::select! {
                 biased;
                 () = leave.cancelled() => return self.goodbye().await,
-                () = retire.cancelled(), if !retires => {
-                    retires = true;
+                () = retire.cancelled(), if !is_retiring => {
+                    is_retiring = true;
                     self.beat()
                 }
                 message = self.down.message() => {
-                    let over = match message {
-                        Ok(Some(message)) => self.take(message).await,
+                    let disconnect = match message {
+                        Ok(Some(message)) => self.receive(message).await,
                         Ok(None) => Some(Disconnect::Lost("the master closed the stream".to_owned())),
                         Err(status) => Some(Disconnect::Lost(reason(&status))),
                     };
                     // The time spent on a large message is not the master's silence.
-                    heard_at = Instant::now();
-                    over
+                    last_message_at = Instant::now();
+                    disconnect
                 }
                 Some(probed) = self.probing.join_next() => {
-                    probed.ok().and_then(|result| self.say(Up::ProbeResult(result)))
+                    probed.ok().and_then(|result| self.send(Up::ProbeResult(result)))
                 }
                 _ = beats.tick() => self.beat(),
-                Ok(()) = self.link.said.changed() => self.beat(),
-                Some(stats) = self.link.stats.recv() => self.say(Up::Stats(stats)),
-                () = sleep_until(heard_at + silence + self.transfer) => {
+                Ok(()) = self.link.status.changed() => self.beat(),
+                Some(stats) = self.link.stats.recv() => self.send(Up::Stats(stats)),
+                () = sleep_until(last_message_at + silence + self.transfer) => {
                     Some(Disconnect::Lost(format!("the master was silent for {:.1} s", silence.as_secs_f64())))
                 }
             };
-            if let Some(over) = over {
-                return over;
+            if let Some(disconnect) = disconnect {
+                return disconnect;
             }
         }
     }
 
-    async fn take(&mut self, message: MasterMessage) -> Option<Disconnect> {
+    async fn receive(&mut self, message: MasterMessage) -> Option<Disconnect> {
         match message.kind? {
             Down::Desired(state) => {
                 match wire::desired_with(self.cluster, &self.link.name, state, &mut self.link.descriptions) {
                     Ok(desired) => {
                         self.transfer = Duration::ZERO;
-                        let sent = self.link.heard.send(LinkEvent::Desired(desired)).await;
-                        sent.is_err().then_some(Disconnect::Unheard)
+                        let sent = self.link.link_events.send(LinkEvent::Desired(desired)).await;
+                        sent.is_err().then_some(Disconnect::DaemonExited)
                     }
                     Err(error) => Some(Disconnect::Lost(format!("cannot decode the desired state: {error}"))),
                 }
             }
             Down::Probe(probe) => {
-                if self.probing.len() < PROBES {
+                if self.probing.len() < MAX_PROBES {
                     let prober = self.link.prober.clone();
                     self.probing.spawn(async move { self::probe(&prober, probe).await });
                 }
@@ -262,7 +266,7 @@ impl Stream<'_> {
                 if beat.settled {
                     self.link.settled.cancel();
                 }
-                self.link.heard.send(LinkEvent::Beat).await.is_err().then_some(Disconnect::Unheard)
+                self.link.link_events.send(LinkEvent::Beat).await.is_err().then_some(Disconnect::DaemonExited)
             }
             Down::Welcome(_) => None,
         }
@@ -270,14 +274,14 @@ impl Stream<'_> {
 
     fn beat(&mut self) -> Option<Disconnect> {
         self.number += 1;
-        let said = self.link.said.borrow_and_update().clone();
-        self.say(Up::Heartbeat(v1::Heartbeat {
+        let status = self.link.status.borrow_and_update().clone();
+        self.send(Up::Heartbeat(v1::Heartbeat {
             number: self.number,
-            reports: said.hello.reports.clone(),
-            epoch: said.hello.epoch,
-            revision: said.hello.revision,
-            concerns: [self.link.certificate_issues(), said.concerns.clone()].concat(),
-            witnessed: self.link.signs.borrow().if_silent(Instant::now()),
+            reports: status.hello.reports.clone(),
+            epoch: status.hello.epoch,
+            revision: status.hello.revision,
+            concerns: [self.link.certificate_issues(), status.concerns.clone()].concat(),
+            witnessed: self.link.last_seen.borrow().if_silent(Instant::now()),
             leaving: self.link.retire.is_cancelled(),
             now_ms: Machine.now().get(),
         }))
@@ -285,7 +289,7 @@ impl Stream<'_> {
 
     /// Queues a message, or drops it if the queue is full. The silence timeout detects a master that has stopped
     /// reading.
-    fn say(&self, kind: Up) -> Option<Disconnect> {
+    fn send(&self, kind: Up) -> Option<Disconnect> {
         match self.up.try_send(WorkerMessage { kind: Some(kind) }) {
             Ok(()) | Err(mpsc::error::TrySendError::Full(_)) => None,
             Err(mpsc::error::TrySendError::Closed(_)) => {
@@ -296,9 +300,9 @@ impl Stream<'_> {
 
     /// Sends the goodbye message and waits briefly for its delivery.
     async fn goodbye(mut self) -> Disconnect {
-        let _ = self.say(Up::Goodbye(v1::Goodbye {}));
+        let _ = self.send(Up::Goodbye(v1::Goodbye {}));
         drop(self.up);
-        let _ = timeout(WELCOME, async { while let Ok(Some(_)) = self.down.message().await {} }).await;
+        let _ = timeout(WELCOME_TIMEOUT, async { while let Ok(Some(_)) = self.down.message().await {} }).await;
         Disconnect::Left
     }
 }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cells::Cells;
 use crate::config::WorkerConfig;
 use crate::core::Masters;
-use crate::daemon::{Daemon, EVENTS, Parts};
+use crate::daemon::{Daemon, EVENT_QUEUE_CAPACITY, Parts};
 use crate::error::WorkerError;
 use crate::keys::Keys;
 use crate::limits::{Cgroups, Limits, memory_limit};
@@ -28,16 +28,16 @@ use crate::link::{Link, WorkerStatus};
 use crate::live::LiveRelay;
 use crate::logs::{Logs, Ticket};
 use crate::metrics::{Kind, Metrics};
-use crate::neighbours::look_after;
+use crate::neighbours::monitor_neighbours;
 use crate::packages::Packages;
 use crate::store::Store;
 use crate::user::SlotUser;
 use crate::wire::Reach;
 
 /// The capacity of the queue of slot metrics. They are cumulative, so dropping a report loses nothing.
-const STATS: usize = 256;
+const STATS_QUEUE_CAPACITY: usize = 256;
 /// How long open requests may continue once the worker stops.
-const GRACE: Duration = Duration::from_millis(200);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(200);
 
 /// A worker's TLS configuration.
 #[derive(Clone)]
@@ -116,11 +116,11 @@ impl Node {
     pub async fn start(config: WorkerConfig, secured: Secured) -> Result<Self, WorkerError> {
         let user = slot_user(&config)?;
         let store = Arc::new(Store::open(&config.data_dir, user.is_some())?);
-        let (limits, unlimited) = limits(&config);
+        let (limits, limits_error) = limits(&config);
         let listening = Machine.bind(config.listen).await;
         let (address, incoming) =
             listening.map_err(|source| WorkerError::Listen { address: config.listen, source: Arc::new(source) })?;
-        let name = secured.name.clone().filter(|_| config.name.is_none()).unwrap_or_else(|| config.called(address));
+        let name = secured.name.clone().filter(|_| config.name.is_none()).unwrap_or_else(|| config.name_at(address));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "the worker is starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
@@ -128,11 +128,11 @@ impl Node {
         let monitoring = bind(&config, &secured, &metrics, &is_ready).await?;
         let network: Arc<dyn Network> = Arc::new(Machine);
         let peers = Peers::new(network.clone(), secured.masters);
-        let (said, says) = watch::channel(Arc::new(WorkerStatus::default()));
-        let (heard, hears) = mpsc::channel(EVENTS);
-        let (stats, counted) = mpsc::channel(STATS);
-        let (neighbours, looked_after) = watch::channel(Arc::default());
-        let (signs, seen) = watch::channel(Arc::default());
+        let (status, status_receiver) = watch::channel(Arc::new(WorkerStatus::default()));
+        let (link_events, link_receiver) = mpsc::channel(EVENT_QUEUE_CAPACITY);
+        let (stats, stats_receiver) = mpsc::channel(STATS_QUEUE_CAPACITY);
+        let (neighbours, neighbours_receiver) = watch::channel(Arc::default());
+        let (last_seen, last_seen_receiver) = watch::channel(Arc::default());
         let prober = Prober::new(&network, secured.probes);
         let advertised = config.advertised(address);
         let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), store.read()?.masters);
@@ -143,16 +143,16 @@ impl Node {
             masters,
             peers: peers.clone(),
             prober: prober.clone(),
-            said: says,
-            signs: seen,
-            stats: counted,
-            heard,
+            status: status_receiver,
+            last_seen: last_seen_receiver,
+            stats: stats_receiver,
+            link_events,
             ticket: ticket.clone(),
             certificate: secured.certificate.clone(),
             leave: leave.clone(),
             retire: retire.clone(),
             settled: settled.clone(),
-            welcome: false,
+            was_connected: false,
         };
         let services = slot_services(&store, ticket, secured.certificate.is_some());
         let token = config.token_file.clone().map(|file| (file, name.clone()));
@@ -167,20 +167,20 @@ impl Node {
             packages: Packages::new(store.packages(), peers, token, user.is_some()),
             user,
             limits,
-            unlimited,
+            limits_error,
             keys: Keys::of(store.keys(), secured.certificate.clone()),
             store,
             metrics: metrics.clone(),
             readiness: readiness.clone(),
-            said,
+            status,
             neighbours,
-            heard: hears,
+            link_events: link_receiver,
             stats,
             leave: leave.clone(),
             config,
         };
         let mut tasks = JoinSet::from_iter([watch_certificate(secured.certificate, metrics.clone(), stop.clone())]);
-        tasks.spawn(answer(secured.server.clone(), incoming, services, metrics, stop.clone()));
+        tasks.spawn(serve_grpc(secured.server.clone(), incoming, services, metrics, stop.clone()));
         let monitored = monitoring.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
         if let Some((listener, monitoring)) = monitoring {
             let stop = stop.clone().cancelled_owned();
@@ -189,7 +189,7 @@ impl Node {
                 Ok(())
             });
         }
-        tasks.spawn(work(parts, link, look_after(prober, looked_after, signs), stop.clone()));
+        tasks.spawn(work(parts, link, monitor_neighbours(prober, neighbours_receiver, last_seen), stop.clone()));
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
         Ok(Self { address, monitoring: monitored, name, readiness: is_ready, leave, retire, settled, stop, supervisor })
     }
@@ -224,7 +224,7 @@ impl Node {
     /// Drains the worker: asks the leader to migrate its work and keyed state to other workers, as far as they have
     /// capacity. Returns after at most 15 s, or as soon as no master is reachable.
     pub async fn retire(&self) {
-        const LONGEST: Duration = Duration::from_secs(15);
+        const TIMEOUT: Duration = Duration::from_secs(15);
         self.retire.cancel();
         let mut readiness = self.readiness();
         let moved = async {
@@ -234,7 +234,7 @@ impl Node {
                 _ = readiness.wait_for(|it| !matches!(it, Readiness::Ready)) => {}
             }
         };
-        if tokio::time::timeout(LONGEST, moved).await.is_err() {
+        if tokio::time::timeout(TIMEOUT, moved).await.is_err() {
             tracing::warn!("timed out migrating work to other workers; stopping the remaining slots");
         }
     }
@@ -285,7 +285,7 @@ async fn watch_certificate(
 async fn work(
     parts: Parts,
     link: Link,
-    looks: impl Future<Output = ()> + Send + 'static,
+    probes: impl Future<Output = ()> + Send + 'static,
     stop: CancellationToken,
 ) -> Result<(), WorkerError> {
     let Some(daemon) = Daemon::begin(parts).await? else {
@@ -293,7 +293,7 @@ async fn work(
         return Ok(());
     };
     let mut link = JoinSet::from_iter([link.run()]);
-    let _looks = JoinSet::from_iter([looks]);
+    let _probes = JoinSet::from_iter([probes]);
     let done = daemon.run().await;
     // Let the link deliver its goodbye message.
     link.join_next().await;
@@ -328,7 +328,7 @@ async fn supervise(
 /// Resolves the user that slots run as, if one is configured.
 fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
     let user = config.slots.run_as.as_deref().map(SlotUser::find).transpose();
-    let user = user.map_err(|error| WorkerError::NoUser(error.to_string()))?;
+    let user = user.map_err(|error| WorkerError::InvalidUser(error.to_string()))?;
     if user.is_none() && config.tls_files().is_some() {
         tracing::warn!("slots run as the worker's user and can read its key; set `slots.run_as` to prevent this");
     }
@@ -336,7 +336,7 @@ fn slot_user(config: &WorkerConfig) -> Result<Option<SlotUser>, WorkerError> {
 }
 
 /// The request size limit. Requests contain only a few names.
-const ASKED: usize = 16 << 10;
+const MAX_REQUEST_BYTES: usize = 16 << 10;
 
 /// Creates the services through which the leader reads from slots.
 fn slot_services(store: &Arc<Store>, ticket: Ticket, tls: bool) -> (Logs, LiveRelay) {
@@ -344,7 +344,7 @@ fn slot_services(store: &Arc<Store>, ticket: Ticket, tls: bool) -> (Logs, LiveRe
 }
 
 /// Answers liveness probes, and serves logs, taps and views to the leader.
-async fn answer(
+async fn serve_grpc(
     server: Server,
     incoming: Incoming,
     (logs, live): (Logs, LiveRelay),
@@ -366,12 +366,12 @@ async fn answer(
         .add_service(service)
         .add_service(reflection.0)
         .add_service(reflection.1)
-        .add_service(SlotLogsServer::new(logs).max_decoding_message_size(ASKED))
-        .add_service(SlotLiveServer::new(live).max_decoding_message_size(ASKED))
+        .add_service(SlotLogsServer::new(logs).max_decoding_message_size(MAX_REQUEST_BYTES))
+        .add_service(SlotLiveServer::new(live).max_decoding_message_size(MAX_REQUEST_BYTES))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
     let late = async {
         stop.cancelled().await;
-        tokio::time::sleep(GRACE).await;
+        tokio::time::sleep(SHUTDOWN_GRACE).await;
     };
     tokio::select! {
         served = serving => served.map_err(|_| WorkerError::Part { part: "the probe server", panicked: false }),
@@ -395,7 +395,7 @@ async fn bind(
             refused.inc();
         }),
         readiness: readiness.clone(),
-        guard: Arc::new(move |_, peer| allow(tls, peer)),
+        guard: Arc::new(move |_, peer| authorize(tls, peer)),
         app: None,
     };
     Ok(Some((listener, monitoring)))
@@ -403,7 +403,7 @@ async fn bind(
 
 /// Authorizes a monitoring request. Only masters know the tokens, so with TLS any certificate of the cluster is
 /// accepted.
-fn allow(tls: bool, peer: &Peer) -> Result<(), Denied> {
+fn authorize(tls: bool, peer: &Peer) -> Result<(), Denied> {
     if !tls || matches!(peer.identity, Ok(Some(_))) {
         return Ok(());
     }

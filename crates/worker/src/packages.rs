@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
 /// How long an unused package stays in the cache.
-const KEPT: Duration = Duration::from_secs(600);
+const RETENTION: Duration = Duration::from_secs(600);
 /// The timeout for a master's response and for each chunk.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The packages on a worker's disk. Cheap to clone.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl Stamp {
 pub(crate) enum FetchError {
     /// The disk is full.
     #[error("not enough disk space on the worker for package {}", .0.short())]
-    NoRoom(BlobId),
+    DiskFull(BlobId),
     /// A disk operation failed.
     #[error("cannot store package {} on the worker's disk: {source}", id.short())]
     Disk {
@@ -123,7 +123,7 @@ impl Packages {
                     tracing::info!("downloaded package {} from {master}", id.short());
                     return Ok(());
                 }
-                Err(error @ (FetchError::NoRoom(_) | FetchError::Disk { .. })) => return Err(error),
+                Err(error @ (FetchError::DiskFull(_) | FetchError::Disk { .. })) => return Err(error),
                 Err(error) => last = error,
             }
         }
@@ -133,7 +133,7 @@ impl Packages {
     async fn fetch_from(&self, id: BlobId, master: &str) -> Result<(), FetchError> {
         let refused = |what: String| FetchError::Masters { id, master: master.to_owned(), what };
         let disk = |source: io::Error| match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => FetchError::NoRoom(id),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => FetchError::DiskFull(id),
             _ => FetchError::Disk { id, source },
         };
         let part = self.folder.join(format!("{id}.part"));
@@ -151,11 +151,11 @@ impl Packages {
             request.metadata_mut().insert("squall-of-worker", worker);
         }
         let mut client = BlobsClient::new(self.peers.channel(master));
-        let answer = tokio::time::timeout(PATIENCE, client.get(request)).await;
+        let answer = tokio::time::timeout(DOWNLOAD_TIMEOUT, client.get(request)).await;
         let answer = answer.map_err(|_| refused("the master did not respond".to_owned()))?;
         let mut chunks = answer.map_err(|status| refused(status.message().to_owned()))?.into_inner();
         loop {
-            let chunk = tokio::time::timeout(PATIENCE, chunks.message()).await;
+            let chunk = tokio::time::timeout(DOWNLOAD_TIMEOUT, chunks.message()).await;
             let chunk = chunk.map_err(|_| refused("the download stalled".to_owned()))?;
             let Some(chunk) = chunk.map_err(|status| refused(status.message().to_owned()))? else { break };
             let written = tokio::task::spawn_blocking(move || {
@@ -163,7 +163,7 @@ impl Packages {
                 file.write_all(&chunk.data).map(|()| (file, hash))
             });
             match written.await.map_err(io::Error::other).flatten() {
-                Ok(went_on) => (file, hash) = went_on,
+                Ok(updated) => (file, hash) = updated,
                 Err(error) => {
                     // Free the space that the partial file uses.
                     let _ = std::fs::remove_file(&part);
@@ -171,8 +171,8 @@ impl Packages {
                 }
             }
         }
-        let (this, whole) = (self.clone(), BlobId::from_bytes(hash.finish()) == id);
-        if !whole {
+        let (this, is_intact) = (self.clone(), BlobId::from_bytes(hash.finish()) == id);
+        if !is_intact {
             let _ = std::fs::remove_file(&part);
             return Err(refused("the downloaded data does not match the package's checksum".to_owned()));
         }
@@ -192,24 +192,24 @@ impl Packages {
 
     /// Removes packages that have long been unused. Returns the number and total size of the remaining ones.
     pub(crate) fn collect(&self, used: &BTreeSet<BlobId>, now: Instant) -> io::Result<(usize, u64)> {
-        let (mut there, mut bytes) = (0, 0);
+        let (mut count, mut bytes) = (0, 0);
         let mut unused = lock(&self.unused);
         for entry in std::fs::read_dir(&self.folder)? {
             let entry = entry?;
             let (name, length) = (entry.file_name(), entry.metadata()?.len());
-            (there, bytes) = (there + 1, bytes + length);
+            (count, bytes) = (count + 1, bytes + length);
             let id = name.to_str().and_then(|name| name.strip_suffix(".part").unwrap_or(name).parse::<BlobId>().ok());
             let Some(id) = id.filter(|id| !used.contains(id)) else { continue };
-            if now.duration_since(*unused.entry(id).or_insert(now)) >= KEPT {
+            if now.duration_since(*unused.entry(id).or_insert(now)) >= RETENTION {
                 std::fs::remove_file(entry.path())?;
                 lock(&self.checked).remove(&id);
-                (there, bytes) = (there - 1, bytes - length);
+                (count, bytes) = (count - 1, bytes - length);
                 tracing::info!("removed unused package {}", id.short());
             }
         }
         // Forget removed packages, so that one that is downloaded again gets the full retention time.
-        unused.retain(|id, since| !used.contains(id) && now.duration_since(*since) < KEPT);
-        Ok((there, bytes))
+        unused.retain(|id, since| !used.contains(id) && now.duration_since(*since) < RETENTION);
+        Ok((count, bytes))
     }
 }
 
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_package_that_was_damaged_is_found_out_also_after_it_was_good() {
+    async fn corruption_is_detected_after_an_earlier_verification() {
         let dir = tempfile::tempdir().unwrap();
         let packages = packages(dir.path());
         let id = id_of(b"program");
@@ -267,14 +267,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_masters_it_is_said_that_none_is_known() {
+    async fn a_download_without_masters_reports_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         let error = packages(dir.path()).fetch(id_of(b"x"), Vec::new()).await.unwrap_err();
         assert!(error.to_string().contains("no master is known"), "{error}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_nobody_needs_goes_after_a_while_and_what_is_needed_stays() {
+    async fn only_unused_packages_are_removed_after_the_retention_time() {
         let dir = tempfile::tempdir().unwrap();
         let packages = packages(dir.path());
         let (needed, old) = (id_of(b"needed"), id_of(b"old"));
@@ -283,14 +283,14 @@ mod tests {
         }
         let used = [needed].into();
         assert_eq!(packages.collect(&used, Instant::now()).unwrap(), (2, 10));
-        tokio::time::advance(KEPT).await;
+        tokio::time::advance(RETENTION).await;
         assert_eq!(packages.collect(&used, Instant::now()).unwrap(), (1, 5));
         assert!(dir.path().join(needed.to_string()).exists());
         std::fs::write(dir.path().join(old.to_string()), b"12345").unwrap();
         assert_eq!(
             packages.collect(&used, Instant::now()).unwrap(),
             (2, 10),
-            "it has come back, and is kept as long again"
+            "a package that is downloaded again gets the full retention time"
         );
     }
 }

@@ -14,7 +14,7 @@ use crate::error::WorkerError;
 /// The header of the state file. A new format must change the number.
 const MAGIC: &str = "squall-worker 1";
 /// The longest Unix socket path that all supported systems accept.
-const LONGEST_SOCKET: usize = 100;
+const MAX_SOCKET_PATH: usize = 100;
 
 /// A worker's data directory, locked by this process.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Store {
     /// nothing else.
     pub(crate) fn open(folder: &Path, shared: bool) -> Result<Self, WorkerError> {
         let disk = |source| WorkerError::Disk { path: folder.to_owned(), source: std::sync::Arc::new(source) };
-        let was_there = folder.is_dir();
+        let existed = folder.is_dir();
         std::fs::create_dir_all(folder.join("slots")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("packages")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("keys")).map_err(disk)?;
@@ -41,9 +41,9 @@ impl Store {
         }
         // Never remove permissions from an existing directory, because it may be shared, like `/tmp`.
         let before = std::fs::metadata(folder).map_err(disk)?.permissions().mode();
-        set_mode(folder, if was_there { before | mode & 0o011 } else { mode }).map_err(disk)?;
-        private(&folder.join("keys")).map_err(disk)?;
-        private(&folder.join("cells")).map_err(disk)?;
+        set_mode(folder, if existed { before | mode & 0o011 } else { mode }).map_err(disk)?;
+        make_private(&folder.join("keys")).map_err(disk)?;
+        make_private(&folder.join("cells")).map_err(disk)?;
         let folder = folder.canonicalize().map_err(disk)?;
         let store = folder.join("lock");
         let lock = File::options().create(true).truncate(false).write(true).open(&store);
@@ -55,7 +55,7 @@ impl Store {
         }
         let store = Self { folder, _lock: lock };
         let socket = store.slot(u16::MAX).join(squall_proto::slot::SOCKET);
-        if socket.as_os_str().len() > LONGEST_SOCKET {
+        if socket.as_os_str().len() > MAX_SOCKET_PATH {
             return Err(WorkerError::PathTooLong(socket));
         }
         Ok(store)
@@ -112,10 +112,10 @@ impl Store {
     }
 
     /// Replaces the persisted state atomically.
-    pub(crate) fn write(&self, memory: &PersistedState) -> io::Result<()> {
+    pub(crate) fn write(&self, state: &PersistedState) -> io::Result<()> {
         let (path, new) = (self.file(), self.folder.join("memory.new"));
         let mut file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
-        file.write_all(encode(memory).as_bytes())?;
+        file.write_all(encode(state).as_bytes())?;
         file.sync_all()?;
         std::fs::rename(new, path)?;
         File::open(&self.folder)?.sync_all()
@@ -123,7 +123,7 @@ impl Store {
 }
 
 /// Restricts a folder to its owner, because topology settings may contain secrets.
-pub(crate) fn private(folder: &Path) -> io::Result<()> {
+pub(crate) fn make_private(folder: &Path) -> io::Result<()> {
     set_mode(folder, 0o700)
 }
 
@@ -131,8 +131,8 @@ fn set_mode(folder: &Path, mode: u32) -> io::Result<()> {
     std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode))
 }
 
-fn encode(memory: &PersistedState) -> String {
-    let body = serde_json::to_string(memory).expect("numbers, names and texts are JSON");
+fn encode(state: &PersistedState) -> String {
+    let body = serde_json::to_string(state).expect("numbers, names and texts are JSON");
     format!("{MAGIC} {}\n{body}\n", checksum(&body))
 }
 
@@ -156,40 +156,40 @@ mod tests {
 
     use super::*;
 
-    fn memory() -> PersistedState {
-        let mut memory = PersistedState::default();
-        memory.begin_incarnation(7);
-        memory.next_slot_incarnation(3, None);
-        memory.masters = vec!["a:1".to_owned()];
-        memory
+    fn sample_state() -> PersistedState {
+        let mut state = PersistedState::default();
+        state.begin_incarnation(7);
+        state.next_slot_incarnation(3, None);
+        state.masters = vec!["a:1".to_owned()];
+        state
     }
 
     #[test]
-    fn what_is_written_is_read_and_nothing_was_remembered_before() {
+    fn state_starts_empty_and_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), false).unwrap();
         assert_eq!(store.read().unwrap(), PersistedState::default());
-        store.write(&memory()).unwrap();
-        assert_eq!(store.read().unwrap(), memory());
+        store.write(&sample_state()).unwrap();
+        assert_eq!(store.read().unwrap(), sample_state());
     }
 
     #[test]
-    fn a_byte_that_is_wrong_or_missing_is_found_anywhere() {
-        let text = encode(&memory());
-        assert_eq!(decode(&text), Ok(memory()));
+    fn any_flipped_or_missing_byte_is_detected() {
+        let text = encode(&sample_state());
+        assert_eq!(decode(&text), Ok(sample_state()));
         for at in 0..text.len() {
             assert!(decode(&text[..at]).is_err(), "cut at {at}");
             let mut bytes = text.clone().into_bytes();
             bytes[at] ^= 1;
             let flipped = String::from_utf8(bytes).unwrap();
-            assert!(decode(&flipped) != Ok(memory()) || at < 4, "flipped at {at}");
+            assert!(decode(&flipped) != Ok(sample_state()) || at < 4, "flipped at {at}");
         }
     }
 
     proptest! {
         #[test]
-        fn whatever_stands_in_the_file_is_read_or_refused(at: prop::sample::Index, cut in 0_usize..4, other in "[\\[\\]{}\",:0-9a-z-]{0,4}") {
-            let body = serde_json::to_string(&memory()).unwrap();
+        fn malformed_json_is_rejected_without_a_panic(at: prop::sample::Index, cut in 0_usize..4, other in "[\\[\\]{}\",:0-9a-z-]{0,4}") {
+            let body = serde_json::to_string(&sample_state()).unwrap();
             let at = at.index(body.len());
             let changed = format!("{}{other}{}", &body[..at], &body[(at + cut).min(body.len())..]);
             // Use a valid checksum, so that the JSON parser sees the input.
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn one_process_uses_a_folder() {
+    fn the_data_directory_is_locked_exclusively() {
         let dir = tempfile::tempdir().unwrap();
         let first = Store::open(dir.path(), false).unwrap();
         let error = Store::open(dir.path(), false).unwrap_err();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_no_socket_can_have_is_refused_at_once() {
+    fn a_path_too_long_for_sockets_is_rejected_on_open() {
         let dir = tempfile::tempdir().unwrap();
         let error = Store::open(&dir.path().join("x".repeat(90)), false).unwrap_err();
         assert!(matches!(error, WorkerError::PathTooLong(_)), "{error:?}");

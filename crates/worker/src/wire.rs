@@ -21,21 +21,21 @@ use crate::keys::Keys;
 /// An invalid field in a received message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what}: {value:?}")]
-pub struct Unreadable {
+pub struct InvalidField {
     what: &'static str,
     value: String,
 }
 
-fn unreadable(what: &'static str, value: impl ToString) -> Unreadable {
-    Unreadable { what, value: value.to_string() }
+fn invalid(what: &'static str, value: impl ToString) -> InvalidField {
+    InvalidField { what, value: value.to_string() }
 }
 
-fn small(what: &'static str, number: u32) -> Result<u16, Unreadable> {
-    u16::try_from(number).map_err(|_| unreadable(what, number))
+fn to_u16(what: &'static str, number: u32) -> Result<u16, InvalidField> {
+    u16::try_from(number).map_err(|_| invalid(what, number))
 }
 
-fn parsed<T: std::str::FromStr>(what: &'static str, text: &str) -> Result<T, Unreadable> {
-    text.parse().map_err(|_| unreadable(what, text))
+fn parse_field<T: std::str::FromStr>(what: &'static str, text: &str) -> Result<T, InvalidField> {
+    text.parse().map_err(|_| invalid(what, text))
 }
 
 /// The parts of a topology description that the worker needs.
@@ -46,19 +46,19 @@ struct Parsed {
     attachments: Attachments,
 }
 
-/// The parsed descriptions of the latest desired state. The next state repeats most of them, and each can be a megabyte.
+/// The parsed descriptions of the latest desired state. The next state repeats most, and each can be a megabyte.
 #[derive(Debug, Default)]
 pub(crate) struct Descriptions(BTreeMap<String, Parsed>);
 
 impl Descriptions {
-    fn parse(&mut self, description: &str) -> Result<Parsed, Unreadable> {
+    fn parse(&mut self, description: &str) -> Result<Parsed, InvalidField> {
         if let Some(parsed) = self.0.get(description) {
             return Ok(parsed.clone());
         }
         let parsed = Parsed {
             shape: shape(description)?,
-            isolated: isolated(description),
-            attachments: Attachments::of(description).map_err(|error| unreadable("attachments", error))?,
+            isolated: isolation_timeout(description),
+            attachments: Attachments::of(description).map_err(|error| invalid("attachments", error))?,
         };
         self.0.insert(description.to_owned(), parsed.clone());
         Ok(parsed)
@@ -70,7 +70,7 @@ impl Descriptions {
 /// # Errors
 /// Fails if a field is invalid.
 #[cfg(any(test, feature = "planted"))]
-pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) -> Result<Desired, Unreadable> {
+pub fn desired(cluster: ClusterId, own: &WorkerName, state: v1::DesiredState) -> Result<Desired, InvalidField> {
     desired_with(cluster, own, state, &mut Descriptions::default())
 }
 
@@ -80,20 +80,20 @@ pub(crate) fn desired_with(
     own: &WorkerName,
     state: v1::DesiredState,
     known: &mut Descriptions,
-) -> Result<Desired, Unreadable> {
+) -> Result<Desired, InvalidField> {
     known.0.retain(|description, _| state.slots.iter().any(|slot| slot.description == *description));
     let age = StateVersion { epoch: Epoch::new(state.epoch), revision: Revision::new(state.revision) };
     let peers = state.slots.iter().flat_map(|slot| &slot.peers).filter(|peer| peer.over);
-    let over = peers.map(|peer| place(peer.slot.as_ref())).collect::<Result<_, _>>()?;
+    let lost = peers.map(|peer| slot_id(peer.slot.as_ref())).collect::<Result<_, _>>()?;
     let slots = state.slots.into_iter().map(|slot| {
-        let number = small("slot number", slot.number)?;
+        let number = to_u16("slot number", slot.number)?;
         let described = known.parse(&slot.description)?;
-        Ok((number, wanted(&SlotId { worker: own.clone(), number }, slot, described)?))
+        Ok((number, desired_slot(&SlotId { worker: own.clone(), number }, slot, described)?))
     });
-    Ok(Desired { cluster, age, slots: slots.collect::<Result<_, _>>()?, over })
+    Ok(Desired { cluster, age, slots: slots.collect::<Result<_, _>>()?, lost })
 }
 
-fn wanted(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Result<DesiredSlot, Unreadable> {
+fn desired_slot(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Result<DesiredSlot, InvalidField> {
     let (mut slots, mut certificates) = (BTreeMap::<SlotId, Peer>::new(), BTreeMap::new());
     for peer in &slot.peers {
         let known = Peer {
@@ -102,20 +102,21 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Result<Desi
             address: Some(peer.address.clone()).filter(|it| !it.is_empty()),
             ..Peer::default()
         };
-        let slot = place(peer.slot.as_ref())?;
+        let slot = slot_id(peer.slot.as_ref())?;
         certificates.extend(Fingerprint::read(&peer.certificate).map(|known| (slot.clone(), known)));
         slots.insert(slot, known);
     }
     for executor in slot.executors.iter().filter(|it| it.slot.is_some()) {
         let id = self::executor(executor.first_task, executor.last_task)?;
-        slots.entry(place(executor.slot.as_ref())?).or_default().executors.insert(id);
+        slots.entry(slot_id(executor.slot.as_ref())?).or_default().executors.insert(id);
     }
     let change = slot.change.as_ref().map(|change| self::change(change, &mut slots)).transpose()?.flatten();
-    let upgrade = slot.upgrade.as_ref().map(|part| self::part(part, &mut certificates)).transpose()?.flatten();
-    let package = Some(slot.package).filter(|it| !it.is_empty()).map(|it| parsed("package id", &it)).transpose()?;
+    let upgrade = slot.upgrade.as_ref().map(|part| self::upgrade_part(part, &mut certificates)).transpose()?.flatten();
+    let package =
+        Some(slot.package).filter(|it| !it.is_empty()).map(|it| parse_field("package id", &it)).transpose()?;
     Ok(DesiredSlot {
         program: Program {
-            topology: parsed("topology name", &slot.topology)?,
+            topology: parse_field("topology name", &slot.topology)?,
             version: TopologyVersion::new(slot.topology_version),
             package,
             shape: described.shape,
@@ -140,10 +141,10 @@ fn wanted(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Result<Desi
 
 /// Converts a slot's part in an upgrade, and adds the certificates of the other version's slots. Ignores an unknown
 /// role.
-fn part(
+fn upgrade_part(
     part: &v1::UpgradePart,
     certificates: &mut BTreeMap<SlotId, Fingerprint>,
-) -> Result<Option<UpgradePart>, Unreadable> {
+) -> Result<Option<UpgradePart>, InvalidField> {
     let kind = match part.kind() {
         v1::upgrade_part::Kind::Unspecified => return Ok(None),
         v1::upgrade_part::Kind::Close => PartKind::Close,
@@ -153,7 +154,7 @@ fn part(
     };
     let mut others = Vec::new();
     for peer in &part.others {
-        let slot = place(peer.slot.as_ref())?;
+        let slot = slot_id(peer.slot.as_ref())?;
         certificates.extend(Fingerprint::read(&peer.certificate).map(|known| (slot.clone(), known)));
         others.push((slot, Some(peer.address.clone()).filter(|it| !it.is_empty())));
     }
@@ -161,12 +162,12 @@ fn part(
 }
 
 /// Returns the topology's isolation timeout. Ignores an invalid description, which the program itself rejects.
-fn isolated(description: &str) -> Option<std::time::Duration> {
+fn isolation_timeout(description: &str) -> Option<std::time::Duration> {
     serde_json::from_str::<Topology>(description).ok().and_then(|topology| topology.isolated)
 }
 
 /// Converts a migration in progress, and adds the slots that it mentions to `slots`. Ignores an unknown step.
-fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Option<Change>, Unreadable> {
+fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Option<Change>, InvalidField> {
     let step = match change.step() {
         v1::change::Step::Unspecified => return Ok(None),
         v1::change::Step::Prepare => Step::Prepare,
@@ -175,7 +176,7 @@ fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Opt
     let mut others: BTreeMap<SlotId, BTreeSet<ExecutorId>> = BTreeMap::new();
     for executor in change.others.iter().filter(|it| it.slot.is_some()) {
         let id = self::executor(executor.first_task, executor.last_task)?;
-        let slot = place(executor.slot.as_ref())?;
+        let slot = slot_id(executor.slot.as_ref())?;
         slots.entry(slot.clone()).or_default();
         others.entry(slot).or_default().insert(id);
     }
@@ -183,10 +184,10 @@ fn change(change: &v1::Change, slots: &mut BTreeMap<SlotId, Peer>) -> Result<Opt
 }
 
 /// Hashes a topology description without its executor counts, which can change while it runs.
-fn shape(description: &str) -> Result<u64, Unreadable> {
+fn shape(description: &str) -> Result<u64, InvalidField> {
     let mut topology: serde_json::Value = match description {
         "" => serde_json::Value::Null,
-        text => serde_json::from_str(text).map_err(|_| unreadable("topology", "malformed JSON"))?,
+        text => serde_json::from_str(text).map_err(|_| invalid("topology", "malformed JSON"))?,
     };
     let components = topology.get_mut("components").and_then(serde_json::Value::as_array_mut);
     for component in components.into_iter().flatten().filter_map(serde_json::Value::as_object_mut) {
@@ -196,18 +197,18 @@ fn shape(description: &str) -> Result<u64, Unreadable> {
     Ok(hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
-fn executor(first: u32, last: u32) -> Result<ExecutorId, Unreadable> {
-    let task = |number| Ok(TaskId::new(small("task id", number)?));
+fn executor(first: u32, last: u32) -> Result<ExecutorId, InvalidField> {
+    let task = |number| Ok(TaskId::new(to_u16("task id", number)?));
     Ok(ExecutorId { first: task(first)?, last: task(last)? })
 }
 
-fn place(slot: Option<&v1::Slot>) -> Result<SlotId, Unreadable> {
-    let slot = slot.ok_or_else(|| unreadable("slot", "nothing"))?;
-    Ok(SlotId { worker: parsed("worker name", &slot.worker)?, number: small("slot number", slot.number)? })
+fn slot_id(slot: Option<&v1::Slot>) -> Result<SlotId, InvalidField> {
+    let slot = slot.ok_or_else(|| invalid("slot", "nothing"))?;
+    Ok(SlotId { worker: parse_field("worker name", &slot.worker)?, number: to_u16("slot number", slot.number)? })
 }
 
 /// Shortens text from a slot's process, so that the reports of all slots fit in a heartbeat.
-fn clipped(text: &str) -> String {
+fn truncated(text: &str) -> String {
     const MAX_BYTES: usize = 8 << 10;
     text[..text.floor_char_boundary(MAX_BYTES)].to_owned()
 }
@@ -229,17 +230,17 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         incarnation: report.incarnation.map_or(0, SlotIncarnation::get),
         state: state.into(),
         address: report.address.clone(),
-        text: clipped(&report.text),
+        text: truncated(&report.text),
         pid: report.pid.unwrap_or(0),
         failures: report.failures,
         done_version: report.done.get(),
-        handed: report.handed,
+        handed: report.transfer_progress,
         lifecycle_busy: report.lifecycle_busy,
         active: report.active,
         failed_generations: report.failed_generations,
         certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
         upgraded: report.upgraded.get(),
-        misread: clipped(&report.misread),
+        misread: truncated(&report.restore_error),
     }
 }
 
@@ -249,7 +250,7 @@ pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern
         health: v1::Health::Amber.into(),
         subject: format!("worker {worker}"),
         code: concern.code.to_string(),
-        cause: clipped(&concern.cause),
+        cause: truncated(&concern.cause),
         next_step: concern.next_step.clone(),
     }
 }
@@ -285,7 +286,7 @@ pub(crate) fn orders(
             topology_version: identity.program.version.get(),
             package: identity.program.package.map_or_else(String::new, |id| id.to_string()),
             shape: identity.program.shape,
-            executors: identity.program.executors.iter().map(placed).collect(),
+            executors: identity.program.executors.iter().map(placed_executor).collect(),
         }),
         description: wanted.description.clone(),
         active: wanted.active,
@@ -294,7 +295,7 @@ pub(crate) fn orders(
         advertised_host: reach.advertised.clone(),
         log_bytes: slots.log_size.get(),
         log_files: slots.log_files,
-        upgrade: wanted.upgrade.as_ref().map(ordered_part),
+        upgrade: wanted.upgrade.as_ref().map(upgrade_part_for_slot),
         certificates: if credential.is_some() { certificates.iter().map(certificate).collect() } else { Vec::new() },
         credential: credential.map(|it| internal::Credential {
             certificate: it.certificate.into(),
@@ -304,19 +305,19 @@ pub(crate) fn orders(
     }
 }
 
-fn ordered_part(part: &UpgradePart) -> internal::UpgradePart {
+fn upgrade_part_for_slot(part: &UpgradePart) -> internal::UpgradePart {
     let kind = match part.kind {
         PartKind::Close => internal::upgrade_part::Kind::Close,
         PartKind::Keep => internal::upgrade_part::Kind::Keep,
         PartKind::Take => internal::upgrade_part::Kind::Take,
         PartKind::Rest => internal::upgrade_part::Kind::Rest,
     };
-    let giver = |(slot, address): &(SlotId, Option<String>)| internal::Giver {
+    let source_slot = |(slot, address): &(SlotId, Option<String>)| internal::Giver {
         worker: slot.worker.to_string(),
         number: slot.number.into(),
         address: address.clone().unwrap_or_default(),
     };
-    let givers = if part.kind == PartKind::Take { part.others.iter().map(giver).collect() } else { Vec::new() };
+    let givers = if part.kind == PartKind::Take { part.others.iter().map(source_slot).collect() } else { Vec::new() };
     internal::UpgradePart { kind: kind.into(), step: part.step.get(), givers }
 }
 
@@ -328,22 +329,22 @@ fn certificate((slot, known): (&SlotId, &Fingerprint)) -> internal::SlotCertific
     }
 }
 
-fn placed(executor: &ExecutorId) -> internal::PlacedExecutor {
+fn placed_executor(executor: &ExecutorId) -> internal::PlacedExecutor {
     internal::PlacedExecutor { first_task: executor.first.get().into(), last_task: executor.last.get().into() }
 }
 
 /// Converts the identity that a process reports.
-pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, Unreadable> {
+pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, InvalidField> {
     let package = Some(&identity.package).filter(|it| !it.is_empty());
     let executors = identity.executors.iter().map(|it| executor(it.first_task, it.last_task));
     Ok(Identity {
-        cluster: parsed("cluster id", &identity.cluster_id)?,
+        cluster: parse_field("cluster id", &identity.cluster_id)?,
         epoch: Epoch::new(identity.epoch),
         incarnation: SlotIncarnation::new(identity.incarnation),
         program: Program {
-            topology: parsed("topology name", &identity.topology)?,
+            topology: parse_field("topology name", &identity.topology)?,
             version: TopologyVersion::new(identity.topology_version),
-            package: package.map(|it| parsed("package id", it)).transpose()?,
+            package: package.map(|it| parse_field("package id", it)).transpose()?,
             shape: identity.shape,
             executors: executors.collect::<Result<_, _>>()?,
         },
@@ -352,7 +353,7 @@ pub(crate) fn identity(identity: &internal::SlotIdentity) -> Result<Identity, Un
 
 /// Converts a process's heartbeat.
 pub fn beat(beat: internal::Beat) -> Beat {
-    let doing = match beat.phase() {
+    let activity = match beat.phase() {
         internal::Phase::Running => Activity::Running,
         internal::Phase::Stopping => Activity::Stopping,
         internal::Phase::Failed => Activity::Failed,
@@ -361,15 +362,15 @@ pub fn beat(beat: internal::Beat) -> Beat {
         internal::Phase::Unspecified | internal::Phase::Starting => Activity::Starting,
     };
     Beat {
-        doing,
+        activity,
         address: beat.address,
         version: AssignmentVersion::new(beat.assignment_version),
         done: AssignmentVersion::new(beat.done_version),
         upgraded: Revision::new(beat.upgraded),
-        misread: beat.misread,
-        handed: beat.handed,
+        restore_error: beat.misread,
+        transfer_progress: beat.handed,
         text: beat.text,
-        unreached: beat.unreached,
+        unreachable_peers: beat.unreached,
         lifecycle_busy: beat.lifecycle_busy,
         active: beat.active,
         failed_generations: beat.failed_generations,
@@ -400,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn executors_come_to_their_slots_and_what_is_known_of_those_with_them() {
+    fn executors_and_peer_details_are_grouped_by_slot() {
         let slot = |number| Some(v1::Slot { worker: "w".to_owned(), number });
         let executor =
             |first_task, slot| v1::Executor { first_task, last_task: first_task, slot, ..v1::Executor::default() };
@@ -431,13 +432,13 @@ mod tests {
             ("z", Some(SlotIncarnation::new(9)), Some("h:1"))
         );
         assert_eq!(placement.slots.len(), 2);
-        assert_eq!(desired.over.iter().map(|slot| slot.number).collect::<Vec<_>>(), [4]);
+        assert_eq!(desired.lost.iter().map(|slot| slot.number).collect::<Vec<_>>(), [4]);
         let known: Vec<_> = desired.slots[&3].certificates.iter().map(|(slot, it)| (slot.number, *it)).collect();
         assert_eq!(known, [(4, Fingerprint::from_bytes([7; 32]))]);
         assert_eq!(desired.slots[&3].program.executors, at(3).executors);
     }
 
-    fn take(state: v1::DesiredState) -> Result<Desired, Unreadable> {
+    fn take(state: v1::DesiredState) -> Result<Desired, InvalidField> {
         desired(ClusterId::new(1).unwrap(), &"w".parse().unwrap(), state)
     }
 
@@ -460,12 +461,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic_what_reads_a_state(bytes in vec(any::<u8>(), 0..120)) {
+        fn decoding_arbitrary_bytes_never_panics(bytes in vec(any::<u8>(), 0..120)) {
             let _ = v1::DesiredState::decode(&*bytes).map(take);
         }
 
         #[test]
-        fn whatever_a_master_wants_is_read_or_refused(slots in vec(slot(), 0..4)) {
+        fn arbitrary_states_are_converted_or_rejected(slots in vec(slot(), 0..4)) {
             let numbers: BTreeSet<u32> = slots.iter().map(|it| it.number).collect();
             if let Ok(desired) = take(v1::DesiredState { slots, ..v1::DesiredState::default() }) {
                 prop_assert!(desired.slots.keys().copied().map(u32::from).eq(numbers));
@@ -474,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_state_is_refused() {
+    fn invalid_states_are_rejected() {
         let slot = |number, topology: &str| v1::DesiredSlot {
             number,
             topology: topology.to_owned(),

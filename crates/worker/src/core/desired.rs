@@ -28,7 +28,7 @@ pub struct Desired {
     /// The desired slots, by slot number.
     pub slots: BTreeMap<u16, DesiredSlot>,
     /// Slots whose current incarnation has lost its work, although the leader does not know that incarnation's number.
-    pub over: BTreeSet<SlotId>,
+    pub lost: BTreeSet<SlotId>,
 }
 
 /// The desired state of one slot. Its field names are stored on disk as JSON.
@@ -154,7 +154,7 @@ impl Program {
     ///
     /// Executors may differ, because a running process can gain and release them. If it cannot, it reports that and
     /// exits.
-    pub fn may_become(&self, other: &Self) -> bool {
+    pub fn is_compatible_with(&self, other: &Self) -> bool {
         (&self.topology, self.version, self.package, self.shape)
             == (&other.topology, other.version, other.package, other.shape)
     }
@@ -173,9 +173,9 @@ impl DesiredSlot {
 
     /// Carries over peer addresses, incarnations and certificates from the previous state where this one lacks them.
     ///
-    /// A new leader does not know them yet, and that must not break connections. A slot in `over` advances to its next
+    /// A new leader does not know them yet, and that must not break connections. A slot in `lost` advances to its next
     /// incarnation.
-    pub fn remember(&mut self, before: &Self, over: &BTreeSet<SlotId>) {
+    pub fn carry_over(&mut self, before: &Self, lost: &BTreeSet<SlotId>) {
         if before.program.topology != self.program.topology {
             return;
         }
@@ -191,7 +191,7 @@ impl DesiredSlot {
                 peer.incarnation = known.incarnation;
                 peer.address.clone_from(&known.address);
                 // Clearing the address ensures that the incarnation advances only once.
-                if over.contains(slot) && peer.address.take().is_some() {
+                if lost.contains(slot) && peer.address.take().is_some() {
                     peer.incarnation = known.incarnation.map(SlotIncarnation::next);
                 }
             }
@@ -208,7 +208,7 @@ mod tests {
 
     use super::*;
 
-    fn wanted(topology: &str, incarnation: Option<u64>, address: &str) -> DesiredSlot {
+    fn desired_slot(topology: &str, incarnation: Option<u64>, address: &str) -> DesiredSlot {
         let peer = Peer {
             incarnation: incarnation.map(SlotIncarnation::new),
             address: incarnation.map(|_| address.to_owned()),
@@ -240,60 +240,60 @@ mod tests {
     }
 
     #[test]
-    fn what_was_known_of_a_slot_is_kept_until_something_newer_is() {
-        let before = wanted("t", Some(3), "old:1");
+    fn peer_address_is_kept_until_a_newer_one_arrives() {
+        let before = desired_slot("t", Some(3), "old:1");
         for (now, found) in [
-            (wanted("t", None, ""), Some("old:1")),
-            (wanted("t", Some(2), "older:1"), Some("old:1")),
-            (wanted("t", Some(3), "moved:1"), Some("moved:1")),
-            (wanted("t", Some(4), "new:1"), Some("new:1")),
-            (wanted("other", None, ""), None),
+            (desired_slot("t", None, ""), Some("old:1")),
+            (desired_slot("t", Some(2), "older:1"), Some("old:1")),
+            (desired_slot("t", Some(3), "moved:1"), Some("moved:1")),
+            (desired_slot("t", Some(4), "new:1"), Some("new:1")),
+            (desired_slot("other", None, ""), None),
         ] {
             let mut now = now;
-            now.remember(&before, &BTreeSet::new());
+            now.carry_over(&before, &BTreeSet::new());
             assert_eq!(address(&now), found);
         }
     }
 
     #[test]
-    fn a_life_that_the_leader_never_heard_of_is_over_once() {
-        let life = |wanted: &DesiredSlot| {
+    fn a_lost_incarnation_advances_only_once() {
+        let incarnation_of = |wanted: &DesiredSlot| {
             wanted.placement.slots.values().next().unwrap().incarnation.map(SlotIncarnation::get)
         };
-        let mut known = wanted("t", Some(3), "old:1");
-        let over: BTreeSet<SlotId> = known.placement.slots.keys().cloned().collect();
+        let mut known = desired_slot("t", Some(3), "old:1");
+        let lost: BTreeSet<SlotId> = known.placement.slots.keys().cloned().collect();
         for _ in 0..2 {
-            let mut now = wanted("t", None, "");
-            now.remember(&known, &over);
-            assert_eq!((life(&now), address(&now)), (Some(4), None));
+            let mut now = desired_slot("t", None, "");
+            now.carry_over(&known, &lost);
+            assert_eq!((incarnation_of(&now), address(&now)), (Some(4), None));
             known = now;
         }
-        let mut next = wanted("t", Some(4), "new:1");
-        next.remember(&known, &over);
-        assert_eq!((life(&next), address(&next)), (Some(4), Some("new:1")));
+        let mut next = desired_slot("t", Some(4), "new:1");
+        next.carry_over(&known, &lost);
+        assert_eq!((incarnation_of(&next), address(&next)), (Some(4), Some("new:1")));
     }
 
     #[test]
-    fn a_certificate_that_was_known_is_kept_until_another_is() {
+    fn peer_certificate_is_kept_until_replaced() {
         let slot = SlotId { worker: "w".parse().unwrap(), number: 0 };
         let known = |byte: Option<u8>| DesiredSlot {
             certificates: byte.map(|byte| (slot.clone(), Fingerprint::from_bytes([byte; 32]))).into_iter().collect(),
-            ..wanted("t", Some(1), "a:1")
+            ..desired_slot("t", Some(1), "a:1")
         };
         for (now, found) in [(known(None), known(Some(1))), (known(Some(2)), known(Some(2)))] {
             let mut now = now;
-            now.remember(&known(Some(1)), &BTreeSet::new());
+            now.carry_over(&known(Some(1)), &BTreeSet::new());
             assert_eq!(now, found);
         }
         let mut gone = known(None);
         gone.placement.slots.clear();
-        gone.remember(&known(Some(1)), &BTreeSet::new());
-        assert!(gone.certificates.is_empty(), "it is no slot of the topology any more");
+        gone.carry_over(&known(Some(1)), &BTreeSet::new());
+        assert!(gone.certificates.is_empty(), "the slot has left the topology");
     }
 
     #[test]
-    fn what_is_wanted_is_read_back_as_it_was() {
-        let mut wanted = wanted("t", Some(3), "a:1");
+    fn desired_slot_round_trips_through_json() {
+        let mut wanted = desired_slot("t", Some(3), "a:1");
         let slots: Vec<_> = wanted.placement.slots.keys().cloned().collect();
         wanted.certificates = slots.into_iter().map(|slot| (slot, Fingerprint::from_bytes([7; 32]))).collect();
         let text = serde_json::to_string(&wanted).unwrap();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_life_of_the_cluster_is_newer_whatever_its_log() {
+    fn state_versions_order_by_epoch_then_revision() {
         let age = |epoch, revision| StateVersion { epoch: Epoch::new(epoch), revision: Revision::new(revision) };
         assert!(age(2, 1) > age(1, 900) && age(1, 2) > age(1, 1));
     }

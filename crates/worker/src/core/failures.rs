@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 /// The backoff after the second failure. It doubles with each further failure.
-const BASE: Duration = Duration::from_millis(500);
-const LONGEST: Duration = Duration::from_secs(30);
+const BASE_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A process that runs this long resets the failure count.
-const SETTLED: Duration = Duration::from_secs(60);
+const STABLE_UPTIME: Duration = Duration::from_secs(60);
 /// The number of consecutive failures that is reported as a crash loop.
-const LOOP: u32 = 3;
+const CRASH_LOOP_THRESHOLD: u32 = 3;
 
 /// A slot's consecutive failures.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,21 +22,21 @@ impl Failures {
     ///
     /// The first restart is immediate. Later ones back off exponentially, with 25% jitter so that slots do not restart
     /// together.
-    pub fn add(&mut self, ran: Duration, why: String, random: u64) -> Duration {
-        if ran >= SETTLED {
+    pub fn add(&mut self, uptime: Duration, why: String, random: u64) -> Duration {
+        if uptime >= STABLE_UPTIME {
             self.count = 0;
         }
         self.count = self.count.saturating_add(1);
         self.last = why;
         let Some(doublings) = self.count.checked_sub(2) else { return Duration::ZERO };
-        let whole = BASE.saturating_mul(2_u32.saturating_pow(doublings)).min(LONGEST);
-        let share = u32::try_from(random % 1_000).unwrap_or(0);
-        whole.mul_f64(0.75 + f64::from(share) / 2_000.0)
+        let backoff = BASE_BACKOFF.saturating_mul(2_u32.saturating_pow(doublings)).min(MAX_BACKOFF);
+        let jitter = u32::try_from(random % 1_000).unwrap_or(0);
+        backoff.mul_f64(0.75 + f64::from(jitter) / 2_000.0)
     }
 
     /// Resets the failures if the current process has been up long enough.
-    pub fn ran(&mut self, for_so_long: Duration) {
-        if self.count > 0 && for_so_long >= SETTLED {
+    pub fn reset_if_stable(&mut self, uptime: Duration) {
+        if self.count > 0 && uptime >= STABLE_UPTIME {
             *self = Self::default();
         }
     }
@@ -50,7 +50,7 @@ impl Failures {
         if self.count == 0 {
             return String::new();
         }
-        let name = if self.count >= LOOP { "crash loop: failed" } else { "failed" };
+        let name = if self.count >= CRASH_LOOP_THRESHOLD { "crash loop: failed" } else { "failed" };
         let times = if self.count == 1 { "once".to_owned() } else { format!("{} times in a row", self.count) };
         let next = wait.filter(|wait| !wait.is_zero());
         let next = next.map_or_else(String::new, |wait| format!("; next start in {:.1} s", wait.as_secs_f64()));
@@ -74,24 +74,24 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_is_answered_at_once_and_the_next_ones_ever_later() {
+    fn first_restart_is_immediate_and_later_ones_back_off() {
         let waits: Vec<_> = (1..=9).map(|times| failed(times, 500).1.as_millis()).collect();
         assert_eq!(waits, [0, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]);
     }
 
     #[test]
-    fn what_ran_for_long_starts_anew() {
+    fn stable_uptime_resets_the_failure_count() {
         let (mut failures, _) = failed(8, 0);
-        assert_eq!(failures.add(SETTLED, "x".to_owned(), 0), Duration::ZERO);
+        assert_eq!(failures.add(STABLE_UPTIME, "x".to_owned(), 0), Duration::ZERO);
         assert_eq!(failures.count(), 1);
-        failures.ran(SETTLED - Duration::from_secs(1));
+        failures.reset_if_stable(STABLE_UPTIME - Duration::from_secs(1));
         assert_eq!(failures.count(), 1);
-        failures.ran(SETTLED);
+        failures.reset_if_stable(STABLE_UPTIME);
         assert_eq!((failures.count(), failures.text(None)), (0, String::new()));
     }
 
     #[test]
-    fn a_crash_loop_is_called_so() {
+    fn three_failures_are_reported_as_a_crash_loop() {
         assert_eq!(Failures::default().text(None), "");
         assert_eq!(failed(1, 0).0.text(Some(Duration::ZERO)), "failed once, last: exit code 1");
         let text = failed(3, 0).0.text(Some(Duration::from_millis(1_500)));
@@ -100,9 +100,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_shift_is_a_quarter_at_most(times in 2_u32..200, random: u64) {
-            let (middle, shifted) = (failed(times, 500).1, failed(times, random).1);
-            prop_assert!(shifted >= middle.mul_f64(0.75) && shifted <= middle.mul_f64(1.25));
+        fn jitter_is_at_most_25_percent(times in 2_u32..200, random: u64) {
+            let (middle, jittered) = (failed(times, 500).1, failed(times, random).1);
+            prop_assert!(jittered >= middle.mul_f64(0.75) && jittered <= middle.mul_f64(1.25));
         }
     }
 }

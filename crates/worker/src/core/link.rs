@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 /// The worker switches to another master after this long without a message.
-const SILENCE: Duration = Duration::from_secs(1);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between the starts of connection attempts.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The known masters and the next one to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Masters {
     configured: Vec<String>,
-    told: Vec<String>,
-    turn: usize,
+    discovered: Vec<String>,
+    cursor: usize,
     tried_at: Option<Duration>,
 }
 
@@ -24,44 +24,44 @@ pub enum Next {
     /// Wait until this time.
     Wait(Duration),
     /// No master is known.
-    Nobody,
+    NoMasters,
 }
 
 impl Masters {
     /// Creates the list from the configured addresses and those discovered earlier.
-    pub const fn new(configured: Vec<String>, told: Vec<String>) -> Self {
-        Self { configured, told, turn: 0, tried_at: None }
+    pub const fn new(configured: Vec<String>, discovered: Vec<String>) -> Self {
+        Self { configured, discovered, cursor: 0, tried_at: None }
     }
 
     /// Returns how long a master may be silent before the worker disconnects.
     pub const fn silence() -> Duration {
-        SILENCE
+        SILENCE_TIMEOUT
     }
 
     /// Returns all addresses, without duplicates.
     pub fn all(&self) -> Vec<String> {
         let mut all = self.configured.clone();
-        all.extend(self.told.iter().filter(|it| !self.configured.contains(it)).cloned());
+        all.extend(self.discovered.iter().filter(|it| !self.configured.contains(it)).cloned());
         all
     }
 
     /// Replaces the discovered addresses with the list that a master has sent.
-    pub fn told(&mut self, masters: &[String]) {
-        let turn = self.current();
-        self.told = masters.to_vec();
+    pub fn set_discovered(&mut self, masters: &[String]) {
+        let current = self.current();
+        self.discovered = masters.to_vec();
         // Keep the current master.
-        self.turn = turn.and_then(|address| self.all().iter().position(|it| *it == address)).unwrap_or(0);
+        self.cursor = current.and_then(|address| self.all().iter().position(|it| *it == address)).unwrap_or(0);
     }
 
     fn current(&self) -> Option<String> {
         let all = self.all();
-        all.get(self.turn % all.len().max(1)).cloned()
+        all.get(self.cursor % all.len().max(1)).cloned()
     }
 
     /// Returns the master to try now, or the time to wait for.
     pub fn next(&mut self, now: Duration) -> Next {
-        let Some(address) = self.current() else { return Next::Nobody };
-        match self.tried_at.map(|at| at + PAUSE).filter(|at| now < *at) {
+        let Some(address) = self.current() else { return Next::NoMasters };
+        match self.tried_at.map(|at| at + RETRY_INTERVAL).filter(|at| now < *at) {
             Some(later) => Next::Wait(later),
             None => {
                 self.tried_at = Some(now);
@@ -72,7 +72,7 @@ impl Masters {
 
     /// Moves on to the next master, because the current one is unreachable or silent.
     pub fn failed(&mut self) {
-        self.turn = (self.turn + 1) % self.all().len().max(1);
+        self.cursor = (self.cursor + 1) % self.all().len().max(1);
     }
 }
 
@@ -80,9 +80,9 @@ impl Masters {
 mod tests {
     use super::*;
 
-    fn masters(configured: &[&str], told: &[&str]) -> Masters {
+    fn masters(configured: &[&str], discovered: &[&str]) -> Masters {
         let owned = |list: &[&str]| list.iter().map(|&it| it.to_owned()).collect();
-        Masters::new(owned(configured), owned(told))
+        Masters::new(owned(configured), owned(discovered))
     }
 
     fn ms(ms: u64) -> Duration {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn each_has_its_turn_and_no_two_attempts_begin_at_once() {
+    fn masters_are_tried_round_robin_with_a_delay() {
         let mut all = masters(&["a", "b"], &["b", "c"]);
         let (mut now, mut tried) = (ms(0), Vec::new());
         while tried.len() < 5 {
@@ -100,7 +100,7 @@ mod tests {
                     all.failed();
                 }
                 Next::Wait(until) => now = until,
-                Next::Nobody => panic!("three are known"),
+                Next::NoMasters => panic!("three masters are known"),
             }
         }
         let names: Vec<_> = tried.iter().map(|(name, _)| name.as_str()).collect();
@@ -109,17 +109,17 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_with_its_master_when_others_come_and_go() {
+    fn current_master_is_kept_when_the_list_changes() {
         let mut all = masters(&["a", "b"], &[]);
         all.failed();
-        all.told(&["x".to_owned(), "b".to_owned()]);
+        all.set_discovered(&["x".to_owned(), "b".to_owned()]);
         assert_eq!(all.next(ms(0)), Next::Try("b".to_owned()));
-        all.told(&[]);
+        all.set_discovered(&[]);
         assert_eq!(all.all(), ["a", "b"]);
     }
 
     #[test]
-    fn nobody_is_nobody() {
-        assert_eq!(masters(&[], &[]).next(ms(0)), Next::Nobody);
+    fn an_empty_list_yields_no_master() {
+        assert_eq!(masters(&[], &[]).next(ms(0)), Next::NoMasters);
     }
 }

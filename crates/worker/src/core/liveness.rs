@@ -12,8 +12,8 @@ use squall_types::cluster::{Fingerprint, WorkerName};
 use super::DesiredSlot;
 
 /// The number of neighbours that a worker monitors.
-const OTHERS: usize = 3;
-const ROUND: Duration = Duration::from_millis(500);
+const MAX_NEIGHBOURS: usize = 3;
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An address to probe, with the slot's certificate fingerprint if it has one.
 pub type ProbeTarget = (String, Option<Fingerprint>);
@@ -34,52 +34,52 @@ pub fn neighbours(own: &WorkerName, wanted: &BTreeMap<u16, DesiredSlot>) -> Neig
     }
     let after = all.range::<&WorkerName, _>((Bound::Excluded(&own), Bound::Unbounded));
     let named =
-        |(name, places): (&&WorkerName, &BTreeSet<ProbeTarget>)| ((*name).clone(), places.iter().cloned().collect());
-    after.chain(all.range::<&WorkerName, _>(..&own)).take(OTHERS).map(named).collect()
+        |(name, targets): (&&WorkerName, &BTreeSet<ProbeTarget>)| ((*name).clone(), targets.iter().cloned().collect());
+    after.chain(all.range::<&WorkerName, _>(..&own)).take(MAX_NEIGHBOURS).map(named).collect()
 }
 
 /// The time at which each neighbour was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
-    signs: BTreeMap<WorkerName, Duration>,
+    last_seen: BTreeMap<WorkerName, Duration>,
     rounds: usize,
     last: Duration,
 }
 
 impl Liveness {
     /// Returns the interval between probe rounds, which is also the probe timeout.
-    pub const fn pause() -> Duration {
-        ROUND
+    pub const fn interval() -> Duration {
+        PROBE_INTERVAL
     }
 
     /// Starts a round and returns the probes to send. Successive rounds cycle through each neighbour's addresses.
     pub fn round(&mut self, now: Duration, neighbours: &Neighbours) -> Vec<(WorkerName, ProbeTarget)> {
-        self.forgive_own_stall(now);
+        self.discount_stall(now);
         self.rounds += 1;
         // A new neighbour counts as seen now.
-        let known = |name| self.signs.get(name).copied().unwrap_or(now);
-        self.signs = neighbours.keys().map(|name| (name.clone(), known(name))).collect();
-        let place = |places: &Vec<ProbeTarget>| places.get(self.rounds % places.len().max(1)).cloned();
-        neighbours.iter().filter_map(|(name, places)| Some((name.clone(), place(places)?))).collect()
+        let known = |name| self.last_seen.get(name).copied().unwrap_or(now);
+        self.last_seen = neighbours.keys().map(|name| (name.clone(), known(name))).collect();
+        let target = |targets: &Vec<ProbeTarget>| targets.get(self.rounds % targets.len().max(1)).cloned();
+        neighbours.iter().filter_map(|(name, targets)| Some((name.clone(), target(targets)?))).collect()
     }
 
     /// Discounts a stall of this daemon, during which it probed no neighbour.
-    fn forgive_own_stall(&mut self, now: Duration) {
-        let stall = now.saturating_sub(self.last).saturating_sub(ROUND);
-        if stall > ROUND {
-            self.signs.values_mut().for_each(|sign| *sign += stall);
+    fn discount_stall(&mut self, now: Duration) {
+        let stall = now.saturating_sub(self.last).saturating_sub(PROBE_INTERVAL);
+        if stall > PROBE_INTERVAL {
+            self.last_seen.values_mut().for_each(|seen_at| *seen_at += stall);
         }
         self.last = now;
     }
 
     /// Records that one of the worker's slots answered a probe.
     pub fn answered(&mut self, now: Duration, worker: &WorkerName) {
-        self.signs.entry(worker.clone()).and_modify(|sign| *sign = (*sign).max(now));
+        self.last_seen.entry(worker.clone()).and_modify(|seen_at| *seen_at = (*seen_at).max(now));
     }
 
     /// Returns when each neighbour last answered, or when it was first probed.
-    pub const fn signs(&self) -> &BTreeMap<WorkerName, Duration> {
-        &self.signs
+    pub const fn last_seen(&self) -> &BTreeMap<WorkerName, Duration> {
+        &self.last_seen
     }
 }
 
@@ -87,7 +87,7 @@ impl Liveness {
 mod tests {
     use squall_types::cluster::{Peer, SlotId};
 
-    use super::super::tests::{ms, wanted};
+    use super::super::tests::{desired_slot, ms};
     use super::*;
 
     fn name(name: &str) -> WorkerName {
@@ -100,7 +100,7 @@ mod tests {
             let peer = Peer { address: address.map(str::to_owned), ..Peer::default() };
             (SlotId { worker: name(worker), number: *number }, peer)
         };
-        let mut wanted = wanted(1, true);
+        let mut wanted = desired_slot(1, true);
         wanted.placement.slots = slots.iter().map(slot).collect();
         wanted
     }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_three_others_with_an_address_are_looked_after() {
+    fn neighbours_are_the_next_three_workers_with_an_address() {
         let all = ["a", "b", "c", "d", "e"].map(|worker| (worker, 0, Some(worker)));
         let wanted = BTreeMap::from([(0, placed(&all)), (1, placed(&[("f", 0, None), ("e", 1, Some("e1"))]))]);
         let of = |own| neighbours(&name(own), &wanted).keys().map(ToString::to_string).collect::<Vec<_>>().join("");
@@ -120,36 +120,36 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_asked_for_by_the_certificate_that_is_known_of_it() {
+    fn probe_targets_include_the_pinned_certificate() {
         let mut wanted = placed(&[("b", 0, Some("b0"))]);
         let known = Fingerprint::from_bytes([7; 32]);
         wanted.certificates = [(SlotId { worker: name("b"), number: 0 }, known)].into();
-        let places = &neighbours(&name("a"), &BTreeMap::from([(0, wanted)]))[&name("b")];
-        assert_eq!(*places, [("b0".to_owned(), Some(known))]);
+        let targets = &neighbours(&name("a"), &BTreeMap::from([(0, wanted)]))[&name("b")];
+        assert_eq!(*targets, [("b0".to_owned(), Some(known))]);
     }
 
     #[test]
-    fn a_sign_is_what_answered_last_and_places_take_turns() {
+    fn probes_rotate_through_targets_and_record_the_latest_answer() {
         let neighbours = Neighbours::from([(name("b"), vec![at("b0"), at("b1")])]);
         let mut liveness = Liveness::default();
-        let places: Vec<_> = (0..3).map(|round| liveness.round(ms(500 * round), &neighbours)[0].1.clone()).collect();
-        assert_eq!(places, [at("b1"), at("b0"), at("b1")]);
-        assert_eq!(liveness.signs()[&name("b")], ms(0), "it was first asked then");
+        let targets: Vec<_> = (0..3).map(|round| liveness.round(ms(500 * round), &neighbours)[0].1.clone()).collect();
+        assert_eq!(targets, [at("b1"), at("b0"), at("b1")]);
+        assert_eq!(liveness.last_seen()[&name("b")], ms(0), "the time of the first probe");
         liveness.answered(ms(1_200), &name("b"));
         liveness.answered(ms(700), &name("b"));
         liveness.answered(ms(1_200), &name("stranger"));
-        assert_eq!(liveness.signs(), &BTreeMap::from([(name("b"), ms(1_200))]));
+        assert_eq!(liveness.last_seen(), &BTreeMap::from([(name("b"), ms(1_200))]));
         liveness.round(ms(1_500), &Neighbours::new());
-        assert!(liveness.signs().is_empty());
+        assert!(liveness.last_seen().is_empty());
     }
 
     #[test]
-    fn a_stall_of_its_own_is_nobody_s_silence() {
+    fn a_local_stall_does_not_count_as_silence() {
         let neighbours = Neighbours::from([(name("b"), vec![at("b0")])]);
         let mut liveness = Liveness::default();
         liveness.round(ms(0), &neighbours);
         liveness.round(ms(500), &neighbours);
         liveness.round(ms(9_000), &neighbours);
-        assert_eq!(ms(9_000) - liveness.signs()[&name("b")], ms(1_000));
+        assert_eq!(ms(9_000) - liveness.last_seen()[&name("b")], ms(1_000));
     }
 }

@@ -42,15 +42,15 @@ use process::{Process, ProcessState};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
     /// How long a new process may take to complete its handshake.
-    pub hello: Duration,
+    pub handshake: Duration,
     /// How long a process may go without a heartbeat.
     pub silence: Duration,
     /// How long a stopping process may drain its in-flight rows.
     pub drain: Duration,
     /// The drain timeout when another process is waiting for the slot.
-    pub replaced: Duration,
+    pub replacement_drain: Duration,
     /// How long a new daemon waits for a desired state before it uses the persisted one.
-    pub word: Duration,
+    pub startup_wait: Duration,
     /// The interval of [`Event::Tick`].
     pub tick: Duration,
 }
@@ -58,11 +58,11 @@ pub struct Timeouts {
 impl Timeouts {
     /// The timeouts used in production.
     pub const DEFAULT: Self = Self {
-        hello: Duration::from_secs(10),
+        handshake: Duration::from_secs(10),
         silence: Duration::from_secs(3),
         drain: Duration::from_secs(3),
-        replaced: Duration::from_millis(250),
-        word: Duration::from_secs(2),
+        replacement_drain: Duration::from_millis(250),
+        startup_wait: Duration::from_secs(2),
         tick: Duration::from_millis(100),
     };
 }
@@ -93,7 +93,7 @@ pub enum Event {
         /// The process's incarnation.
         incarnation: SlotIncarnation,
         /// The process id, or the error.
-        result: Result<u32, NotStarted>,
+        result: Result<u32, StartError>,
     },
     /// A new process completed its handshake.
     Greeted {
@@ -121,7 +121,7 @@ pub enum Event {
         exit: Exit,
     },
     /// A message arrived from a master.
-    Heard,
+    MasterContact,
     /// The worker is shutting down, and all its slots must stop.
     Leave,
     /// Time has passed.
@@ -130,13 +130,13 @@ pub enum Event {
 
 /// An error starting a slot process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotStarted {
+pub enum StartError {
     /// The package is missing or corrupt, and must be downloaded again.
     Package(String),
     /// The operating system could not start the process.
     System(String),
     /// The disk is full.
-    NoRoom(String),
+    DiskFull(String),
 }
 
 /// An action for the daemon to perform.
@@ -188,23 +188,23 @@ pub struct Orders {
 /// One of a worker's slots.
 #[derive(Clone, Debug)]
 struct Slot {
-    life: ProcessState,
+    state: ProcessState,
     failures: Failures,
     /// The error, if the last start failed because the disk was full.
-    no_room: Option<String>,
+    disk_full: Option<String>,
     /// The number of starts since the daemon started.
     restarts: u32,
 }
 
 impl Slot {
-    fn new(life: ProcessState) -> Self {
-        Self { life, failures: Failures::default(), no_room: None, restarts: 0 }
+    fn new(state: ProcessState) -> Self {
+        Self { state, failures: Failures::default(), disk_full: None, restarts: 0 }
     }
 
     /// Clears the failures and the backoff, because a different program is assigned to the slot.
-    fn begin_another(&mut self, now: Duration) {
-        (self.failures, self.no_room) = (Failures::default(), None);
-        if let ProcessState::Empty { not_before } = &mut self.life {
+    fn reset_backoff(&mut self, now: Duration) {
+        (self.failures, self.disk_full) = (Failures::default(), None);
+        if let ProcessState::Empty { not_before } = &mut self.state {
             *not_before = now.min(*not_before);
         }
     }
@@ -214,17 +214,17 @@ impl Slot {
 #[derive(Clone, Debug)]
 pub struct Core {
     timeouts: Timeouts,
-    memory: PersistedState,
+    persisted: PersistedState,
     slots: BTreeMap<u16, Slot>,
     packages: Packages,
     /// Until this time, a new daemon waits for a desired state before it starts processes. `None` once one has arrived.
     ///
     /// The persisted state may be older than the running processes, so it never causes one to be stopped.
-    word_by: Option<Duration>,
-    began: Duration,
+    startup_deadline: Option<Duration>,
+    started_at: Duration,
     last_tick: Duration,
     /// The time of this daemon's last contact with a master.
-    heard_at: Option<Duration>,
+    last_master_contact: Option<Duration>,
     refused: Option<String>,
     leaving: bool,
     dirty: bool,
@@ -239,19 +239,19 @@ impl Core {
         timeouts: Timeouts,
         now: Duration,
         now_ms: u64,
-        mut memory: PersistedState,
+        mut persisted: PersistedState,
         folders: BTreeSet<u16>,
     ) -> Self {
-        memory.begin_incarnation(now_ms);
+        persisted.begin_incarnation(now_ms);
         Self {
             timeouts,
-            memory,
+            persisted,
             slots: folders.into_iter().map(|number| (number, Slot::new(ProcessState::Unknown))).collect(),
             packages: Packages::default(),
-            word_by: Some(now + timeouts.word),
-            began: now,
+            startup_deadline: Some(now + timeouts.startup_wait),
+            started_at: now,
             last_tick: now,
-            heard_at: None,
+            last_master_contact: None,
             refused: None,
             leaving: false,
             dirty: true,
@@ -264,25 +264,25 @@ impl Core {
     pub fn handle(&mut self, now: Duration, random: u64, event: Event) -> Vec<Effect> {
         match event {
             Event::Desired(desired) => {
-                self.heard_at = Some(now);
-                self.obey(now, desired);
+                self.last_master_contact = Some(now);
+                self.apply_desired(now, desired);
             }
-            Event::Found { number, found } => self.found(now, number, found),
+            Event::Found { number, found } => self.on_found(now, number, found),
             Event::Fetched { package, result } => self.packages.fetched(package, result, now),
-            Event::Started { number, incarnation, result } => self.started(now, random, number, incarnation, result),
-            Event::Greeted { number, incarnation } => self.greeted(now, number, incarnation),
-            Event::Beat { number, incarnation, beat } => self.heard(now, number, incarnation, beat),
-            Event::Exited { number, incarnation, exit } => self.exited(now, random, number, incarnation, exit),
-            Event::Heard => self.heard_at = Some(now),
+            Event::Started { number, incarnation, result } => self.on_started(now, random, number, incarnation, result),
+            Event::Greeted { number, incarnation } => self.on_greeted(now, number, incarnation),
+            Event::Beat { number, incarnation, beat } => self.on_heartbeat(now, number, incarnation, beat),
+            Event::Exited { number, incarnation, exit } => self.on_exited(now, random, number, incarnation, exit),
+            Event::MasterContact => self.last_master_contact = Some(now),
             Event::Leave => self.leave(),
-            Event::Tick => self.forgive_own_stall(now),
+            Event::Tick => self.discount_stall(now),
         }
         self.reconcile(now)
     }
 
     /// Returns the state that must survive a daemon restart.
     pub const fn memory(&self) -> &PersistedState {
-        &self.memory
+        &self.persisted
     }
 
     /// Returns `true` if the persisted state has changed since the last call.
@@ -291,37 +291,37 @@ impl Core {
     }
 
     /// Marks the persisted state as changed again, after a failed write.
-    pub fn not_written(&mut self) {
+    pub fn mark_dirty(&mut self) {
         self.dirty = true;
     }
 
     /// Records the master addresses that a master has sent.
-    pub fn met_masters(&mut self, masters: Vec<String>) {
-        self.dirty |= self.memory.masters != masters;
-        self.memory.masters = masters;
+    pub fn set_masters(&mut self, masters: Vec<String>) {
+        self.dirty |= self.persisted.masters != masters;
+        self.persisted.masters = masters;
     }
 
     /// Takes a higher incarnation that the leader has assigned.
     pub fn raise_incarnation(&mut self, incarnation: WorkerIncarnation) {
-        self.memory.incarnation = self.memory.incarnation.max(incarnation);
+        self.persisted.incarnation = self.persisted.incarnation.max(incarnation);
         self.dirty = true;
     }
 
     /// Returns `true` if no process of the current cluster and epoch is left.
     pub fn is_empty(&self) -> bool {
-        let (cluster, epoch) = (self.memory.cluster, self.memory.age.epoch);
-        let done = |slot: &Slot| match &slot.life {
+        let (cluster, epoch) = (self.persisted.cluster, self.persisted.age.epoch);
+        let done = |slot: &Slot| match &slot.state {
             ProcessState::Unknown => false,
             ProcessState::Empty { .. } => true,
-            ProcessState::Alive(process) => !process.belongs(cluster, epoch),
+            ProcessState::Alive(process) => !process.belongs_to(cluster, epoch),
         };
         self.slots.values().all(done)
     }
 
     /// Returns the packages that desired slots or running processes need.
     pub fn packages(&self) -> BTreeSet<BlobId> {
-        let wanted = self.memory.wanted.values().flat_map(DesiredSlot::blobs);
-        let alive = self.slots.values().filter_map(|slot| match &slot.life {
+        let wanted = self.persisted.wanted.values().flat_map(DesiredSlot::blobs);
+        let alive = self.slots.values().filter_map(|slot| match &slot.state {
             ProcessState::Alive(process) => process.identity.program.package,
             ProcessState::Unknown | ProcessState::Empty { .. } => None,
         });
@@ -334,14 +334,14 @@ impl Core {
     }
 
     fn process(&mut self, number: u16, incarnation: SlotIncarnation) -> Option<&mut Process> {
-        match &mut self.slots.get_mut(&number)?.life {
+        match &mut self.slots.get_mut(&number)?.state {
             ProcessState::Alive(process) if process.identity.incarnation == incarnation => Some(process),
             ProcessState::Unknown | ProcessState::Empty { .. } | ProcessState::Alive(_) => None,
         }
     }
 
-    fn obey(&mut self, now: Duration, desired: Desired) {
-        let refused = refusal(&self.memory, &desired);
+    fn apply_desired(&mut self, now: Duration, desired: Desired) {
+        let refused = refusal(&self.persisted, &desired);
         #[cfg(feature = "planted")]
         let refused = refused.filter(|_| !self.has(Planted::OlderStateObeyed));
         if let Some(why) = refused {
@@ -349,45 +349,48 @@ impl Core {
             return;
         }
         self.refused = None;
-        let Desired { cluster, age, mut slots, over } = desired;
+        let Desired { cluster, age, mut slots, lost } = desired;
         for (number, wanted) in &mut slots {
-            if let Some(before) = self.memory.wanted.get(number) {
-                wanted.remember(before, &over);
-                let is_another = !before.program.may_become(&wanted.program);
-                self.slots.get_mut(number).filter(|_| is_another).into_iter().for_each(|slot| slot.begin_another(now));
+            if let Some(before) = self.persisted.wanted.get(number) {
+                wanted.carry_over(before, &lost);
+                let is_new_program = !before.program.is_compatible_with(&wanted.program);
+                if let Some(slot) = self.slots.get_mut(number).filter(|_| is_new_program) {
+                    slot.reset_backoff(now);
+                }
             }
         }
         // A desired state from the leader ends the startup wait.
-        self.word_by = None;
-        let known = (self.memory.cluster, self.memory.age, &self.memory.wanted) == (Some(cluster), age, &slots);
+        self.startup_deadline = None;
+        let known =
+            (self.persisted.cluster, self.persisted.age, &self.persisted.wanted) == (Some(cluster), age, &slots);
         self.dirty |= !known;
-        (self.memory.cluster, self.memory.age) = (Some(cluster), age);
-        self.memory.wanted = if self.leaving { BTreeMap::new() } else { slots };
+        (self.persisted.cluster, self.persisted.age) = (Some(cluster), age);
+        self.persisted.wanted = if self.leaving { BTreeMap::new() } else { slots };
     }
 
     fn leave(&mut self) {
         self.leaving = true;
-        self.word_by = None;
-        self.dirty |= !self.memory.wanted.is_empty();
-        self.memory.wanted.clear();
+        self.startup_deadline = None;
+        self.dirty |= !self.persisted.wanted.is_empty();
+        self.persisted.wanted.clear();
     }
 }
 
 /// Returns the reason to reject a desired state, if there is one.
-fn refusal(memory: &PersistedState, desired: &Desired) -> Option<String> {
+fn refusal(persisted: &PersistedState, desired: &Desired) -> Option<String> {
     let name = |cluster: ClusterId| cluster.to_string();
-    match memory.cluster {
+    match persisted.cluster {
         Some(own) if own != desired.cluster => Some(format!(
             "this worker belongs to cluster {}, but received a desired state from cluster {}",
             own,
             name(desired.cluster)
         )),
-        _ if desired.age < memory.age => {
+        _ if desired.age < persisted.age => {
             let at = |age: StateVersion| format!("epoch {}, revision {}", age.epoch, age.revision);
             Some(format!(
                 "the master's state ({}) is older than the one already applied ({})",
                 at(desired.age),
-                at(memory.age)
+                at(persisted.age)
             ))
         }
         _ => None,

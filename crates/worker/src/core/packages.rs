@@ -6,14 +6,14 @@ use std::time::Duration;
 use squall_types::cluster::BlobId;
 
 /// The range of the backoff between download attempts.
-const FIRST: Duration = Duration::from_millis(250);
-const LONGEST: Duration = Duration::from_secs(10);
+const BASE_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Package {
     Fetching { attempts: u32 },
-    There,
-    Failed { attempts: u32, again_at: Duration, why: String },
+    Cached,
+    Failed { attempts: u32, retry_at: Duration, why: String },
 }
 
 /// The download state of the packages that slots need.
@@ -22,33 +22,35 @@ pub(super) struct Packages(BTreeMap<BlobId, Package>);
 
 /// The availability of a package.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wait {
+pub(super) enum Availability {
     /// The package is in the cache.
-    No,
+    Ready,
     /// The caller must start a download.
     Fetch,
     /// A download is in progress or waiting for a retry. Holds the status text.
-    Until(String),
+    Pending(String),
 }
 
 impl Packages {
     /// Returns the availability of a package, and marks it as downloading if a download is due.
-    pub fn want(&mut self, package: BlobId, now: Duration) -> Wait {
+    pub fn want(&mut self, package: BlobId, now: Duration) -> Availability {
         let attempts = match self.0.get(&package) {
-            Some(Package::There) => return Wait::No,
-            Some(Package::Fetching { .. }) => return Wait::Until("downloading the package".to_owned()),
-            Some(Package::Failed { again_at, why, .. }) if now < *again_at => return Wait::Until(why.clone()),
+            Some(Package::Cached) => return Availability::Ready,
+            Some(Package::Fetching { .. }) => return Availability::Pending("downloading the package".to_owned()),
+            Some(Package::Failed { retry_at, why, .. }) if now < *retry_at => {
+                return Availability::Pending(why.clone());
+            }
             Some(Package::Failed { attempts, .. }) => *attempts,
             None => 0,
         };
         self.0.insert(package, Package::Fetching { attempts });
-        Wait::Fetch
+        Availability::Fetch
     }
 
     /// Returns the status text of a package that is not available yet.
     pub fn text(&self, package: BlobId) -> Option<&str> {
         match self.0.get(&package)? {
-            Package::There => None,
+            Package::Cached => None,
             Package::Fetching { .. } => Some("downloading the package"),
             Package::Failed { why, .. } => Some(why),
         }
@@ -58,13 +60,13 @@ impl Packages {
     pub fn fetched(&mut self, package: BlobId, result: Result<(), String>, now: Duration) {
         let attempts = match self.0.get(&package) {
             Some(Package::Fetching { attempts }) => *attempts,
-            Some(Package::There | Package::Failed { .. }) | None => 0,
+            Some(Package::Cached | Package::Failed { .. }) | None => 0,
         };
         let state = match result {
-            Ok(()) => Package::There,
+            Ok(()) => Package::Cached,
             Err(why) => {
-                let wait = FIRST.saturating_mul(2_u32.saturating_pow(attempts)).min(LONGEST);
-                Package::Failed { attempts: attempts.saturating_add(1), again_at: now + wait, why }
+                let wait = BASE_BACKOFF.saturating_mul(2_u32.saturating_pow(attempts)).min(MAX_BACKOFF);
+                Package::Failed { attempts: attempts.saturating_add(1), retry_at: now + wait, why }
             }
         };
         self.0.insert(package, state);
@@ -76,10 +78,10 @@ impl Packages {
     }
 
     /// Returns the packages whose download failed, each with its error.
-    pub fn troubles(&self) -> impl Iterator<Item = (BlobId, &str)> {
+    pub fn failures(&self) -> impl Iterator<Item = (BlobId, &str)> {
         self.0.iter().filter_map(|(id, package)| match package {
             Package::Failed { why, .. } => Some((*id, why.as_str())),
-            Package::Fetching { .. } | Package::There => None,
+            Package::Fetching { .. } | Package::Cached => None,
         })
     }
 
@@ -100,29 +102,31 @@ mod tests {
     }
 
     #[test]
-    fn a_package_is_fetched_once_and_then_there() {
+    fn a_package_is_downloaded_only_once() {
         let mut packages = Packages::default();
-        assert_eq!(packages.want(ID, at(0)), Wait::Fetch);
-        assert!(matches!(packages.want(ID, at(0)), Wait::Until(_)));
+        assert_eq!(packages.want(ID, at(0)), Availability::Fetch);
+        assert!(matches!(packages.want(ID, at(0)), Availability::Pending(_)));
         packages.fetched(ID, Ok(()), at(1));
-        assert_eq!((packages.want(ID, at(1)), packages.text(ID)), (Wait::No, None));
+        assert_eq!((packages.want(ID, at(1)), packages.text(ID)), (Availability::Ready, None));
         packages.lost(ID);
-        assert_eq!(packages.want(ID, at(2)), Wait::Fetch);
+        assert_eq!(packages.want(ID, at(2)), Availability::Fetch);
     }
 
     #[test]
-    fn what_fails_is_tried_again_ever_later_and_says_why() {
+    fn failed_downloads_back_off_and_report_the_error() {
         let mut packages = Packages::default();
         let (mut now, mut waits) = (at(0), Vec::new());
         for _ in 0..8 {
-            assert_eq!(packages.want(ID, now), Wait::Fetch);
+            assert_eq!(packages.want(ID, now), Availability::Fetch);
             packages.fetched(ID, Err("the disk is full".to_owned()), now);
-            assert_eq!(packages.want(ID, now), Wait::Until("the disk is full".to_owned()));
-            let Some(Package::Failed { again_at, .. }) = packages.0.get(&ID) else { panic!("it failed") };
-            waits.push((*again_at - now).as_millis());
-            now = *again_at;
+            assert_eq!(packages.want(ID, now), Availability::Pending("the disk is full".to_owned()));
+            let Some(Package::Failed { retry_at, .. }) = packages.0.get(&ID) else {
+                panic!("expected a failed download")
+            };
+            waits.push((*retry_at - now).as_millis());
+            now = *retry_at;
         }
         assert_eq!(waits, [250, 500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
-        assert_eq!(packages.troubles().collect::<Vec<_>>(), [(ID, "the disk is full")]);
+        assert_eq!(packages.failures().collect::<Vec<_>>(), [(ID, "the disk is full")]);
     }
 }

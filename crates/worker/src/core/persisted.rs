@@ -39,10 +39,10 @@ impl PersistedState {
 
     /// Allocates a slot's next incarnation. It is at least `latest`, the one that the masters know, because another
     /// daemon may have used this worker's name.
-    pub fn next_slot_incarnation(&mut self, number: u16, told: Option<SlotIncarnation>) -> SlotIncarnation {
+    pub fn next_slot_incarnation(&mut self, number: u16, latest: Option<SlotIncarnation>) -> SlotIncarnation {
         let first = SlotIncarnation::new(self.incarnation.get());
         let next = self.incarnations.get(&number).map_or(first, |last| last.next());
-        let next = told.map_or(next, |told| next.max(told));
+        let next = latest.map_or(next, |latest| next.max(latest));
         self.incarnations.insert(number, next);
         next
     }
@@ -53,24 +53,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_life_is_newer_than_the_one_before_also_when_the_disk_was_lost() {
-        let mut memory = PersistedState::default();
-        memory.begin_incarnation(1_000);
-        let first = memory.next_slot_incarnation(3, None);
+    fn incarnations_increase_even_after_disk_loss() {
+        let mut persisted = PersistedState::default();
+        persisted.begin_incarnation(1_000);
+        let first = persisted.next_slot_incarnation(3, None);
         assert_eq!(
-            (memory.incarnation.get(), first.get(), memory.next_slot_incarnation(3, None).get()),
+            (persisted.incarnation.get(), first.get(), persisted.next_slot_incarnation(3, None).get()),
             (1_000, 1_000, 1_001)
         );
         // The clock was set back.
-        memory.begin_incarnation(500);
-        assert_eq!((memory.incarnation.get(), memory.next_slot_incarnation(3, None).get()), (1_001, 1_002));
+        persisted.begin_incarnation(500);
+        assert_eq!((persisted.incarnation.get(), persisted.next_slot_incarnation(3, None).get()), (1_001, 1_002));
         let mut lost = PersistedState::default();
         lost.begin_incarnation(9_000);
-        assert!(lost.incarnation > memory.incarnation && lost.next_slot_incarnation(3, None) > first);
+        assert!(lost.incarnation > persisted.incarnation && lost.next_slot_incarnation(3, None) > first);
         // The original daemon restarts after another one has used its name.
-        memory.begin_incarnation(9_500);
-        assert!(memory.incarnation > lost.incarnation);
-        let told = SlotIncarnation::new(20_000);
-        assert_eq!(memory.next_slot_incarnation(3, Some(told)), told, "masters know of a later one");
+        persisted.begin_incarnation(9_500);
+        assert!(persisted.incarnation > lost.incarnation);
+        let latest = SlotIncarnation::new(20_000);
+        assert_eq!(persisted.next_slot_incarnation(3, Some(latest)), latest, "the masters know a later incarnation");
     }
 }

@@ -39,7 +39,7 @@ pub enum Activity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// The state of the topology.
-    pub doing: Activity,
+    pub activity: Activity,
     /// The address that accepts tuples and probes. Empty until the slot listens.
     pub address: String,
     /// The assignment that the slot is using.
@@ -49,11 +49,11 @@ pub struct Beat {
     /// The newest upgrade step that the slot has completed.
     pub upgraded: Revision,
     /// The error from restoring the previous version's keyed state. Empty if there was none.
-    pub misread: String,
+    pub restore_error: String,
     /// A progress counter for state that is transferred to or from the slot during a migration.
-    pub handed: u64,
+    pub transfer_progress: u64,
     /// Downstream slots that this slot cannot reach, each with its address and the error.
-    pub unreached: Vec<String>,
+    pub unreachable_peers: Vec<String>,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
@@ -92,7 +92,7 @@ pub(super) enum Phase {
     /// The process has started but has not completed its handshake.
     Started,
     /// The process has completed its handshake and sends heartbeats.
-    Heard,
+    Connected,
     /// The process was asked to stop.
     Stopping {
         /// The time of the next kill signal. Signals repeat until the process exits.
@@ -115,12 +115,12 @@ pub(super) struct Process {
     pub phase: Phase,
     pub since: Duration,
     /// The time of the last handshake or heartbeat.
-    pub heard: Duration,
+    pub last_seen: Duration,
     pub beat: Option<Beat>,
     /// Whether the process has ever received instructions. Until then it belongs to no cluster.
-    pub ordered: bool,
+    pub has_orders: bool,
     /// The last instructions that this daemon sent.
-    pub told: Option<(Epoch, DesiredSlot)>,
+    pub last_orders: Option<(Epoch, DesiredSlot)>,
 }
 
 /// The state of a slot's process.
@@ -139,12 +139,12 @@ pub(super) enum ProcessState {
 
 impl Process {
     /// Returns `true` unless the process is being stopped or killed.
-    pub const fn is_well(&self) -> bool {
-        matches!(self.phase, Phase::Started | Phase::Heard)
+    pub const fn is_active(&self) -> bool {
+        matches!(self.phase, Phase::Started | Phase::Connected)
     }
 
     /// Returns `true` if desired states of this cluster and epoch control the process.
-    pub fn belongs(&self, cluster: Option<ClusterId>, epoch: Epoch) -> bool {
-        !self.ordered || (cluster == Some(self.identity.cluster) && epoch == self.identity.epoch)
+    pub fn belongs_to(&self, cluster: Option<ClusterId>, epoch: Epoch) -> bool {
+        !self.has_orders || (cluster == Some(self.identity.cluster) && epoch == self.identity.epoch)
     }
 }

@@ -38,9 +38,9 @@ pub struct Report {
     /// The newest upgrade step that the slot has completed.
     pub upgraded: Revision,
     /// The error from restoring the previous version's keyed state. Empty if there was none.
-    pub misread: String,
+    pub restore_error: String,
     /// A progress counter for state that is transferred to or from the slot during a migration.
-    pub handed: u64,
+    pub transfer_progress: u64,
     /// A component is being prepared or cleaned up, within its deadline.
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
@@ -65,47 +65,55 @@ impl Core {
     /// Returns the current reports of all slots.
     pub fn reports(&self, now: Duration) -> Vec<Report> {
         let of = |(number, slot): (&u16, &Slot)| {
-            let wanted = self.memory.wanted.get(number);
-            match &slot.life {
-                ProcessState::Alive(process) => Some(self.of_process(*number, slot, process, wanted)),
+            let wanted = self.persisted.wanted.get(number);
+            match &slot.state {
+                ProcessState::Alive(process) => Some(self.process_report(*number, slot, process, wanted)),
                 ProcessState::Empty { not_before } => {
-                    Some(self.of_none(*number, slot, wanted?, not_before.checked_sub(now), now))
+                    Some(self.empty_slot_report(*number, slot, wanted?, not_before.checked_sub(now), now))
                 }
-                ProcessState::Unknown => {
-                    Some(Report { text: "looking for the slot's process".to_owned(), ..bare(*number, slot, wanted?) })
-                }
+                ProcessState::Unknown => Some(Report {
+                    text: "looking for the slot's process".to_owned(),
+                    ..waiting_report(*number, slot, wanted?)
+                }),
             }
         };
         self.slots.iter().filter_map(of).collect()
     }
 
-    fn of_none(&self, number: u16, slot: &Slot, wanted: &DesiredSlot, wait: Option<Duration>, now: Duration) -> Report {
+    fn empty_slot_report(
+        &self,
+        number: u16,
+        slot: &Slot,
+        wanted: &DesiredSlot,
+        wait: Option<Duration>,
+        now: Duration,
+    ) -> Report {
         let text = match wanted.program.package {
             None => "the topology was submitted without a program".to_owned(),
             Some(_) => {
                 let failed = slot.failures.text(wait);
-                let lacks = wanted.blobs().find_map(|blob| self.packages.text(blob)).map(str::to_owned);
-                let alone = wanted.isolated.filter(|_| self.is_isolated(wanted, now)).map(|after| {
+                let download = wanted.blobs().find_map(|blob| self.packages.text(blob)).map(str::to_owned);
+                let isolated = wanted.isolated.filter(|_| self.is_isolated(wanted, now)).map(|after| {
                     let code = codes::SLOT_ISOLATED;
                     format!(
                         "{code}: no master is reachable, and the topology is set to stop after {:.1} s of isolation",
                         after.as_secs_f64()
                     )
                 });
-                alone.or(lacks).or_else(|| slot.no_room.clone()).unwrap_or(failed)
+                isolated.or(download).or_else(|| slot.disk_full.clone()).unwrap_or(failed)
             }
         };
-        Report { text, ..bare(number, slot, wanted) }
+        Report { text, ..waiting_report(number, slot, wanted) }
     }
 
-    fn of_process(&self, number: u16, slot: &Slot, process: &Process, wanted: Option<&DesiredSlot>) -> Report {
+    fn process_report(&self, number: u16, slot: &Slot, process: &Process, wanted: Option<&DesiredSlot>) -> Report {
         let kept = self.is_kept(process, wanted);
         let beat = process.beat.as_ref();
-        let state = match (process.phase, beat.map(|beat| beat.doing)) {
+        let state = match (process.phase, beat.map(|beat| beat.activity)) {
             _ if kept => State::Kept,
             (Phase::Stopping { .. } | Phase::Killing { .. }, _) | (_, Some(Activity::Stopping)) => State::Stopping,
-            (Phase::Heard, Some(Activity::Running | Activity::Finished)) => State::Running,
-            (Phase::Started | Phase::Heard, _) => State::Starting,
+            (Phase::Connected, Some(Activity::Running | Activity::Finished)) => State::Running,
+            (Phase::Started | Phase::Connected, _) => State::Starting,
         };
         let mut text = beat.map(|beat| beat.text.clone()).filter(|text| !text.is_empty());
         if kept {
@@ -119,11 +127,11 @@ impl Core {
             version,
             done: beat.map(|beat| beat.done).unwrap_or_default(),
             upgraded: beat.map(|beat| beat.upgraded).unwrap_or_default(),
-            misread: beat.map(|beat| beat.misread.clone()).unwrap_or_default(),
+            restore_error: beat.map(|beat| beat.restore_error.clone()).unwrap_or_default(),
             lifecycle_busy: beat.is_some_and(|beat| beat.lifecycle_busy),
             active: beat.and_then(|beat| beat.active),
             failed_generations: beat.map_or(0, |beat| beat.failed_generations),
-            handed: beat.map(|beat| beat.handed).unwrap_or_default(),
+            transfer_progress: beat.map(|beat| beat.transfer_progress).unwrap_or_default(),
             incarnation: Some(process.identity.incarnation),
             state,
             address: beat.map(|beat| beat.address.clone()).unwrap_or_default(),
@@ -134,7 +142,7 @@ impl Core {
     }
 
     /// Returns the worker's health issues.
-    pub fn concerns(&self) -> Vec<HealthIssue> {
+    pub fn health_issues(&self) -> Vec<HealthIssue> {
         let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,
             cause: cause.clone(),
@@ -142,19 +150,24 @@ impl Core {
                         backup, which starts a new epoch that workers accept"
                 .to_owned(),
         });
-        let packages = self.packages.troubles().map(|(_, why)| HealthIssue {
+        let packages = self.packages.failures().map(|(_, why)| HealthIssue {
             code: codes::PACKAGE_NOT_HAD,
             cause: why.to_owned(),
             next_step: "free disk space on the worker, or check that it can reach the masters".to_owned(),
         });
-        refused.chain(packages).chain(self.cuts()).chain(self.kept()).chain(self.slot_issues()).collect()
+        refused
+            .chain(packages)
+            .chain(self.unreachable_issues())
+            .chain(self.kept_issues())
+            .chain(self.slot_issues())
+            .collect()
     }
 
     /// Returns the problems that slots have reported themselves.
     fn slot_issues(&self) -> Vec<HealthIssue> {
         let mut issues = Vec::new();
         for (number, slot) in &self.slots {
-            let ProcessState::Alive(process) = &slot.life else { continue };
+            let ProcessState::Alive(process) = &slot.state else { continue };
             for issue in process.beat.iter().flat_map(|beat| &beat.issues) {
                 let cause = format!("slot {number} of {}: {}", process.identity.program.topology, issue.cause);
                 issues.push(HealthIssue { cause, ..issue.clone() });
@@ -165,18 +178,21 @@ impl Core {
 
     /// Returns `true` if the masters neither know the process nor may stop it.
     fn is_kept(&self, process: &Process, wanted: Option<&DesiredSlot>) -> bool {
-        let is_wanted = wanted.is_some_and(|wanted| process.identity.program.may_become(&wanted.program));
+        let is_wanted = wanted.is_some_and(|wanted| process.identity.program.is_compatible_with(&wanted.program));
         // A daemon that has lost its persisted state must wait for a desired state to tell, because the masters
         // reassign the work of a reported orphan.
-        let can_tell = self.memory.cluster.is_some();
-        can_tell && !is_wanted && process.is_well() && !process.belongs(self.memory.cluster, self.memory.age.epoch)
+        let can_tell = self.persisted.cluster.is_some();
+        can_tell
+            && !is_wanted
+            && process.is_active()
+            && !process.belongs_to(self.persisted.cluster, self.persisted.age.epoch)
     }
 
     /// Returns an issue for each orphaned process.
-    fn kept(&self) -> impl Iterator<Item = HealthIssue> {
+    fn kept_issues(&self) -> impl Iterator<Item = HealthIssue> {
         let kept = |(number, slot): (&u16, &Slot)| {
-            let ProcessState::Alive(process) = &slot.life else { return None };
-            self.is_kept(process, self.memory.wanted.get(number)).then(|| HealthIssue {
+            let ProcessState::Alive(process) = &slot.state else { return None };
+            self.is_kept(process, self.persisted.wanted.get(number)).then(|| HealthIssue {
                 code: codes::SLOT_KEPT,
                 cause: format!("slot {number} runs {}", kept_text(process)),
                 next_step:
@@ -188,13 +204,14 @@ impl Core {
     }
 
     /// Returns an issue for each slot that cannot reach its peers.
-    fn cuts(&self) -> impl Iterator<Item = HealthIssue> {
+    fn unreachable_issues(&self) -> impl Iterator<Item = HealthIssue> {
         let cut = |(number, slot): (&u16, &Slot)| {
-            let ProcessState::Alive(process) = &slot.life else { return None };
-            let unreached = process.beat.as_ref().map(|beat| beat.unreached.join(", ")).filter(|it| !it.is_empty())?;
+            let ProcessState::Alive(process) = &slot.state else { return None };
+            let unreachable_peers =
+                process.beat.as_ref().map(|beat| beat.unreachable_peers.join(", ")).filter(|it| !it.is_empty())?;
             Some(HealthIssue {
                 code: codes::SLOT_UNREACHED,
-                cause: format!("slot {number} of {} cannot reach {unreached}", process.identity.program.topology),
+                cause: format!("slot {number} of {} cannot reach {unreachable_peers}", process.identity.program.topology),
                 next_step: "check the network between the two workers; rows wait, and no work is moved while the masters reach both"
                     .to_owned(),
             })
@@ -203,15 +220,15 @@ impl Core {
     }
 }
 
-fn bare(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
+fn waiting_report(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
     Report {
         number,
         program: wanted.program.clone(),
         version: wanted.assignment(),
         done: AssignmentVersion::ZERO,
         upgraded: Revision::ZERO,
-        misread: String::new(),
-        handed: 0,
+        restore_error: String::new(),
+        transfer_progress: 0,
         lifecycle_busy: false,
         active: None,
         failed_generations: 0,

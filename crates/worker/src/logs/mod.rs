@@ -23,7 +23,7 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 
 /// Rotates the stdout and stderr logs that exceed `bytes`, and keeps `kept` older files of each. A process that exits
 /// immediately cannot do this itself.
-pub(crate) fn make_room(folder: &Path, (bytes, kept): (u64, u32)) {
+pub(crate) fn rotate_if_large(folder: &Path, (bytes, kept): (u64, u32)) {
     for name in [slot::STDOUT, slot::STDERR] {
         let log = folder.join(name);
         if std::fs::symlink_metadata(&log).is_ok_and(|it| it.len() > bytes)

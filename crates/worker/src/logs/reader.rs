@@ -10,43 +10,43 @@ use squall_proto::v1::LogMark;
 
 use super::open;
 
-const PIECE: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Longer lines are truncated.
-const LONGEST: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 /// The maximum number of bytes read from a log's timestamp index.
-const MOMENTS: u64 = 4 << 20;
+const MAX_INDEX_BYTES: u64 = 4 << 20;
 /// The maximum number of rotated files to look for.
-const MOST_FILES: u32 = 1_000;
+const MAX_FILES: u32 = 1_000;
 
 /// A cursor in a log.
 pub(super) struct Reader {
     log: PathBuf,
-    at: Option<At>,
+    at: Option<OpenFile>,
     /// The incomplete last line.
     rest: Vec<u8>,
     /// Whether the remainder of a truncated line is being skipped.
     skipping: bool,
-    from: From,
+    from: Start,
     /// The position after the last complete line.
     mark: Option<LogMark>,
 }
 
 /// The position at which reading starts.
 #[derive(Clone, Copy)]
-enum From {
+enum Start {
     /// At the first output written since this Unix time in milliseconds.
     Since(u64),
     /// At an earlier reader's position.
     Mark(LogMark),
 }
 
-struct At {
+struct OpenFile {
     file: File,
     inode: u64,
     offset: u64,
 }
 
-impl At {
+impl OpenFile {
     fn mark(&self) -> LogMark {
         LogMark { file: self.inode, offset: self.offset }
     }
@@ -63,15 +63,15 @@ pub(super) enum Read {
 impl Reader {
     /// Creates a reader that starts at the oldest file and skips output written before `since_ms`.
     pub(super) fn new(log: PathBuf, since_ms: u64) -> Self {
-        Self::from(log, From::Since(since_ms))
+        Self::from(log, Start::Since(since_ms))
     }
 
     /// Creates a reader that resumes at `mark`, or at the oldest file if the marked file is gone.
     pub(super) fn after(log: PathBuf, mark: LogMark) -> Self {
-        Self::from(log, From::Mark(mark))
+        Self::from(log, Start::Mark(mark))
     }
 
-    fn from(log: PathBuf, from: From) -> Self {
+    fn from(log: PathBuf, from: Start) -> Self {
         Self { log, at: None, rest: Vec::new(), skipping: false, from, mark: None }
     }
 
@@ -79,9 +79,9 @@ impl Reader {
     pub(super) fn at_end(log: PathBuf) -> Self {
         let at = open(&log).ok().and_then(|mut file| {
             let offset = file.seek(SeekFrom::End(0)).ok()?;
-            Some(At { inode: file.metadata().ok()?.ino(), file, offset })
+            Some(OpenFile { inode: file.metadata().ok()?.ino(), file, offset })
         });
-        Self { mark: at.as_ref().map(At::mark), at, ..Self::new(log, 0) }
+        Self { mark: at.as_ref().map(OpenFile::mark), at, ..Self::new(log, 0) }
     }
 
     /// Returns the position from which another reader can resume without missing or repeating a line.
@@ -98,14 +98,14 @@ impl Reader {
                 self.at = Some(at);
                 continue;
             };
-            let mut piece = vec![0; PIECE];
-            let read = at.file.read(&mut piece)?;
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let read = at.file.read(&mut chunk)?;
             if read > 0 {
-                if let Some(end) = piece[..read].iter().rposition(|byte| *byte == b'\n') {
+                if let Some(end) = chunk[..read].iter().rposition(|byte| *byte == b'\n') {
                     self.mark = Some(LogMark { offset: at.offset + end as u64 + 1, ..at.mark() });
                 }
                 at.offset += read as u64;
-                let lines = self.cut(&piece[..read]);
+                let lines = self.split_lines(&chunk[..read]);
                 if !lines.is_empty() {
                     return Ok(Read::Lines(lines));
                 }
@@ -125,11 +125,11 @@ impl Reader {
         (!rest.is_empty()).then(|| String::from_utf8_lossy(&rest).into_owned())
     }
 
-    fn cut(&mut self, bytes: &[u8]) -> Vec<String> {
+    fn split_lines(&mut self, bytes: &[u8]) -> Vec<String> {
         let mut lines = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, ended) = part.strip_suffix(b"\n").map_or((part, false), |text| (text, true));
-            let room = LONGEST - self.rest.len();
+            let room = MAX_LINE_BYTES - self.rest.len();
             if !self.skipping {
                 self.rest.extend_from_slice(&text[..text.len().min(room)]);
                 self.skipping = text.len() > room;
@@ -145,26 +145,29 @@ impl Reader {
     }
 
     /// Opens the file that follows inode `after`, or the oldest file if `after` is `None` or has been deleted.
-    fn next_file(&self, after: Option<u64>) -> io::Result<Option<At>> {
+    fn next_file(&self, after: Option<u64>) -> io::Result<Option<OpenFile>> {
         let newest_first: Vec<_> = std::iter::once(self.log.clone())
-            .chain((1..=MOST_FILES).map(|number| slot::earlier(&self.log, number)))
+            .chain((1..=MAX_FILES).map(|number| slot::earlier(&self.log, number)))
             .map_while(|path| open(&path).ok().map(|file| (path, file)))
-            .map(|(path, file)| file.metadata().map(|it| (path, it.len(), At { inode: it.ino(), file, offset: 0 })))
+            .map(|(path, file)| {
+                file.metadata().map(|it| (path, it.len(), OpenFile { inode: it.ino(), file, offset: 0 }))
+            })
             .collect::<Result<_, _>>()?;
         let mut oldest_first = newest_first.into_iter().rev().collect::<Vec<_>>();
-        if let Some(place) = after.and_then(|inode| oldest_first.iter().position(|(_, _, at)| at.inode == inode)) {
-            oldest_first.drain(..=place);
+        if let Some(index) = after.and_then(|inode| oldest_first.iter().position(|(_, _, at)| at.inode == inode)) {
+            oldest_first.drain(..=index);
         }
-        if let (None, From::Mark(mark)) = (after, self.from) {
-            let is_there = |(_, length, at): &(PathBuf, u64, At)| at.inode == mark.file && *length >= mark.offset;
-            oldest_first.drain(..oldest_first.iter().position(is_there).unwrap_or(0));
+        if let (None, Start::Mark(mark)) = (after, self.from) {
+            let is_marked =
+                |(_, length, at): &(PathBuf, u64, OpenFile)| at.inode == mark.file && *length >= mark.offset;
+            oldest_first.drain(..oldest_first.iter().position(is_marked).unwrap_or(0));
         }
         let Some((path, length, mut at)) = oldest_first.into_iter().next() else { return Ok(None) };
         at.offset = match self.from {
-            From::Since(since_ms) => written_before(&path, since_ms),
+            Start::Since(since_ms) => written_before(&path, since_ms),
             // A later file may reuse the inode of a deleted one.
-            From::Mark(mark) if after.is_none() && at.inode == mark.file && length >= mark.offset => mark.offset,
-            From::Mark(_) => 0,
+            Start::Mark(mark) if after.is_none() && at.inode == mark.file && length >= mark.offset => mark.offset,
+            Start::Mark(_) => 0,
         };
         at.file.seek(SeekFrom::Start(at.offset))?;
         Ok(Some(at))
@@ -175,13 +178,13 @@ impl Reader {
 fn written_before(log: &Path, since_ms: u64) -> u64 {
     let read = || -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        open(&slot::times_of(log))?.take(MOMENTS).read_to_end(&mut bytes)?;
+        open(&slot::times_of(log))?.take(MAX_INDEX_BYTES).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
     let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_le_bytes);
     let bytes = if since_ms > 0 { read().unwrap_or_default() } else { Vec::new() };
-    let moments = bytes.chunks_exact(16).map(|it| (number(&it[..8]), number(&it[8..])));
-    moments.take_while(|(at, _)| *at < since_ms).last().map_or(0, |(_, length)| length)
+    let timestamps = bytes.chunks_exact(16).map(|it| (number(&it[..8]), number(&it[8..])));
+    timestamps.take_while(|(at, _)| *at < since_ms).last().map_or(0, |(_, length)| length)
 }
 
 #[cfg(test)]
@@ -203,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_from_the_oldest_file_on_and_go_on_over_rotations() {
+    fn reads_from_the_oldest_file_across_rotations() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         add(&slot::earlier(&log, 2), "1\n2\n");
@@ -222,15 +225,15 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_a_moment_is_left_out() {
+    fn skips_output_before_the_start_time() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         add(&log, "aa\nbb\ncc\n");
-        let mut moments = Vec::new();
+        let mut timestamps = Vec::new();
         for number in [1_000_u64, 3, 2_000, 6, 3_000, 9] {
-            moments.extend(number.to_le_bytes());
+            timestamps.extend(number.to_le_bytes());
         }
-        std::fs::write(slot::times_of(&log), moments).unwrap();
+        std::fs::write(slot::times_of(&log), timestamps).unwrap();
         for (since, found) in
             [(0, vec!["aa", "bb", "cc"]), (1_000, vec!["aa", "bb", "cc"]), (1_001, vec!["bb", "cc"]), (9_000, vec![])]
         {
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn from_the_end_only_what_comes_is_read() {
+    fn a_reader_at_the_end_returns_only_new_lines() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         add(&log, "old\n");
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn another_reader_goes_on_where_the_first_stood_over_rotations_too() {
+    fn resumes_from_a_mark_across_rotations() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         add(&slot::earlier(&log, 1), "1\n");
@@ -271,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_file_with_the_number_of_the_one_that_reading_went_on_in_is_read_whole() {
+    fn a_file_that_reuses_the_marked_inode_is_read_in_full() {
         let dir = tempfile::tempdir().unwrap();
         let (log, later) = (dir.path().join("log"), dir.path().join("later"));
         add(&log, "1\n");
@@ -284,12 +287,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_cut_and_a_link_or_a_pipe_is_no_log() {
+    fn truncates_long_lines_and_reads_only_regular_files() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
         add(&log, &format!("{}\nshort\n", "x".repeat(200_000)));
         let read = lines(&mut Reader::new(log.clone(), 0));
-        assert_eq!((read.len(), read[0].len(), read[1].as_str()), (2, LONGEST + " … (cut)".len(), "short"));
+        assert_eq!((read.len(), read[0].len(), read[1].as_str()), (2, MAX_LINE_BYTES + " … (cut)".len(), "short"));
         let linked = dir.path().join("linked");
         std::os::unix::fs::symlink(&log, &linked).unwrap();
         assert_eq!(lines(&mut Reader::new(linked, 0)), [""; 0]);

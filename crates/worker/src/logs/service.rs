@@ -20,16 +20,16 @@ use super::reader::{Read, Reader};
 use crate::store::Store;
 
 /// The maximum number of concurrent log streams.
-const READERS: usize = 32;
+const MAX_STREAMS: usize = 32;
 /// The interval at which a followed log is polled.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of chunks buffered for a slow client.
-const WAITING: usize = 4;
+const CHUNK_QUEUE_CAPACITY: usize = 4;
 /// Size limits for a pattern and for its compiled form.
-const PATTERN: usize = 1 << 10;
-const COMPILED: usize = 1 << 20;
+const MAX_PATTERN_BYTES: usize = 1 << 10;
+const MAX_REGEX_BYTES: usize = 1 << 20;
 /// The maximum number of lines for `tail`.
-const MOST_TAIL: u32 = 100_000;
+const MAX_TAIL_LINES: u32 = 100_000;
 
 /// The ticket that the leader must present. Clones share the same value.
 #[derive(Clone, Default)]
@@ -37,7 +37,7 @@ pub(crate) struct Ticket(Arc<Mutex<String>>);
 
 impl Ticket {
     /// Stores the ticket that the leader has issued.
-    pub(crate) fn is(&self, ticket: String) {
+    pub(crate) fn set(&self, ticket: String) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = ticket;
     }
 
@@ -45,13 +45,13 @@ impl Ticket {
     pub(crate) fn admits<T>(&self, request: &Request<T>, tls: bool) -> bool {
         let peer = request.extensions().get::<Peer>();
         let master = peer.is_some_and(|peer| matches!(peer.identity, Ok(Some(Identity::Master(_)))));
-        (master || !tls) && self.is_shown(request.metadata().get(slot::TICKET).and_then(|it| it.to_str().ok()))
+        (master || !tls) && self.matches(request.metadata().get(slot::TICKET).and_then(|it| it.to_str().ok()))
     }
 
-    fn is_shown(&self, shown: Option<&str>) -> bool {
+    fn matches(&self, presented: Option<&str>) -> bool {
         let ticket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // The comparison need not take constant time, because each connection has a new ticket.
-        !ticket.is_empty() && shown == Some(ticket.as_str())
+        !ticket.is_empty() && presented == Some(ticket.as_str())
     }
 }
 
@@ -65,10 +65,10 @@ pub(crate) struct Logs {
 
 impl Logs {
     pub(crate) fn new(store: Arc<Store>, ticket: Ticket, tls: bool) -> Self {
-        Self { store, ticket, tls, readers: Arc::new(Semaphore::new(READERS)) }
+        Self { store, ticket, tls, readers: Arc::new(Semaphore::new(MAX_STREAMS)) }
     }
 
-    fn may<T>(&self, request: &Request<T>) -> Result<(), Status> {
+    fn authorize<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if !self.ticket.admits(request, self.tls) {
             return Err(failed(
                 tonic::Code::PermissionDenied,
@@ -93,9 +93,9 @@ impl SlotLogs for Logs {
     type ReadStream = Chunks;
 
     async fn read(&self, request: Request<ReadLogs>) -> Result<Response<Chunks>, Status> {
-        self.may(&request)?;
-        let asked = request.into_inner();
-        let pattern = pattern(&asked.grep)?;
+        self.authorize(&request)?;
+        let query = request.into_inner();
+        let pattern = pattern(&query.grep)?;
         let busy = "this worker has too many open log streams";
         let permit = self.readers.clone().try_acquire_owned().map_err(|_| {
             failed(
@@ -105,11 +105,11 @@ impl SlotLogs for Logs {
                 "stop another `squall logs -f`, or try again",
             )
         })?;
-        let number = u16::try_from(asked.number).ok();
-        let number = number.filter(|it| owner(&self.store.owner(*it)).as_deref() == Some(&asked.topology));
+        let number = u16::try_from(query.number).ok();
+        let number = number.filter(|it| owner(&self.store.owner(*it)).as_deref() == Some(&query.topology));
         let folder = number.map(|number| self.store.slot(number));
-        let (chunks, receiver) = mpsc::channel(WAITING);
-        let served = serve(folder, asked, pattern, chunks, permit);
+        let (chunks, receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
+        let served = serve(folder, query, pattern, chunks, permit);
         // The response stream owns the future, so a disconnect cancels it.
         let served = futures_util::stream::once(served).filter_map(|()| None);
         let receiver = tokio_stream::wrappers::ReceiverStream::new(receiver).map(Ok);
@@ -117,14 +117,14 @@ impl SlotLogs for Logs {
     }
 
     async fn find(&self, request: Request<FindLogs>) -> Result<Response<FoundLogs>, Status> {
-        self.may(&request)?;
+        self.authorize(&request)?;
         let (store, topology) = (self.store.clone(), request.into_inner().topology);
-        let look = move || {
+        let scan = move || {
             let numbers = store.slots().unwrap_or_default().into_iter();
             numbers.filter(|it| owner(&store.owner(*it)).as_deref() == Some(&topology)).map(u32::from).collect()
         };
         // A failed scan finds no logs.
-        let numbers = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        let numbers = tokio::task::spawn_blocking(scan).await.unwrap_or_default();
         Ok(Response::new(FoundLogs { numbers }))
     }
 }
@@ -137,10 +137,10 @@ fn pattern(text: &str) -> Result<Option<Regex>, Status> {
         let next_step = "use a pattern such as `error|warn`; write \\( for a literal parenthesis";
         failed(tonic::Code::InvalidArgument, codes::NO_PATTERN, why, next_step)
     };
-    if text.len() > PATTERN {
-        return Err(refused(format!("the pattern is longer than {PATTERN} bytes")));
+    if text.len() > MAX_PATTERN_BYTES {
+        return Err(refused(format!("the pattern is longer than {MAX_PATTERN_BYTES} bytes")));
     }
-    let made = RegexBuilder::new(text).size_limit(COMPILED).dfa_size_limit(COMPILED).build();
+    let made = RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
     made.map(Some).map_err(|error| refused(format!("invalid regular expression {text:?}: {error}")))
 }
 
@@ -154,7 +154,7 @@ fn owner(file: &Path) -> Option<String> {
 
 async fn serve(
     folder: Option<PathBuf>,
-    asked: ReadLogs,
+    query: ReadLogs,
     pattern: Option<Regex>,
     chunks: mpsc::Sender<LogChunk>,
     _permit: OwnedSemaphorePermit,
@@ -162,10 +162,10 @@ async fn serve(
     let Some(folder) = folder else { return };
     let mut both = JoinSet::new();
     for (stderr, name) in [(true, slot::STDERR), (false, slot::STDOUT)] {
-        let (log, pattern, chunks, asked) = (folder.join(name), pattern.clone(), chunks.clone(), asked.clone());
+        let (log, pattern, chunks, query) = (folder.join(name), pattern.clone(), chunks.clone(), query.clone());
         let lines = Lines { pattern, chunks, stderr };
-        let follow = asked.follow;
-        both.spawn(async move { one(log, &asked, lines).await });
+        let follow = query.follow;
+        both.spawn(async move { stream_log(log, &query, lines).await });
         // Send the files in sequence, unless the client follows both.
         if !follow {
             both.join_next().await;
@@ -183,7 +183,7 @@ struct Lines {
 }
 
 impl Lines {
-    fn keep(&self, lines: Vec<String>) -> Vec<String> {
+    fn filter(&self, lines: Vec<String>) -> Vec<String> {
         match &self.pattern {
             Some(pattern) => lines.into_iter().filter(|line| pattern.is_match(line)).collect(),
             None => lines,
@@ -191,29 +191,29 @@ impl Lines {
     }
 
     /// Sends lines with their resume position. Returns `false` if the client has disconnected.
-    async fn say(&self, lines: Vec<String>, mark: Option<LogMark>) -> bool {
+    async fn send(&self, lines: Vec<String>, mark: Option<LogMark>) -> bool {
         lines.is_empty() || self.chunks.send(LogChunk { stderr: self.stderr, lines, mark }).await.is_ok()
     }
 
     /// Sends only the resume position, which also covers lines that were filtered out.
-    async fn stand(&self, mark: Option<LogMark>) -> bool {
+    async fn send_mark(&self, mark: Option<LogMark>) -> bool {
         let chunk = LogChunk { stderr: self.stderr, lines: Vec::new(), mark };
         mark.is_none() || self.chunks.send(chunk).await.is_ok()
     }
 }
 
 /// Streams one log, with back-pressure from the client.
-async fn one(log: PathBuf, asked: &ReadLogs, lines: Lines) {
-    let after = if lines.stderr { asked.stderr_after } else { asked.stdout_after };
-    let mut reader = match (after, asked.tail) {
+async fn stream_log(log: PathBuf, query: &ReadLogs, lines: Lines) {
+    let after = if lines.stderr { query.stderr_after } else { query.stdout_after };
+    let mut reader = match (after, query.tail) {
         (Some(mark), _) => Reader::after(log, mark),
         (None, Some(0)) => Reader::at_end(log),
-        (None, _) => Reader::new(log, asked.since_ms),
+        (None, _) => Reader::new(log, query.since_ms),
     };
     // For `tail`, buffer the last lines until the end of the log is reached.
-    let tail = asked.tail.filter(|tail| *tail > 0 && after.is_none());
-    let mut tail = tail.map(|tail| (tail.min(MOST_TAIL) as usize, Vec::new()));
-    let mut stood = false;
+    let tail = query.tail.filter(|tail| *tail > 0 && after.is_none());
+    let mut tail = tail.map(|tail| (tail.min(MAX_TAIL_LINES) as usize, Vec::new()));
+    let mut mark_sent = false;
     loop {
         let reading = tokio::task::spawn_blocking(move || {
             let read = reader.read();
@@ -223,40 +223,40 @@ async fn one(log: PathBuf, asked: &ReadLogs, lines: Lines) {
         reader = back;
         match read {
             Ok(Read::Lines(found)) => {
-                let found = lines.keep(found);
+                let found = lines.filter(found);
                 match &mut tail {
-                    Some((most, kept)) => {
+                    Some((limit, kept)) => {
                         kept.extend(found);
-                        let over = kept.len().saturating_sub(*most);
-                        kept.drain(..over);
+                        let excess = kept.len().saturating_sub(*limit);
+                        kept.drain(..excess);
                     }
-                    None if !lines.say(found, reader.mark()).await => return,
+                    None if !lines.send(found, reader.mark()).await => return,
                     None => {}
                 }
             }
             Ok(Read::End) => {
                 if let Some((_, kept)) = tail.take() {
                     for part in kept.chunks(512) {
-                        if !lines.say(part.to_vec(), None).await {
+                        if !lines.send(part.to_vec(), None).await {
                             return;
                         }
                     }
                 }
-                if !asked.follow {
-                    let rest = lines.keep(reader.rest().into_iter().collect());
-                    lines.say(rest, None).await;
+                if !query.follow {
+                    let rest = lines.filter(reader.rest().into_iter().collect());
+                    lines.send(rest, None).await;
                     return;
                 }
-                if !std::mem::replace(&mut stood, true) && !lines.stand(reader.mark()).await {
+                if !std::mem::replace(&mut mark_sent, true) && !lines.send_mark(reader.mark()).await {
                     return;
                 }
                 tokio::select! {
-                    () = tokio::time::sleep(LOOK) => {}
+                    () = tokio::time::sleep(POLL_INTERVAL) => {}
                     () = lines.chunks.closed() => return,
                 }
             }
             Err(error) => {
-                lines.say(vec![format!("(cannot read the log: {error})")], None).await;
+                lines.send(vec![format!("(cannot read the log: {error})")], None).await;
                 return;
             }
         }
@@ -267,59 +267,62 @@ async fn one(log: PathBuf, asked: &ReadLogs, lines: Lines) {
 mod tests {
     use super::*;
 
-    fn asked(follow: bool, grep: &str, tail: Option<u32>) -> ReadLogs {
+    fn read_request(follow: bool, grep: &str, tail: Option<u32>) -> ReadLogs {
         let topology = "t".to_owned();
         ReadLogs { number: 0, topology, follow, grep: grep.to_owned(), since_ms: 0, tail, ..ReadLogs::default() }
     }
 
-    async fn told(folder: &Path, asked: ReadLogs) -> Vec<(bool, String)> {
-        let (chunks, mut receiver) = mpsc::channel(WAITING);
-        let pattern = pattern(&asked.grep).unwrap();
+    async fn read_all(folder: &Path, query: ReadLogs) -> Vec<(bool, String)> {
+        let (chunks, mut receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
+        let pattern = pattern(&query.grep).unwrap();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let serving = serve(Some(folder.to_owned()), asked, pattern, chunks, permit);
-        let hearing = async {
+        let serving = serve(Some(folder.to_owned()), query, pattern, chunks, permit);
+        let receiving = async {
             let mut all = Vec::new();
             while let Some(chunk) = receiver.recv().await {
                 all.extend(chunk.lines.into_iter().map(|line| (chunk.stderr, line)));
             }
             all
         };
-        tokio::join!(serving, hearing).1
+        tokio::join!(serving, receiving).1
     }
 
     #[tokio::test]
-    async fn lines_are_told_with_where_they_stand_and_only_those_that_are_wanted() {
+    async fn lines_are_labelled_by_stream_and_filtered() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(slot::STDOUT), "one\ntwo\nthree").unwrap();
         std::fs::write(dir.path().join(slot::STDERR), "bad one\n").unwrap();
         let line = |stderr, text: &str| (stderr, text.to_owned());
         let all = [line(true, "bad one"), line(false, "one"), line(false, "two"), line(false, "three")];
-        assert_eq!(told(dir.path(), asked(false, "", None)).await, all);
-        assert_eq!(told(dir.path(), asked(false, "^t", None)).await, all[2..]);
-        assert_eq!(told(dir.path(), asked(false, "", Some(1))).await, [all[0].clone(), all[2].clone(), all[3].clone()]);
+        assert_eq!(read_all(dir.path(), read_request(false, "", None)).await, all);
+        assert_eq!(read_all(dir.path(), read_request(false, "^t", None)).await, all[2..]);
+        assert_eq!(
+            read_all(dir.path(), read_request(false, "", Some(1))).await,
+            [all[0].clone(), all[2].clone(), all[3].clone()]
+        );
     }
 
     #[tokio::test]
-    async fn who_follows_is_told_where_that_stands_and_goes_on_from_there() {
+    async fn a_follower_receives_a_mark_and_can_resume_from_it() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join(slot::STDOUT);
         std::fs::write(&log, "one\ntwo\n").unwrap();
-        let (chunks, mut receiver) = mpsc::channel(WAITING);
+        let (chunks, mut receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let following = serve(Some(dir.path().to_owned()), asked(true, "", Some(1)), None, chunks, permit);
-        let hearing = async move { (receiver.recv().await.unwrap(), receiver.recv().await.unwrap()) };
-        let (last, stands) = tokio::select! {
-            told = hearing => told,
-            () = following => panic!("it goes on"),
+        let following = serve(Some(dir.path().to_owned()), read_request(true, "", Some(1)), None, chunks, permit);
+        let receiving = async move { (receiver.recv().await.unwrap(), receiver.recv().await.unwrap()) };
+        let (last, marked) = tokio::select! {
+            received = receiving => received,
+            () = following => panic!("the stream ended while following"),
         };
-        assert_eq!((last.lines, last.mark, stands.lines), (vec!["two".to_owned()], None, Vec::new()));
+        assert_eq!((last.lines, last.mark, marked.lines), (vec!["two".to_owned()], None, Vec::new()));
         std::fs::write(&log, "one\ntwo\nthree\n").unwrap();
-        let again = ReadLogs { stdout_after: stands.mark, ..asked(false, "", Some(1)) };
-        assert_eq!(told(dir.path(), again).await, [(false, "three".to_owned())]);
+        let again = ReadLogs { stdout_after: marked.mark, ..read_request(false, "", Some(1)) };
+        assert_eq!(read_all(dir.path(), again).await, [(false, "three".to_owned())]);
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused_with_a_code() {
+    fn an_invalid_pattern_is_rejected_with_a_code() {
         for text in ["(", &"x".repeat(2_000), &"(a{1000}){1000}".repeat(2)] {
             let failure = Failure::from_status(&pattern(text).unwrap_err()).unwrap();
             assert_eq!(failure.code, codes::NO_PATTERN);
@@ -328,12 +331,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_latest_ticket_opens() {
+    fn only_the_latest_ticket_is_accepted() {
         let ticket = Ticket::default();
-        assert!(!ticket.is_shown(None) && !ticket.is_shown(Some("")));
-        ticket.is("a".to_owned());
-        assert!(ticket.is_shown(Some("a")));
-        ticket.is("b".to_owned());
-        assert!(!ticket.is_shown(Some("a")) && ticket.is_shown(Some("b")));
+        assert!(!ticket.matches(None) && !ticket.matches(Some("")));
+        ticket.set("a".to_owned());
+        assert!(ticket.matches(Some("a")));
+        ticket.set("b".to_owned());
+        assert!(!ticket.matches(Some("a")) && ticket.matches(Some("b")));
     }
 }

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_help_are_those_of_the_golden_file() {
+    fn names_and_help_match_the_golden_file() {
         let metrics = Metrics::new("1");
         metrics.slots.get_or_create(&Kind { kind: "x" }).set(1);
         metrics.refused.get_or_create(&Kind { kind: "x" }).inc();

@@ -15,9 +15,9 @@ use tonic::Streaming;
 use tonic::transport::Endpoint;
 
 /// How long a process may take to complete the handshake.
-const ANSWER: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of the queue to a slot.
-pub(super) const DOWN: usize = 32;
+pub(super) const SEND_QUEUE_CAPACITY: usize = 32;
 
 /// A stream to a process that has completed the handshake.
 pub(super) struct Attached {
@@ -31,26 +31,24 @@ pub(super) struct Attached {
 pub(super) enum AttachError {
     /// No process listens on the socket.
     #[error("no process is listening on the slot's socket")]
-    Nobody(#[source] io::Error),
+    NotListening(#[source] io::Error),
     /// A process accepted the connection but did not complete the handshake.
     #[error("process {pid} is not responding")]
-    Silent {
-        pid: u32,
-    },
+    Silent { pid: u32 },
 }
 
 /// Connects to the process in a slot's directory. Also returns its pid, from the socket's peer credentials.
 pub(super) async fn attach(folder: &Path) -> Result<(Attached, u32), AttachError> {
-    let socket = UnixStream::connect(folder.join(slot::SOCKET)).await.map_err(AttachError::Nobody)?;
-    let credentials = socket.peer_cred().map_err(AttachError::Nobody)?;
+    let socket = UnixStream::connect(folder.join(slot::SOCKET)).await.map_err(AttachError::NotListening)?;
+    let credentials = socket.peer_cred().map_err(AttachError::NotListening)?;
     let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0);
-    match tokio::time::timeout(ANSWER, greet(socket)).await {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(socket)).await {
         Ok(Some(attached)) => Ok((attached, pid)),
         Ok(None) | Err(_) => Err(AttachError::Silent { pid }),
     }
 }
 
-async fn greet(socket: UnixStream) -> Option<Attached> {
+async fn handshake(socket: UnixStream) -> Option<Attached> {
     // Never reconnect: a later listener on this path would be a different process.
     let socket = Arc::new(OnceLock::from(std::sync::Mutex::new(Some(socket))));
     let connector = tower::service_fn(move |_| {
@@ -58,7 +56,7 @@ async fn greet(socket: UnixStream) -> Option<Attached> {
         async move { socket.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe)) }
     });
     let channel = Endpoint::from_static("http://slot").connect_with_connector(connector).await.ok()?;
-    let (down, downward) = mpsc::channel(DOWN);
+    let (down, downward) = mpsc::channel(SEND_QUEUE_CAPACITY);
     let hello = DaemonHello { level: slot::LEVEL };
     down.try_send(ToSlot { kind: Some(to_slot::Kind::Hello(hello)) }).ok()?;
     let downward = tokio_stream::wrappers::ReceiverStream::new(downward);
@@ -70,13 +68,13 @@ async fn greet(socket: UnixStream) -> Option<Attached> {
 }
 
 /// Connects to a new process, retrying until it listens.
-pub(super) async fn attach_soon(folder: PathBuf, pid: u32) -> Attached {
-    const AGAIN: Duration = Duration::from_millis(10);
+pub(super) async fn attach_with_retry(folder: PathBuf, pid: u32) -> Attached {
+    const RETRY_INTERVAL: Duration = Duration::from_millis(10);
     loop {
         match attach(&folder).await {
             Ok((attached, found)) if found == pid => return attached,
             // The socket may belong to an earlier process. The new one will replace it.
-            Ok(_) | Err(_) => tokio::time::sleep(AGAIN).await,
+            Ok(_) | Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }

@@ -11,4 +11,4 @@ mod supervisor;
 pub(crate) use attachments::linked_blobs;
 pub(crate) use environment::environment;
 pub(crate) use program::check_platform;
-pub(crate) use supervisor::{Handle, Launch, SlotContext, adopt, refused, start};
+pub(crate) use supervisor::{Handle, Launch, SlotContext, adopt, start, start_error};

@@ -47,18 +47,18 @@ impl Process {
             _ => {}
         }
         std::fs::create_dir_all(&work)?;
-        crate::store::private(folder)?;
-        own(folder, owner, topology)?;
+        crate::store::make_private(folder)?;
+        claim_logs(folder, owner, topology)?;
         // The slot can write to this directory, so do not follow symlinks.
         let flags = OFlags::NOFOLLOW.bits().cast_signed();
         let log = |name: &str| -> io::Result<File> {
             let path = folder.join(name);
             let file = File::options().create(true).append(true).custom_flags(flags).open(&path)?;
-            user.map_or(Ok(()), |user| user.own(&path)).map(|()| file)
+            user.map_or(Ok(()), |user| user.chown(&path)).map(|()| file)
         };
         if let Some(user) = user {
-            user.own(&work)?;
-            user.own(folder)?;
+            user.chown(&work)?;
+            user.chown(folder)?;
         }
         let mut command = Command::new(program);
         command.env_clear().envs(environment.iter().cloned()).env(slot::VARIABLE, folder).current_dir(work);
@@ -90,7 +90,7 @@ impl Process {
     pub(super) async fn ended(&mut self) -> String {
         match self {
             Self::Child { child, .. } => match child.wait().await {
-                Ok(status) => how(status),
+                Ok(status) => describe_exit(status),
                 Err(error) => format!("cannot wait for the process: {error}"),
             },
             Self::Adopted(adopted) => {
@@ -107,7 +107,7 @@ impl Process {
 }
 
 /// Records the topology that owns the slot's logs, and deletes the logs of any other topology.
-fn own(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Result<()> {
+fn claim_logs(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Result<()> {
     if std::fs::read_to_string(owner).is_ok_and(|name| name == topology.as_str()) {
         return Ok(());
     }
@@ -128,7 +128,7 @@ pub(super) fn kill_group(pid: u32) {
     }
 }
 
-fn how(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
@@ -171,9 +171,9 @@ impl Adopted {
 
     /// Polls for the exit, on systems without pidfds.
     async fn polled(&self) {
-        const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+        const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
         while is_alive(self.pid) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -193,7 +193,7 @@ fn is_alive(pid: u32) -> bool {
 }
 
 /// Returns `true` if a process holds the directory's lock, which proves that it is alive even if it does not respond.
-pub(super) fn is_taken(folder: &Path) -> bool {
+pub(super) fn is_locked(folder: &Path) -> bool {
     use rustix::fs::FlockOperation;
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     let lock = File::options().write(true).custom_flags(flags).open(folder.join(slot::LOCK));
@@ -203,12 +203,12 @@ pub(super) fn is_taken(folder: &Path) -> bool {
 }
 
 /// Returns the pid that the lock's holder wrote to the lock file.
-pub(super) fn holder(folder: &Path, user: Option<SlotUser>) -> Option<u32> {
+pub(super) fn lock_holder(folder: &Path, user: Option<SlotUser>) -> Option<u32> {
     use std::io::Read as _;
     let mut text = String::new();
     crate::logs::open(&folder.join(slot::LOCK)).ok()?.take(32).read_to_string(&mut text).ok()?;
     // Check the owner, so that an unprivileged slot cannot make the daemon kill an arbitrary process.
-    text.trim().parse().ok().filter(|pid| user.is_none_or(|user| user.runs(*pid)))
+    text.trim().parse().ok().filter(|pid| user.is_none_or(|user| user.owns_process(*pid)))
 }
 
 /// Returns the last lines of stderr after offset `from`.
@@ -251,25 +251,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_is_alone_with_its_folder_and_its_end_is_seen() {
+    async fn a_process_starts_in_a_clean_environment_and_reports_its_exit() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("work/left")).unwrap();
         let start = script(dir.path(), "pwd; ls; echo $HOME-$KEPT-$SQUALL_SLOT; echo bad >&2; exit 3");
         let mut process = Process::start(&start).unwrap();
         assert_eq!(process.ended().await, "exit code 3");
-        let said = std::fs::read_to_string(dir.path().join(slot::STDOUT)).unwrap();
+        let output = std::fs::read_to_string(dir.path().join(slot::STDOUT)).unwrap();
         let folder = dir.path().display();
-        assert_eq!(said, format!("{folder}/work\n-1-{folder}\n"));
+        assert_eq!(output, format!("{folder}/work\n-1-{folder}\n"));
         assert_eq!(last_lines(dir.path(), 0), "bad");
         assert_eq!(last_lines(dir.path(), 4), "");
     }
 
     #[tokio::test]
-    async fn what_processes_write_that_end_at_once_is_limited_too() {
+    async fn logs_of_short_lived_processes_are_rotated() {
         let dir = tempfile::tempdir().unwrap();
         let start = script(dir.path(), "echo 0123456789; echo 0123456789 >&2");
         for _ in 0..20 {
-            crate::logs::make_room(dir.path(), (30, 2));
+            crate::logs::rotate_if_large(dir.path(), (30, 2));
             Process::start(&start).unwrap().ended().await;
         }
         let logs = std::fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap());
@@ -280,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn what_another_topology_wrote_is_gone_and_what_it_wrote_itself_stays() {
+    fn logs_are_deleted_only_when_the_topology_changes() {
         let dir = tempfile::tempdir().unwrap();
         let topology = |name: &str| name.parse().unwrap();
         let write = |name: &str| std::fs::write(dir.path().join(name), "x").unwrap();
         for name in ["stdout.log", "stdout.log.1", "stderr.log.1.times", "lock"] {
             write(name);
         }
-        own(dir.path(), &dir.path().join("owner"), &topology("a")).unwrap();
+        claim_logs(dir.path(), &dir.path().join("owner"), &topology("a")).unwrap();
         let names = || {
             let mut names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap().file_name()).collect();
             names.sort();
@@ -295,14 +295,14 @@ mod tests {
         };
         assert_eq!(names(), ["lock", "owner"]);
         write("stdout.log");
-        own(dir.path(), &dir.path().join("owner"), &topology("a")).unwrap();
+        claim_logs(dir.path(), &dir.path().join("owner"), &topology("a")).unwrap();
         assert_eq!(names(), ["lock", "owner", "stdout.log"]);
-        own(dir.path(), &dir.path().join("owner"), &topology("b")).unwrap();
+        claim_logs(dir.path(), &dir.path().join("owner"), &topology("b")).unwrap();
         assert_eq!(names(), ["lock", "owner"]);
     }
 
     #[tokio::test]
-    async fn it_has_a_process_group_of_its_own_and_is_killed_with_all_of_that() {
+    async fn a_process_leads_its_own_group_and_is_killed_with_it() {
         let dir = tempfile::tempdir().unwrap();
         let mut process = Process::start(&script(dir.path(), "sleep 1000 & echo $!; wait")).unwrap();
         let out = dir.path().join(slot::STDOUT);

@@ -8,14 +8,14 @@ use std::path::Path;
 use squall_types::cluster::Platform;
 use squall_types::codes;
 
-use crate::core::NotStarted;
+use crate::core::StartError;
 
 /// Checks the program's header. The worker's `tags` may allow further platforms, for machines that emulate them.
-pub(crate) fn check_platform(program: &Path, tags: &[String]) -> Result<(), NotStarted> {
+pub(crate) fn check_platform(program: &Path, tags: &[String]) -> Result<(), StartError> {
     let mut header = Vec::new();
     let read = std::fs::File::open(program).and_then(|file| file.take(Platform::HEADER_BYTES).read_to_end(&mut header));
-    read.map_err(|error| NotStarted::Package(error.to_string()))?;
-    mismatch(&header, &Platform::host(), tags).map_or(Ok(()), |cause| Err(NotStarted::System(cause)))
+    read.map_err(|error| StartError::Package(error.to_string()))?;
+    mismatch(&header, &Platform::host(), tags).map_or(Ok(()), |cause| Err(StartError::System(cause)))
 }
 
 fn mismatch(header: &[u8], host: &Platform, tags: &[String]) -> Option<String> {

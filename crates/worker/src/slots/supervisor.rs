@@ -15,23 +15,23 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::attach::{AttachError, Attached, DOWN, attach, attach_soon};
+use super::attach::{AttachError, Attached, SEND_QUEUE_CAPACITY, attach, attach_with_retry};
 use super::process::{self, Adopted, Process, Start};
 use super::{attachments, strays};
 use crate::cells::{Cells, Scope};
-use crate::core::{Event, Exit, Identity, NotStarted};
+use crate::core::{Event, Exit, Identity, StartError};
 use crate::keys::Keys;
 use crate::limits::Cgroups;
 use crate::user::SlotUser;
 use crate::wire;
 
 /// How long to keep reading messages from a process that has exited.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const FINAL_READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a process found at startup may take to listen, or to exit once it is killed.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first protocol level that supports slot certificates.
-const CERTIFICATES: u32 = 2;
+const MIN_TLS_LEVEL: u32 = 2;
 
 /// The location of a slot process and the channels that receive its events.
 #[derive(Clone)]
@@ -57,14 +57,14 @@ impl SlotContext {
     /// Puts a process under the slot's limits, if there are any.
     fn limit(&self, pid: u32) {
         let number = self.number;
-        if let Some(Err(error)) = self.limits.as_ref().map(|limits| limits.put(number, pid)) {
+        if let Some(Err(error)) = self.limits.as_ref().map(|limits| limits.add_process(number, pid)) {
             tracing::warn!(code = %codes::LIMITS_NOT_KEPT, "slot {number} runs without limits: {}", chain(&error));
         }
     }
 
     /// Returns the slot's count of OOM kills.
-    fn starved(&self) -> u64 {
-        self.limits.as_ref().map_or(0, |limits| limits.starved(self.number))
+    fn oom_kills(&self) -> u64 {
+        self.limits.as_ref().map_or(0, |limits| limits.oom_kills(self.number))
     }
 }
 
@@ -79,7 +79,7 @@ struct DesiredState {
     /// The number of kill requests.
     kills: u32,
     /// The number of contacts with a master to forward to the process.
-    heard: u64,
+    master_contacts: u64,
 }
 
 /// A handle to a slot's supervisor task.
@@ -97,8 +97,8 @@ impl Handle {
     }
 
     /// Notifies the process of contact with a master.
-    pub(crate) fn heard(&self) {
-        self.0.send_modify(|desired| desired.heard += 1);
+    pub(crate) fn master_contact(&self) {
+        self.0.send_modify(|desired| desired.master_contacts += 1);
     }
 
     /// Kills the process.
@@ -117,37 +117,37 @@ pub(crate) struct Launch {
 
 /// Starts a process in a slot and supervises it.
 pub(crate) fn start(
-    place: SlotContext,
+    context: SlotContext,
     incarnation: SlotIncarnation,
     Launch { topology, program, attachments }: Launch,
 ) -> (Handle, impl Future<Output = ()>) {
-    let (desired, wishes) = watch::channel(DesiredState::default());
+    let (desired, desired_receiver) = watch::channel(DesiredState::default());
     let work = async move {
-        let SlotContext { number, folder, owner, user, environment, events, .. } = place.clone();
-        crate::logs::make_room(&folder, place.logs);
+        let SlotContext { number, folder, owner, user, environment, events, .. } = context.clone();
+        crate::logs::rotate_if_large(&folder, context.logs);
         let stderr = std::fs::metadata(folder.join(slot::STDERR)).map_or(0, |it| it.len());
         let start = Start { program, folder, topology, owner, user, environment };
-        let starved = place.starved();
+        let oom_kills = context.oom_kills();
         let started = attachments::link(&start.folder, &attachments).and_then(|()| Process::start(&start));
         let result = match &started {
             Ok(process) => {
-                place.limit(process.pid());
+                context.limit(process.pid());
                 Ok(process.pid())
             }
-            Err(error) => Err(refused(error)),
+            Err(error) => Err(start_error(error)),
         };
-        tell(&events, Event::Started { number, incarnation, result }).await;
+        send_event(&events, Event::Started { number, incarnation, result }).await;
         if let Ok(process) = started {
             let supervisor = Supervisor {
-                starved,
-                place,
+                oom_kills,
+                context,
                 incarnation,
                 process,
                 attached: None,
-                wishes,
+                desired_receiver,
                 sent: DesiredState::default(),
                 stderr,
-                misfit: None,
+                incompatibility: None,
                 requests: JoinSet::new(),
             };
             supervisor.run().await;
@@ -157,42 +157,42 @@ pub(crate) fn start(
 }
 
 /// Classifies an error from starting a process. A full disk does not count as a failure of the slot.
-pub(crate) fn refused(error: &io::Error) -> NotStarted {
+pub(crate) fn start_error(error: &io::Error) -> StartError {
     let why = format!("cannot start the slot process: {error}");
     match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => NotStarted::NoRoom(why),
-        _ => NotStarted::System(why),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StartError::DiskFull(why),
+        _ => StartError::System(why),
     }
 }
 
 /// Adopts and supervises the process that an earlier daemon started in a slot, if there is one.
-pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
-    let (desired, wishes) = watch::channel(DesiredState::default());
+pub(crate) fn adopt(context: SlotContext) -> (Handle, impl Future<Output = ()>) {
+    let (desired, desired_receiver) = watch::channel(DesiredState::default());
     let work = async move {
-        let found = find(&place).await;
+        let found = find(&context).await;
         if found.is_none() {
-            strays::kill_all(place.folder.clone()).await;
+            strays::kill_all(context.folder.clone()).await;
         }
-        let who = found.as_ref().map(|(_, pid, identity)| (*pid, identity.clone()));
-        tell(&place.events, Event::Found { number: place.number, found: who }).await;
+        let process_identity = found.as_ref().map(|(_, pid, identity)| (*pid, identity.clone()));
+        send_event(&context.events, Event::Found { number: context.number, found: process_identity }).await;
         if let Some((attached, pid, identity)) = found {
             let (process, sent) = (Process::Adopted(Adopted::new(pid)), DesiredState::default());
             let incarnation = identity.incarnation;
-            let stderr = std::fs::metadata(place.folder.join(slot::STDERR)).map_or(0, |it| it.len());
+            let stderr = std::fs::metadata(context.folder.join(slot::STDERR)).map_or(0, |it| it.len());
             let attached = Some(attached);
             // The limits may have changed since the process started.
-            place.limit(pid);
-            let starved = place.starved();
+            context.limit(pid);
+            let oom_kills = context.oom_kills();
             Supervisor {
-                starved,
-                place,
+                oom_kills,
+                context,
                 incarnation,
                 process,
                 attached,
-                wishes,
+                desired_receiver,
                 sent,
                 stderr,
-                misfit: None,
+                incompatibility: None,
                 requests: JoinSet::new(),
             }
             .run()
@@ -203,30 +203,33 @@ pub(crate) fn adopt(place: SlotContext) -> (Handle, impl Future<Output = ()>) {
 }
 
 /// Connects to the process in a slot's directory, if there is one. Kills a process that cannot identify itself.
-async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
-    let until = Instant::now() + PATIENCE;
+async fn find(context: &SlotContext) -> Option<(Attached, u32, Identity)> {
+    let until = Instant::now() + ADOPTION_TIMEOUT;
     loop {
-        match attach(&place.folder).await {
+        match attach(&context.folder).await {
             Ok((attached, pid)) => {
                 let identity = attached.hello.identity.as_ref().and_then(|it| wire::identity(it).ok());
                 match identity {
-                    Some(identity) if is_secured(place, &attached.hello, &identity) => {
+                    Some(identity) if has_expected_certificate(context, &attached.hello, &identity) => {
                         return Some((attached, pid, identity));
                     }
-                    Some(_) | None => return end(place, pid).await,
+                    Some(_) | None => return kill_and_wait(context, pid).await,
                 }
             }
-            Err(AttachError::Silent { pid }) => return end(place, pid).await,
-            Err(AttachError::Nobody(_)) if !process::is_taken(&place.folder) => return None,
+            Err(AttachError::Silent { pid }) => return kill_and_wait(context, pid).await,
+            Err(AttachError::NotListening(_)) if !process::is_locked(&context.folder) => return None,
             // The process has just started, or its socket was deleted.
-            Err(AttachError::Nobody(_)) if Instant::now() < until => tokio::time::sleep(PATIENCE / 100).await,
-            Err(AttachError::Nobody(_)) => {
+            Err(AttachError::NotListening(_)) if Instant::now() < until => {
+                tokio::time::sleep(ADOPTION_TIMEOUT / 100).await;
+            }
+            Err(AttachError::NotListening(_)) => {
                 // A forked child may hold the lock of a slot that has died.
-                strays::kill_all(place.folder.clone()).await;
-                tokio::time::sleep(PATIENCE / 10).await;
-                let holder = process::holder(&place.folder, place.user).filter(|_| process::is_taken(&place.folder));
+                strays::kill_all(context.folder.clone()).await;
+                tokio::time::sleep(ADOPTION_TIMEOUT / 10).await;
+                let holder =
+                    process::lock_holder(&context.folder, context.user).filter(|_| process::is_locked(&context.folder));
                 if let Some(pid) = holder {
-                    return end(place, pid).await;
+                    return kill_and_wait(context, pid).await;
                 }
             }
         }
@@ -235,51 +238,52 @@ async fn find(place: &SlotContext) -> Option<(Attached, u32, Identity)> {
 
 /// Returns `true` if the process presents the certificate that its peers expect. It may have started before the worker
 /// used TLS.
-fn is_secured(place: &SlotContext, hello: &internal::SlotHello, identity: &Identity) -> bool {
-    Fingerprint::read(&hello.certificate) == place.keys.fingerprint(&place.worker, place.number, &identity.program)
+fn has_expected_certificate(context: &SlotContext, hello: &internal::SlotHello, identity: &Identity) -> bool {
+    Fingerprint::read(&hello.certificate)
+        == context.keys.fingerprint(&context.worker, context.number, &identity.program)
 }
 
 /// Returns an error message if the worker requires TLS and the program's protocol level does not support it.
-fn misfit(tls: bool, level: u32) -> Option<String> {
+fn incompatibility(tls: bool, level: u32) -> Option<String> {
     let code = codes::SLOT_CERTIFICATE;
-    (tls && level < CERTIFICATES).then(|| {
+    (tls && level < MIN_TLS_LEVEL).then(|| {
         format!("{code}: this worker requires TLS between slots, but the program's Squall release lacks it; rebuild the program")
     })
 }
 
 /// Kills a process that cannot be adopted, and waits until it has exited.
-async fn end(place: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)> {
-    tracing::warn!(pid, "killing a process in slot {} that did not identify itself", place.number);
+async fn kill_and_wait(context: &SlotContext, pid: u32) -> Option<(Attached, u32, Identity)> {
+    tracing::warn!(pid, "killing a process in slot {} that did not identify itself", context.number);
     let mut process = Process::Adopted(Adopted::new(pid));
     loop {
         process.kill();
         // The process need not lead its group, for example if a script started it.
-        strays::kill_all(place.folder.clone()).await;
-        if tokio::time::timeout(PATIENCE, process.ended()).await.is_ok() {
+        strays::kill_all(context.folder.clone()).await;
+        if tokio::time::timeout(ADOPTION_TIMEOUT, process.ended()).await.is_ok() {
             return None;
         }
     }
 }
 
-async fn tell(events: &mpsc::Sender<Event>, event: Event) {
+async fn send_event(events: &mpsc::Sender<Event>, event: Event) {
     // If this daemon has stopped, the next one adopts the process.
     let _ = events.send(event).await;
 }
 
 struct Supervisor {
     /// The slot's count of OOM kills before this process was supervised.
-    starved: u64,
-    place: SlotContext,
+    oom_kills: u64,
+    context: SlotContext,
     incarnation: SlotIncarnation,
     process: Process,
     attached: Option<Attached>,
-    wishes: watch::Receiver<DesiredState>,
+    desired_receiver: watch::Receiver<DesiredState>,
     /// The part of the desired state that was sent over the current stream.
     sent: DesiredState,
     /// The length of the stderr log when supervision began.
     stderr: u64,
     /// The reason why the program cannot run on this worker, if any.
-    misfit: Option<String>,
+    incompatibility: Option<String>,
     /// Cell requests in flight.
     requests: JoinSet<CellResponse>,
 }
@@ -287,9 +291,9 @@ struct Supervisor {
 #[expect(clippy::large_enum_variant, reason = "only one exists at a time")]
 enum SupervisorEvent {
     Ended(String),
-    Wished,
+    DesiredChanged,
     /// The handle was dropped, because the daemon is exiting.
-    Alone,
+    HandleDropped,
     Attached(Box<Attached>),
     Message(Option<FromSlot>),
     Responded(CellResponse),
@@ -300,24 +304,27 @@ impl Supervisor {
         loop {
             match self.next().await {
                 SupervisorEvent::Ended(how) => return self.ended(how).await,
-                SupervisorEvent::Wished => self.carry_out(),
-                SupervisorEvent::Alone => return,
+                SupervisorEvent::DesiredChanged => self.send_changes(),
+                SupervisorEvent::HandleDropped => return,
                 SupervisorEvent::Attached(attached) => {
-                    self.misfit = misfit(self.place.keys.wanted(), attached.hello.level);
-                    if self.misfit.is_some() {
+                    self.incompatibility = incompatibility(self.context.keys.uses_tls(), attached.hello.level);
+                    if self.incompatibility.is_some() {
                         self.process.kill();
                     }
                     self.attached = Some(*attached);
-                    self.sent =
-                        DesiredState { kills: self.sent.kills, heard: self.sent.heard, ..DesiredState::default() };
-                    tell(&self.place.events, self.greeted()).await;
-                    self.carry_out();
+                    self.sent = DesiredState {
+                        kills: self.sent.kills,
+                        master_contacts: self.sent.master_contacts,
+                        ..DesiredState::default()
+                    };
+                    send_event(&self.context.events, self.greeted()).await;
+                    self.send_changes();
                 }
                 SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Beat(beat)) })) => {
-                    tell(&self.place.events, self.beat(beat)).await;
+                    send_event(&self.context.events, self.beat(beat)).await;
                 }
                 SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Stats(stats)) })) => {
-                    self.pass_on(stats);
+                    self.forward_stats(stats);
                 }
                 SupervisorEvent::Message(Some(FromSlot { kind: Some(from_slot::Kind::Cell(request)) })) => {
                     self.access_cell(request);
@@ -330,25 +337,25 @@ impl Supervisor {
     }
 
     async fn next(&mut self) -> SupervisorEvent {
-        let (folder, pid) = (self.place.folder.clone(), self.process.pid());
-        let heard = async {
+        let (folder, pid) = (self.context.folder.clone(), self.process.pid());
+        let received = async {
             match &mut self.attached {
                 Some(attached) => SupervisorEvent::Message(attached.up.message().await.ok().flatten()),
-                None => SupervisorEvent::Attached(Box::new(attach_soon(folder, pid).await)),
+                None => SupervisorEvent::Attached(Box::new(attach_with_retry(folder, pid).await)),
             }
         };
         tokio::select! {
             biased;
             how = self.process.ended() => SupervisorEvent::Ended(how),
-            changed = self.wishes.changed() => if changed.is_ok() { SupervisorEvent::Wished } else { SupervisorEvent::Alone },
+            changed = self.desired_receiver.changed() => if changed.is_ok() { SupervisorEvent::DesiredChanged } else { SupervisorEvent::HandleDropped },
             Some(Ok(response)) = self.requests.join_next() => SupervisorEvent::Responded(response),
-            heard = heard => heard,
+            event = received => event,
         }
     }
 
     /// Sends the process any changes to its desired state.
-    fn carry_out(&mut self) {
-        let desired = self.wishes.borrow_and_update().clone();
+    fn send_changes(&mut self) {
+        let desired = self.desired_receiver.borrow_and_update().clone();
         if desired.kills > self.sent.kills {
             self.process.kill();
             self.sent.kills = desired.kills;
@@ -360,18 +367,20 @@ impl Supervisor {
             }
             return;
         };
-        let say = |kind| attached.down.try_send(ToSlot { kind: Some(kind) }).is_ok();
+        let send = |kind| attached.down.try_send(ToSlot { kind: Some(kind) }).is_ok();
         if let Some(orders) = desired.orders.as_ref().filter(|_| desired.orders != self.sent.orders)
-            && say(to_slot::Kind::Orders(orders.clone()))
+            && send(to_slot::Kind::Orders(orders.clone()))
         {
             self.sent.orders.clone_from(&desired.orders);
         }
-        if desired.heard != self.sent.heard && say(to_slot::Kind::MastersHeard(internal::MastersHeard {})) {
-            self.sent.heard = desired.heard;
+        if desired.master_contacts != self.sent.master_contacts
+            && send(to_slot::Kind::MastersHeard(internal::MastersHeard {}))
+        {
+            self.sent.master_contacts = desired.master_contacts;
         }
         if let Some(drain) = desired.stop.filter(|_| desired.stop != self.sent.stop) {
             let drain_ms = u64::try_from(drain.as_millis()).unwrap_or(u64::MAX);
-            if say(to_slot::Kind::Stop(internal::Stop { drain_ms })) {
+            if send(to_slot::Kind::Stop(internal::Stop { drain_ms })) {
                 self.sent.stop = desired.stop;
             }
         }
@@ -379,12 +388,12 @@ impl Supervisor {
 
     /// Starts a cell request in the background. The scope comes from the worker, never from the process.
     fn access_cell(&mut self, CellRequest { id, operation, file }: CellRequest) {
-        let scope = self.wishes.borrow().scope.clone();
+        let scope = self.desired_receiver.borrow().scope.clone();
         // Requests that the slot has abandoned may still be running.
         let has_capacity = self.requests.len() < 2 * slot::MAX_CELL_REQUESTS;
         let error = match scope {
             Some(scope) if has_capacity => {
-                let cells = self.place.cells.clone();
+                let cells = self.context.cells.clone();
                 self.requests.spawn(async move {
                     if let Some(file) = file {
                         return CellResponse { id, outcome: Some(cells.access_file(scope, file).await) };
@@ -402,61 +411,67 @@ impl Supervisor {
 
     /// Sends a response unless the process has stopped reading. Half of the queue is reserved for orders.
     fn respond(&self, response: CellResponse) {
-        if let Some(attached) = self.attached.as_ref().filter(|it| it.down.capacity() > DOWN / 2) {
+        if let Some(attached) = self.attached.as_ref().filter(|it| it.down.capacity() > SEND_QUEUE_CAPACITY / 2) {
             let _ = attached.down.try_send(ToSlot { kind: Some(to_slot::Kind::Cell(response)) });
         }
     }
 
     /// Forwards metrics, or drops them if the queue is full. They are cumulative, so the next report replaces them.
-    fn pass_on(&self, stats: v1::SlotStats) {
-        let (number, incarnation) = (self.place.number.into(), self.incarnation.get());
+    fn forward_stats(&self, stats: v1::SlotStats) {
+        let (number, incarnation) = (self.context.number.into(), self.incarnation.get());
         let slot = Some(v1::Slot { worker: String::new(), number });
-        let _ = self.place.stats.try_send(v1::SlotStats { slot, incarnation, ..stats });
+        let _ = self.context.stats.try_send(v1::SlotStats { slot, incarnation, ..stats });
     }
 
     fn greeted(&self) -> Event {
-        Event::Greeted { number: self.place.number, incarnation: self.incarnation }
+        Event::Greeted { number: self.context.number, incarnation: self.incarnation }
     }
 
     fn beat(&self, beat: internal::Beat) -> Event {
         let beat = wire::beat(beat);
-        if beat.doing == crate::core::Activity::Stopping {
+        if beat.activity == crate::core::Activity::Stopping {
             // The slot's issues leave the cluster's status when it exits.
             for issue in &beat.issues {
-                tracing::warn!(code = %issue.code, slot = self.place.number, "{}", issue.cause);
+                tracing::warn!(code = %issue.code, slot = self.context.number, "{}", issue.cause);
             }
         }
-        Event::Beat { number: self.place.number, incarnation: self.incarnation, beat }
+        Event::Beat { number: self.context.number, incarnation: self.incarnation, beat }
     }
 
     /// Handles the exit: reads the last messages, kills leftover processes and reports the exit status.
     async fn ended(mut self, how: String) {
         if let Some(Attached { up, .. }) = &mut self.attached {
-            let (mut said, mut counted) = (Vec::new(), None);
+            let (mut beats, mut last_stats) = (Vec::new(), None);
             let reading = async {
                 while let Ok(Some(message)) = up.message().await {
                     match message.kind {
-                        Some(from_slot::Kind::Beat(beat)) => said.push(beat),
-                        Some(from_slot::Kind::Stats(stats)) => counted = Some(stats),
+                        Some(from_slot::Kind::Beat(beat)) => beats.push(beat),
+                        Some(from_slot::Kind::Stats(stats)) => last_stats = Some(stats),
                         Some(from_slot::Kind::Hello(_) | from_slot::Kind::Cell(_)) | None => {}
                     }
                 }
             };
-            let _ = tokio::time::timeout(LAST_WORDS, reading).await;
-            counted.into_iter().for_each(|stats| self.pass_on(stats));
-            for beat in said {
-                tell(&self.place.events, self.beat(beat)).await;
+            let _ = tokio::time::timeout(FINAL_READ_TIMEOUT, reading).await;
+            last_stats.into_iter().for_each(|stats| self.forward_stats(stats));
+            for beat in beats {
+                send_event(&self.context.events, self.beat(beat)).await;
             }
         }
         self.process.kill();
-        strays::kill_all(self.place.folder.clone()).await;
-        let stderr = process::last_lines(&self.place.folder, self.stderr);
-        let how =
-            if self.place.starved() > self.starved { format!("{how}: out of memory (slots.memory)") } else { how };
-        let how = self.misfit.take().unwrap_or(how);
+        strays::kill_all(self.context.folder.clone()).await;
+        let stderr = process::last_lines(&self.context.folder, self.stderr);
+        let how = if self.context.oom_kills() > self.oom_kills {
+            format!("{how}: out of memory (slots.memory)")
+        } else {
+            how
+        };
+        let how = self.incompatibility.take().unwrap_or(how);
         let exit = Exit { how, stderr };
-        tell(&self.place.events, Event::Exited { number: self.place.number, incarnation: self.incarnation, exit })
-            .await;
+        send_event(
+            &self.context.events,
+            Event::Exited { number: self.context.number, incarnation: self.incarnation, exit },
+        )
+        .await;
     }
 }
 
@@ -465,9 +480,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_of_the_level_before_is_a_slot_but_not_where_slots_speak_tls() {
+    fn a_level_1_program_is_rejected_only_with_tls() {
         assert_eq!(slot::LEVEL, 5);
-        assert_eq!([misfit(false, 1), misfit(false, 2), misfit(true, 2), misfit(true, 3)], [None, None, None, None]);
-        assert!(misfit(true, 1).is_some_and(|why| why.starts_with("SQ8012")));
+        assert_eq!(
+            [incompatibility(false, 1), incompatibility(false, 2), incompatibility(true, 2), incompatibility(true, 3)],
+            [None, None, None, None]
+        );
+        assert!(incompatibility(true, 1).is_some_and(|why| why.starts_with("SQ8012")));
     }
 }

@@ -11,13 +11,13 @@ fn running() -> Core {
     let mut core = fresh();
     assert_eq!(core.handle(ms(0), 0, Event::Desired(desired(1, 5, &[(0, 1)]))), [Effect::Fetch(package(1))]);
     let started = core.handle(ms(1), 0, Event::Fetched { package: package(1), result: Ok(()) });
-    assert_eq!(started, [Effect::Start { number: 0, incarnation: life(1_000), package: package(1) }]);
-    let pid = Event::Started { number: 0, incarnation: life(1_000), result: Ok(77) };
+    assert_eq!(started, [Effect::Start { number: 0, incarnation: slot_incarnation(1_000), package: package(1) }]);
+    let pid = Event::Started { number: 0, incarnation: slot_incarnation(1_000), result: Ok(77) };
     assert_eq!(core.handle(ms(2), 0, pid), []);
-    let ordered = core.handle(ms(3), 0, Event::Greeted { number: 0, incarnation: life(1_000) });
+    let ordered = core.handle(ms(3), 0, Event::Greeted { number: 0, incarnation: slot_incarnation(1_000) });
     assert!(matches!(ordered.as_slice(), [Effect::Order { number: 0, .. }]), "{ordered:?}");
-    let heard = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Activity::Running) };
-    assert_eq!(core.handle(ms(10), 0, heard), []);
+    let heartbeat = Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat: beat(Activity::Running) };
+    assert_eq!(core.handle(ms(10), 0, heartbeat), []);
     core
 }
 
@@ -26,11 +26,11 @@ fn report(core: &Core, now: u64) -> Report {
 }
 
 fn exited(incarnation: u64) -> Event {
-    Event::Exited { number: 0, incarnation: life(incarnation), exit: exit("exit code 1") }
+    Event::Exited { number: 0, incarnation: slot_incarnation(incarnation), exit: exit("exit code 1") }
 }
 
 #[test]
-fn from_a_masters_word_to_a_process_that_runs() {
+fn a_desired_state_starts_a_process() {
     let mut core = running();
     let report = report(&core, 10);
     assert_eq!((report.state, report.pid, report.address.as_str()), (State::Running, Some(77), "h:77"));
@@ -54,7 +54,7 @@ fn a_process_starts_only_once_its_attachments_are_downloaded() {
 }
 
 #[test]
-fn the_same_word_again_does_nothing_and_another_placement_is_passed_on() {
+fn a_repeated_state_is_ignored_and_a_changed_one_is_forwarded() {
     let mut core = running();
     core.take_dirty();
     assert_eq!(core.handle(ms(11), 0, Event::Desired(desired(1, 5, &[(0, 1)]))), []);
@@ -63,11 +63,11 @@ fn the_same_word_again_does_nothing_and_another_placement_is_passed_on() {
     changed.slots.get_mut(&0).unwrap().active = false;
     let effects = core.handle(ms(12), 0, Event::Desired(changed));
     let [Effect::Order { orders, .. }] = effects.as_slice() else { panic!("{effects:?}") };
-    assert!(!orders.wanted.active && orders.port == 77 && orders.identity.incarnation == life(1_000));
+    assert!(!orders.wanted.active && orders.port == 77 && orders.identity.incarnation == slot_incarnation(1_000));
 }
 
 #[test]
-fn a_process_that_fails_comes_back_at_once_then_later_and_the_loop_is_named() {
+fn a_failing_process_backs_off_and_is_reported_as_a_crash_loop() {
     let mut core = running();
     let mut waits = Vec::new();
     let mut now = 20;
@@ -87,28 +87,28 @@ fn a_process_that_fails_comes_back_at_once_then_later_and_the_loop_is_named() {
 }
 
 #[test]
-fn what_it_said_and_the_end_of_its_stderr_are_told_of_a_failure() {
+fn a_failure_report_includes_exit_status_and_stderr() {
     let mut core = running();
     let exit = Exit { how: "exit code 101".to_owned(), stderr: "thread 'main' panicked".to_owned() };
-    core.handle(ms(20), 0, Event::Exited { number: 0, incarnation: life(1_000), exit });
+    core.handle(ms(20), 0, Event::Exited { number: 0, incarnation: slot_incarnation(1_000), exit });
     let text = report(&core, 20).text;
     assert_eq!(text, "failed once, last: exit code 101; last lines of stderr:\nthread 'main' panicked");
 }
 
 #[test]
-fn another_program_takes_the_place_once_the_old_process_is_gone() {
+fn a_new_program_starts_after_the_old_process_exits() {
     let mut core = running();
     let effects = core.handle(ms(20), 0, Event::Desired(desired(1, 6, &[(0, 2)])));
     assert_eq!(effects, [Effect::Stop { number: 0, drain: ms(250) }]);
     assert_eq!(core.handle(ms(21), 0, Event::Tick), []);
     assert_eq!(core.handle(ms(22), 0, exited(1_000)), [Effect::Fetch(package(2))]);
     let effects = core.handle(ms(23), 0, Event::Fetched { package: package(2), result: Ok(()) });
-    assert_eq!(effects, [Effect::Start { number: 0, incarnation: life(1_001), package: package(2) }]);
+    assert_eq!(effects, [Effect::Start { number: 0, incarnation: slot_incarnation(1_001), package: package(2) }]);
     assert_eq!(core.packages(), [package(2)].into());
 }
 
 #[test]
-fn another_program_doesnt_wait_for_what_the_one_before_has_done() {
+fn a_new_program_resets_the_backoff() {
     let mut core = running();
     for incarnation in 1_000..1_003 {
         let now = 20_000 * (incarnation - 999);
@@ -122,12 +122,16 @@ fn another_program_doesnt_wait_for_what_the_one_before_has_done() {
 }
 
 #[test]
-fn only_a_process_that_runs_has_got_over_its_failures() {
-    for (doing, failures) in [(Activity::Starting, 1), (Activity::Running, 0)] {
+fn only_a_running_process_resets_its_failures() {
+    for (activity, failures) in [(Activity::Starting, 1), (Activity::Running, 0)] {
         let mut core = running();
         core.handle(ms(20), 0, exited(1_000));
-        core.handle(ms(100_000), 0, Event::Beat { number: 0, incarnation: life(1_001), beat: beat(doing) });
-        assert_eq!(report(&core, 100_000).failures, failures, "{doing:?}");
+        core.handle(
+            ms(100_000),
+            0,
+            Event::Beat { number: 0, incarnation: slot_incarnation(1_001), beat: beat(activity) },
+        );
+        assert_eq!(report(&core, 100_000).failures, failures, "{activity:?}");
     }
 }
 
@@ -141,25 +145,25 @@ fn with_executors(revision: u64, firsts: &[u16], shape: u64) -> Event {
 }
 
 #[test]
-fn a_process_is_told_of_executors_that_come_and_go_while_it_runs_and_where_it_cannot_let_go_it_ends() {
+fn executor_changes_are_sent_without_a_restart() {
     let mut core = running();
     for (revision, firsts) in [(6, &[1][..]), (7, &[1, 4]), (8, &[4, 5])] {
         let effects = core.handle(ms(20), 0, with_executors(revision, firsts, 0));
         assert!(matches!(effects.as_slice(), [Effect::Order { .. }]), "{effects:?}");
     }
     let effects = core.handle(ms(22), 0, exited(1_000));
-    assert_eq!(effects, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);
+    assert_eq!(effects, [Effect::Start { number: 0, incarnation: slot_incarnation(1_001), package: package(1) }]);
 }
 
 #[test]
-fn another_shape_of_the_topology_is_another_process() {
+fn a_changed_topology_shape_restarts_the_process() {
     let mut core = running();
     let effects = core.handle(ms(20), 0, with_executors(6, &[1], 7));
     assert_eq!(effects, [Effect::Stop { number: 0, drain: ms(250) }]);
 }
 
 #[test]
-fn a_process_that_is_replaced_has_time_to_clean_up_once_it_has_drained() {
+fn a_replaced_process_has_time_to_clean_up_after_draining() {
     let mut core = running();
     core.handle(ms(20), 0, with_executors(6, &[1], 7));
     let killed = (21..5_000).find(|now| core.handle(ms(*now), 0, Event::Tick) == [Effect::Kill { number: 0 }]);
@@ -178,7 +182,7 @@ fn a_process_that_is_ending_makes_way_for_what_comes_back_to_its_slot() {
 }
 
 #[test]
-fn a_process_that_does_not_end_is_killed_until_it_is_gone() {
+fn a_process_that_ignores_stop_is_killed_until_it_exits() {
     let mut core = running();
     core.handle(ms(20), 0, Event::Desired(desired(1, 6, &[])));
     let killed: Vec<u64> = (1..=80)
@@ -196,19 +200,19 @@ fn a_silent_process_is_killed_and_started_again() {
     let killed = (1..).map(|round| 10 + round * 100).find(|now| !core.handle(ms(*now), 0, Event::Tick).is_empty());
     assert_eq!(killed, Some(3_110));
     let effects = core.handle(ms(3_120), 0, exited(1_000));
-    assert_eq!(effects, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);
+    assert_eq!(effects, [Effect::Start { number: 0, incarnation: slot_incarnation(1_001), package: package(1) }]);
     assert_eq!(report(&core, 3_120).text, "failed once, last: the process stopped responding");
 }
 
 #[test]
-fn a_daemon_that_was_stopped_itself_blames_nobody() {
+fn a_daemon_stall_does_not_time_out_its_processes() {
     let mut core = running();
     assert_eq!(core.handle(ms(60_000), 0, Event::Tick), []);
     assert_eq!(core.handle(ms(60_100), 0, Event::Tick), []);
 }
 
 #[test]
-fn a_process_that_says_no_hello_is_killed() {
+fn a_process_without_a_handshake_is_killed() {
     let mut core = running();
     core.handle(ms(20), 0, exited(1_000));
     let killed = (1..).map(|round| 20 + round * 100).find(|now| !core.handle(ms(*now), 0, Event::Tick).is_empty());
@@ -216,42 +220,42 @@ fn a_process_that_says_no_hello_is_killed() {
 }
 
 #[test]
-fn an_older_state_and_another_clusters_change_nothing() {
+fn stale_and_foreign_states_are_ignored() {
     let mut core = running();
-    let strange = Desired { cluster: cluster(2), ..desired(9, 9, &[]) };
-    for refused in [desired(1, 4, &[]), desired(0, 900, &[]), strange] {
+    let other_cluster = Desired { cluster: cluster(2), ..desired(9, 9, &[]) };
+    for refused in [desired(1, 4, &[]), desired(0, 900, &[]), other_cluster] {
         assert_eq!(core.handle(ms(20), 0, Event::Desired(refused)), []);
-        assert_eq!(core.concerns().len(), 1);
+        assert_eq!(core.health_issues().len(), 1);
         assert_eq!(report(&core, 20).state, State::Running);
     }
     core.handle(ms(21), 0, Event::Desired(desired(1, 5, &[(0, 1)])));
-    assert!(core.concerns().is_empty());
+    assert!(core.health_issues().is_empty());
 }
 
 #[test]
-fn a_slot_that_doesnt_reach_another_is_a_concern_until_it_does() {
+fn unreachable_peers_are_a_health_issue_until_reachable() {
     let mut core = running();
-    let said = |unreached: &[&str]| {
-        let unreached = unreached.iter().map(|it| (*it).to_owned()).collect();
-        let beat = Beat { unreached, ..beat(Activity::Running) };
-        Event::Beat { number: 0, incarnation: life(1_000), beat }
+    let heartbeat = |unreachable_peers: &[&str]| {
+        let unreachable_peers = unreachable_peers.iter().map(|it| (*it).to_owned()).collect();
+        let beat = Beat { unreachable_peers, ..beat(Activity::Running) };
+        Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat }
     };
-    core.handle(ms(20), 0, said(&["w2/0 at h:1 (timed out)", "w3/0 at h:2 (refused)"]));
-    let [concern] = &core.concerns()[..] else { panic!("it is one") };
-    assert!(concern.cause.ends_with("cannot reach w2/0 at h:1 (timed out), w3/0 at h:2 (refused)"), "{concern:?}");
-    core.handle(ms(30), 0, said(&[]));
-    assert_eq!(core.concerns(), []);
+    core.handle(ms(20), 0, heartbeat(&["w2/0 at h:1 (timed out)", "w3/0 at h:2 (refused)"]));
+    let [issue] = &core.health_issues()[..] else { panic!("expected one issue") };
+    assert!(issue.cause.ends_with("cannot reach w2/0 at h:1 (timed out), w3/0 at h:2 (refused)"), "{issue:?}");
+    core.handle(ms(30), 0, heartbeat(&[]));
+    assert_eq!(core.health_issues(), []);
 }
 
 #[test]
-fn what_a_later_life_of_the_cluster_does_not_know_runs_on_and_is_listed() {
+fn a_process_unknown_to_a_new_epoch_is_kept_and_reported() {
     let mut core = running();
     assert_eq!(core.handle(ms(20), 0, Event::Desired(desired(2, 1, &[]))), []);
     assert_eq!(core.handle(ms(21), 0, Event::Desired(desired(2, 2, &[]))), []);
     let kept = report(&core, 21);
     assert!(kept.state == State::Kept && kept.text.contains("epoch 1") && kept.text.contains("process 77"), "{kept:?}");
-    assert!(core.is_empty(), "it isn't this cluster's any more");
-    assert!(core.concerns().iter().any(|it| it.code == codes::SLOT_KEPT && it.cause.contains(&kept.text)));
+    assert!(core.is_empty(), "the process belongs to an earlier epoch");
+    assert!(core.health_issues().iter().any(|it| it.code == codes::SLOT_KEPT && it.cause.contains(&kept.text)));
     // A different topology must wait for the slot.
     assert_eq!(core.handle(ms(22), 0, Event::Desired(desired(2, 3, &[(0, 2)]))), []);
     assert_eq!(report(&core, 22).state, State::Kept);
@@ -264,34 +268,46 @@ fn what_a_later_life_of_the_cluster_does_not_know_runs_on_and_is_listed() {
 }
 
 #[test]
-fn a_daemon_that_was_started_anew_takes_its_processes_over() {
+fn a_restarted_daemon_adopts_its_processes() {
     let before = running();
-    let memory = before.memory().clone();
-    let identity =
-        Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
-    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 0, memory, [0].into());
+    let persisted = before.memory().clone();
+    let identity = Identity {
+        cluster: cluster(1),
+        epoch: Epoch::new(1),
+        incarnation: slot_incarnation(1_000),
+        program: program(1),
+    };
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 0, persisted, [0].into());
     assert_eq!(core.memory().incarnation.get(), 1_001);
-    assert_eq!(core.handle(ms(5_000), 0, Event::Tick), [], "it hasn't looked yet");
+    assert_eq!(core.handle(ms(5_000), 0, Event::Tick), [], "the daemon has not checked the slot yet");
     let found = Event::Found { number: 0, found: Some((77, identity)) };
     assert!(matches!(core.handle(ms(5_001), 0, found).as_slice(), [Effect::Order { .. }]));
-    assert_eq!(report(&core, 5_001).incarnation, Some(life(1_000)));
+    assert_eq!(report(&core, 5_001).incarnation, Some(slot_incarnation(1_000)));
 }
 
 #[test]
-fn a_daemon_that_has_lost_its_memory_calls_no_process_kept_before_masters_have_spoken() {
-    let identity =
-        Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
+fn a_wiped_daemon_reports_no_orphan_before_a_desired_state() {
+    let identity = Identity {
+        cluster: cluster(1),
+        epoch: Epoch::new(1),
+        incarnation: slot_incarnation(1_000),
+        program: program(1),
+    };
     let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, PersistedState::default(), [0].into());
     core.handle(ms(1), 0, Event::Found { number: 0, found: Some((77, identity)) });
-    assert_eq!((report(&core, 1).state, core.concerns()), (State::Starting, vec![]));
+    assert_eq!((report(&core, 1).state, core.health_issues()), (State::Starting, vec![]));
     core.handle(ms(2), 0, Event::Desired(desired(2, 1, &[])));
     assert_eq!(report(&core, 2).state, State::Kept);
 }
 
 #[test]
-fn what_a_new_daemon_finds_is_not_ended_by_what_it_remembers_but_by_a_masters_word_or_when_it_leaves() {
-    let identity =
-        Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
+fn persisted_state_alone_never_stops_an_adopted_process() {
+    let identity = Identity {
+        cluster: cluster(1),
+        epoch: Epoch::new(1),
+        incarnation: slot_incarnation(1_000),
+        program: program(1),
+    };
     // The last applied state was not persisted. In the one before, the slot was empty or ran another program.
     for remembered in [desired(1, 4, &[]), desired(1, 4, &[(0, 2)])] {
         let mut before = fresh();
@@ -313,7 +329,7 @@ fn what_a_new_daemon_finds_is_not_ended_by_what_it_remembers_but_by_a_masters_wo
 }
 
 #[test]
-fn without_masters_a_daemon_goes_by_what_it_remembers_after_a_while() {
+fn without_masters_the_persisted_state_is_used_after_a_delay() {
     let before = running();
     let mut core = Core::new(Timeouts::DEFAULT, ms(0), 0, before.memory().clone(), [0].into());
     assert_eq!(core.handle(ms(1), 0, Event::Found { number: 0, found: None }), []);
@@ -322,26 +338,34 @@ fn without_masters_a_daemon_goes_by_what_it_remembers_after_a_while() {
 }
 
 #[test]
-fn a_package_that_turns_out_damaged_is_fetched_again() {
+fn a_corrupt_package_is_downloaded_again() {
     let mut core = running();
     core.handle(ms(20), 0, exited(1_000));
-    let damaged = NotStarted::Package("not what its name says".to_owned());
-    let effects = core.handle(ms(21), 0, Event::Started { number: 0, incarnation: life(1_001), result: Err(damaged) });
+    let damaged = StartError::Package("checksum mismatch".to_owned());
+    let effects = core.handle(
+        ms(21),
+        0,
+        Event::Started { number: 0, incarnation: slot_incarnation(1_001), result: Err(damaged) },
+    );
     assert_eq!(effects, [Effect::Fetch(package(1))]);
     let full = Err("the disk is full".to_owned());
     assert_eq!(core.handle(ms(22), 0, Event::Fetched { package: package(1), result: full }), []);
     assert_eq!(report(&core, 22).text, "the disk is full");
-    assert_eq!(core.concerns()[0].cause, "the disk is full");
+    assert_eq!(core.health_issues()[0].cause, "the disk is full");
     assert_eq!(core.handle(ms(300), 0, Event::Tick), [Effect::Fetch(package(1))]);
 }
 
 #[test]
-fn a_system_that_starts_no_process_is_given_time() {
+fn a_failed_spawn_is_retried_after_a_delay() {
     let mut core = running();
     core.handle(ms(20), 0, exited(1_000));
-    let refused = NotStarted::System("too many processes".to_owned());
+    let refused = StartError::System("too many processes".to_owned());
     assert_eq!(
-        core.handle(ms(21), 0, Event::Started { number: 0, incarnation: life(1_001), result: Err(refused) }),
+        core.handle(
+            ms(21),
+            0,
+            Event::Started { number: 0, incarnation: slot_incarnation(1_001), result: Err(refused) }
+        ),
         []
     );
     assert!(report(&core, 21).text.contains("too many processes"));
@@ -350,13 +374,13 @@ fn a_system_that_starts_no_process_is_given_time() {
 }
 
 #[test]
-fn a_full_disk_keeps_a_slot_back_and_is_no_crash_loop() {
+fn a_full_disk_delays_a_start_without_counting_as_a_failure() {
     let mut core = running();
     core.handle(ms(20), 0, exited(1_000));
     for round in 1..10 {
         let now = round * 1_000;
-        let full = Err(NotStarted::NoRoom("the disk is full".to_owned()));
-        let started = Event::Started { number: 0, incarnation: life(1_000 + round), result: full };
+        let full = Err(StartError::DiskFull("the disk is full".to_owned()));
+        let started = Event::Started { number: 0, incarnation: slot_incarnation(1_000 + round), result: full };
         assert_eq!(core.handle(ms(now), 0, started), []);
         let waits = report(&core, now);
         assert_eq!((waits.state, waits.failures, waits.text.as_str()), (State::Waiting, 1, "the disk is full"));
@@ -365,7 +389,7 @@ fn a_full_disk_keeps_a_slot_back_and_is_no_crash_loop() {
 }
 
 #[test]
-fn a_worker_that_leaves_ends_what_is_its_own_and_remembers_nothing_to_run() {
+fn shutdown_stops_processes_and_clears_the_desired_slots() {
     let mut core = running();
     assert_eq!(core.handle(ms(20), 0, Event::Leave), [Effect::Stop { number: 0, drain: ms(3_000) }]);
     assert_eq!(core.handle(ms(21), 0, Event::Desired(desired(1, 9, &[(0, 1), (1, 2)]))), []);
@@ -374,7 +398,7 @@ fn a_worker_that_leaves_ends_what_is_its_own_and_remembers_nothing_to_run() {
 }
 
 #[test]
-fn a_topology_without_a_program_is_said_to_have_none() {
+fn a_missing_program_is_reported() {
     let mut core = fresh();
     let mut bare = desired(1, 1, &[(0, 1)]);
     bare.slots.get_mut(&0).unwrap().program.package = None;
@@ -383,25 +407,26 @@ fn a_topology_without_a_program_is_said_to_have_none() {
 }
 
 /// Returns a desired state in which slot 0 runs program 1 and stops after 5 s without a master.
-fn hermit(revision: u64) -> Event {
+fn with_isolation_timeout(revision: u64) -> Event {
     let mut state = desired(1, revision, &[(0, 1)]);
     state.slots.get_mut(&0).unwrap().isolated = Some(ms(5_000));
     Event::Desired(state)
 }
 
 #[test]
-fn what_stops_where_no_master_is_heard_stops_and_comes_back_with_one() {
+fn an_isolated_slot_stops_and_restarts_on_master_contact() {
     let mut core = running();
-    core.handle(ms(100), 0, hermit(6));
+    core.handle(ms(100), 0, with_isolation_timeout(6));
     let beats = |core: &mut Core, from: u64, to: u64| {
         for now in (from..=to).step_by(100) {
-            let heard = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Activity::Running) };
-            assert_eq!(core.handle(ms(now), 0, heard), [], "{now}");
+            let heartbeat =
+                Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat: beat(Activity::Running) };
+            assert_eq!(core.handle(ms(now), 0, heartbeat), [], "{now}");
             assert_eq!(core.handle(ms(now), 0, Event::Tick), [], "{now}");
         }
     };
     beats(&mut core, 200, 3_000);
-    core.handle(ms(3_000), 0, Event::Heard);
+    core.handle(ms(3_000), 0, Event::MasterContact);
     beats(&mut core, 3_100, 8_000);
     assert_eq!(core.handle(ms(8_001), 0, Event::Tick), [Effect::Stop { number: 0, drain: ms(0) }]);
     core.handle(ms(8_100), 0, exited(1_000));
@@ -409,22 +434,26 @@ fn what_stops_where_no_master_is_heard_stops_and_comes_back_with_one() {
     let waits = report(&core, 9_000);
     assert_eq!((waits.state, waits.failures), (State::Waiting, 0));
     assert!(waits.text.starts_with("SQ8016: no master is reachable"), "{}", waits.text);
-    let back = core.handle(ms(20_000), 0, Event::Heard);
-    assert_eq!(back, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);
+    let back = core.handle(ms(20_000), 0, Event::MasterContact);
+    assert_eq!(back, [Effect::Start { number: 0, incarnation: slot_incarnation(1_001), package: package(1) }]);
 }
 
 #[test]
-fn a_worker_that_was_started_anew_starts_nothing_that_stops_without_masters_and_ends_what_it_finds_only_in_time() {
+fn a_restarted_daemon_honours_the_isolation_timeout() {
     let mut before = running();
-    before.handle(ms(100), 0, hermit(6));
-    let memory = before.memory().clone();
-    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, memory.clone(), [0].into());
+    before.handle(ms(100), 0, with_isolation_timeout(6));
+    let persisted = before.memory().clone();
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, persisted.clone(), [0].into());
     core.handle(ms(1), 0, Event::Found { number: 0, found: None });
     assert_eq!(core.handle(ms(60_000), 0, Event::Tick), []);
-    assert!(matches!(core.handle(ms(60_100), 0, Event::Heard).as_slice(), [Effect::Fetch(_)]));
-    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, memory, [0].into());
-    let identity =
-        Identity { cluster: cluster(1), epoch: Epoch::new(1), incarnation: life(1_000), program: program(1) };
+    assert!(matches!(core.handle(ms(60_100), 0, Event::MasterContact).as_slice(), [Effect::Fetch(_)]));
+    let mut core = Core::new(Timeouts::DEFAULT, ms(0), 2_000, persisted, [0].into());
+    let identity = Identity {
+        cluster: cluster(1),
+        epoch: Epoch::new(1),
+        incarnation: slot_incarnation(1_000),
+        program: program(1),
+    };
     let effects = core.handle(ms(1), 0, Event::Found { number: 0, found: Some((77, identity)) });
     assert!(matches!(effects.as_slice(), [Effect::Order { .. }]), "{effects:?}");
     assert_eq!(core.handle(ms(5_000), 0, Event::Tick), []);
@@ -432,13 +461,13 @@ fn a_worker_that_was_started_anew_starts_nothing_that_stops_without_masters_and_
 }
 
 #[test]
-fn a_process_that_ends_in_order_by_itself_has_not_failed_unless_it_does_so_at_once() {
+fn a_voluntary_exit_is_a_failure_only_if_immediate() {
     for (at, failures) in [(5_000, 0), (500, 1)] {
         let mut core = running();
-        let stops = Event::Beat { number: 0, incarnation: life(1_000), beat: beat(Activity::Stopping) };
+        let stops = Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat: beat(Activity::Stopping) };
         core.handle(ms(at), 0, stops);
         let effects = core.handle(ms(at + 1), 0, exited(1_000));
-        assert_eq!(effects, [Effect::Start { number: 0, incarnation: life(1_001), package: package(1) }]);
+        assert_eq!(effects, [Effect::Start { number: 0, incarnation: slot_incarnation(1_001), package: package(1) }]);
         assert_eq!(report(&core, at + 1).failures, failures);
     }
 }
@@ -449,7 +478,7 @@ fn a_slot_that_is_cleaning_up_is_killed_only_when_it_goes_silent() {
     assert!(matches!(core.handle(ms(100), 0, Event::Leave).as_slice(), [Effect::Stop { .. }]));
     for at in (200..20_000).step_by(100) {
         let beat = Beat { lifecycle_busy: true, ..beat(Activity::Stopping) };
-        assert_eq!(core.handle(ms(at), 0, Event::Beat { number: 0, incarnation: life(1_000), beat }), []);
+        assert_eq!(core.handle(ms(at), 0, Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat }), []);
         assert_eq!(core.handle(ms(at), 0, Event::Tick), []);
     }
     let effects: Vec<_> = (20_000..23_500).step_by(100).flat_map(|at| core.handle(ms(at), 0, Event::Tick)).collect();
@@ -462,8 +491,8 @@ fn a_slots_issues_become_the_workers() {
     let issue =
         squall_proto::internal::SlotIssue { code: 2313, cause: "state was lost".into(), next_step: String::new() };
     let beat = crate::wire::beat(squall_proto::internal::Beat { issues: vec![issue], ..Default::default() });
-    core.handle(ms(20), 0, Event::Beat { number: 0, incarnation: life(1_000), beat });
-    let issues = core.concerns();
+    core.handle(ms(20), 0, Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat });
+    let issues = core.health_issues();
     assert!(
         matches!(&*issues, [it] if it.code.number() == 2313 && it.cause.ends_with(": state was lost")),
         "{issues:?}"

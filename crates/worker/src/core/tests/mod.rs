@@ -35,7 +35,7 @@ pub fn program(number: u8) -> Program {
     }
 }
 
-pub fn wanted(number: u8, active: bool) -> DesiredSlot {
+pub fn desired_slot(number: u8, active: bool) -> DesiredSlot {
     DesiredSlot {
         certificates: BTreeMap::new(),
         isolated: None,
@@ -55,25 +55,25 @@ pub fn desired(epoch: u64, revision: u64, slots: &[(u16, u8)]) -> Desired {
     Desired {
         cluster: cluster(1),
         age: StateVersion { epoch: Epoch::new(epoch), revision: Revision::new(revision) },
-        slots: slots.iter().map(|(number, program)| (*number, wanted(*program, true))).collect(),
-        over: BTreeSet::new(),
+        slots: slots.iter().map(|(number, program)| (*number, desired_slot(*program, true))).collect(),
+        lost: BTreeSet::new(),
     }
 }
 
-pub fn beat(doing: Activity) -> Beat {
+pub fn beat(activity: Activity) -> Beat {
     Beat {
-        doing,
+        activity,
         address: "h:77".to_owned(),
         version: AssignmentVersion::new(1),
         done: AssignmentVersion::ZERO,
         upgraded: Revision::ZERO,
-        misread: String::new(),
-        handed: 0,
+        restore_error: String::new(),
+        transfer_progress: 0,
         lifecycle_busy: false,
         active: None,
         failed_generations: 0,
         issues: Vec::new(),
-        unreached: Vec::new(),
+        unreachable_peers: Vec::new(),
         text: String::new(),
     }
 }
@@ -87,6 +87,6 @@ pub fn fresh() -> Core {
     Core::new(Timeouts::DEFAULT, ms(0), 1_000, PersistedState::default(), BTreeSet::new())
 }
 
-pub fn life(number: u64) -> SlotIncarnation {
+pub fn slot_incarnation(number: u64) -> SlotIncarnation {
     SlotIncarnation::new(number)
 }
