@@ -71,8 +71,8 @@ impl<R: Send + 'static> Raft<R> {
     }
 
     /// Returns a handle that makes a membership change with a precondition or a note.
-    pub const fn on_terms(&self, terms: Terms) -> OnTerms<'_, R> {
-        OnTerms { raft: self, terms }
+    pub const fn on_terms(&self, terms: Terms) -> ConditionalChange<'_, R> {
+        ConditionalChange { raft: self, terms }
     }
 
     /// Promotes a learner to a voter.
@@ -160,12 +160,12 @@ pub struct Terms {
 }
 
 /// Makes a membership change with [`Terms`].
-pub struct OnTerms<'a, R> {
+pub struct ConditionalChange<'a, R> {
     raft: &'a Raft<R>,
     terms: Terms,
 }
 
-impl<R: Send + 'static> OnTerms<'_, R> {
+impl<R: Send + 'static> ConditionalChange<'_, R> {
     /// Like [`Raft::add_learner`].
     ///
     /// # Errors

@@ -35,7 +35,7 @@ mod ticks;
 mod wire;
 
 pub use error::{ChangeError, ProposeError, ReadError, StopReason, TransferError};
-pub use handle::{OnTerms, Raft, Terms};
+pub use handle::{ConditionalChange, Raft, Terms};
 pub use host::Keeping;
 #[cfg(feature = "planted")]
 pub use host::injected_bugs::Planted;

@@ -25,7 +25,7 @@ pub(crate) struct Log {
     /// The value of `bytes` after the last compaction.
     kept: usize,
     /// Set when a follower needs a newer snapshot than the current one.
-    wanted: Cell<bool>,
+    snapshot_requested: Cell<bool>,
 }
 
 #[derive(Clone, Default)]
@@ -56,7 +56,7 @@ impl Log {
             entries: VecDeque::new(),
             bytes: 0,
             kept: 0,
-            wanted: Cell::new(false),
+            snapshot_requested: Cell::new(false),
         }
     }
 
@@ -69,7 +69,16 @@ impl Log {
         let store::Snapshot { index, term, conf, image } = log.snapshot;
         let snapshot = Snapshot { index, term, conf, image: image.into() };
         let term_before = log.term_before;
-        Ok(Self { hard: log.hard, snapshot, term_before, first, entries, bytes, kept: 0, wanted: Cell::new(false) })
+        Ok(Self {
+            hard: log.hard,
+            snapshot,
+            term_before,
+            first,
+            entries,
+            bytes,
+            kept: 0,
+            snapshot_requested: Cell::new(false),
+        })
     }
 
     pub(crate) fn hard(&self) -> HardState {
@@ -110,8 +119,8 @@ impl Log {
     }
 
     /// Returns `true` if a follower needs a newer snapshot, and clears the flag.
-    pub(crate) fn take_wanted(&self) -> bool {
-        self.wanted.replace(false)
+    pub(crate) fn take_snapshot_request(&self) -> bool {
+        self.snapshot_requested.replace(false)
     }
 
     /// Appends entries, replacing any existing ones from the first new index on.
@@ -216,7 +225,7 @@ impl Storage for Log {
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<eraftpb::Snapshot> {
         if self.snapshot.index < request_index || self.snapshot.index == 0 {
-            self.wanted.set(true);
+            self.snapshot_requested.set(true);
             return Err(raft::Error::Store(raft::StorageError::SnapshotTemporarilyUnavailable));
         }
         let mut snapshot = eraftpb::Snapshot { data: self.snapshot.image.clone(), ..Default::default() };
@@ -246,14 +255,14 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_leaders_entries_take_the_place_of_those_behind_them() {
+    fn append_truncates_conflicting_entries() {
         let mut log = log();
         log.append(&[entry(3, 9)]);
         assert_eq!(terms(&log), [1, 1, 9]);
     }
 
     #[test]
-    fn a_snapshot_alone_forgets_no_entry_and_compacting_none_that_is_not_in_it() {
+    fn compaction_discards_only_entries_in_the_snapshot() {
         let mut log = log();
         log.set_snapshot(4, 2, store::ConfState::default(), Bytes::new());
         assert_eq!(log.first_index().unwrap(), 1);
@@ -265,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_entries_take_is_known_whatever_becomes_of_them() {
+    fn byte_count_tracks_every_change() {
         let large = |index, bytes| eraftpb::Entry { data: vec![0; bytes].into(), ..entry(index, 9) };
         let counted = |log: &Log| assert_eq!(log.bytes(), log.entries.iter().map(size).sum::<usize>());
         let mut log = log();
@@ -284,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaders_snapshot_takes_the_place_of_everything() {
+    fn an_installed_snapshot_replaces_the_log() {
         let mut log = log();
         let mut snapshot = eraftpb::Snapshot::default();
         (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (50, 7);
@@ -294,15 +303,15 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_is_too_old_for_a_follower_is_asked_for_once() {
+    fn a_stale_snapshot_triggers_one_request() {
         let log = log();
         assert!(log.snapshot(3, 2).is_err());
-        assert!(log.take_wanted());
-        assert!(!log.take_wanted());
+        assert!(log.take_snapshot_request());
+        assert!(!log.take_snapshot_request());
     }
 
     #[test]
-    fn entries_outside_of_the_log_are_told_apart() {
+    fn compacted_and_unavailable_entries_are_distinguished() {
         let mut log = log();
         log.set_snapshot(4, 2, store::ConfState::default(), Bytes::new());
         log.compact(3);

@@ -65,12 +65,12 @@ impl Status {
 
     /// Returns a member's last known address.
     pub fn address(&self, id: RaftId) -> Option<&str> {
-        reached_at(&self.heard_from, &self.members, id)
+        member_address(&self.heard_from, &self.members, id)
     }
 }
 
 /// Returns the address that a member has announced, or else the one that it joined with.
-pub(crate) fn reached_at<'a>(
+pub(crate) fn member_address<'a>(
     heard_from: &'a BTreeMap<RaftId, String>,
     members: &'a Members,
     id: RaftId,

@@ -16,9 +16,9 @@ use crate::status::{Health, Status};
 use crate::store::{Contents, Queue, StorageError, Writer, Written};
 use crate::ticks::Ticks;
 
-const QUEUE: usize = 8_192;
+const INPUT_QUEUE_CAPACITY: usize = 8_192;
 /// The maximum number of inputs that share one turn, and therefore one fsync.
-const TOGETHER: usize = 1_024;
+const MAX_INPUTS_PER_TURN: usize = 1_024;
 
 /// The parameters for starting a host.
 pub struct Settings {
@@ -60,28 +60,28 @@ pub fn start<M: StateMachine>(settings: Settings, machine: M) -> Result<Running<
     let host = Host::new(id, cluster, settings.contents, machine, settings.keeping, settings.seed)?;
     #[cfg(feature = "planted")]
     let host = host.with_planted(settings.planted);
-    let (inputs, waiting) = mpsc::channel(QUEUE);
+    let (inputs, waiting) = mpsc::channel(INPUT_QUEUE_CAPACITY);
     let (answers, written) = mpsc::unbounded_channel();
     let disk = settings.writer.start(answers).map_err(|error| StopReason::Storage(StorageError::Io(error)))?;
     let (status, statuses) = watch::channel(host.status());
     let (stop, stopped) = watch::channel(false);
     let peers = Peers::new(id, cluster, settings.address, settings.dial, inputs.clone());
     let shell = Shell { host, peers, disk, waiting, written, stopped, status: status.clone() };
-    let service = RaftService { me: id, cluster, inputs: inputs.clone(), status: statuses.clone() };
+    let service = RaftService { own_id: id, cluster, inputs: inputs.clone(), status: statuses.clone() };
     let handle = Raft { inputs, status: statuses, stop };
     let running = tokio::spawn(shell.run());
-    Ok(Running { handle, service, ended: tokio::spawn(watch_over(running, status)) })
+    Ok(Running { handle, service, ended: tokio::spawn(supervise(running, status)) })
 }
 
 /// Waits for the host to stop, and publishes the reason. The `raft` crate panics on a violated invariant.
-async fn watch_over(
+async fn supervise(
     running: JoinHandle<Result<(), StopReason>>,
     status: watch::Sender<Status>,
 ) -> Option<Arc<StopReason>> {
     let reason = match running.await {
         Ok(Ok(())) => None,
         Ok(Err(reason)) => Some(reason),
-        Err(panicked) => Some(StopReason::Defect { what: words(panicked) }),
+        Err(panicked) => Some(StopReason::Defect { what: panic_message(panicked) }),
     };
     let reason = reason.map(Arc::new);
     let health = reason.clone().map_or(Health::Shutdown, Health::Stopped);
@@ -89,7 +89,7 @@ async fn watch_over(
     reason
 }
 
-fn words(panicked: tokio::task::JoinError) -> String {
+fn panic_message(panicked: tokio::task::JoinError) -> String {
     let Ok(panic) = panicked.try_into_panic() else { return "the Raft task was cancelled".to_owned() };
     let text = panic.downcast_ref::<String>().cloned();
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
@@ -138,7 +138,7 @@ impl<M: StateMachine> Shell<M> {
             if let Some(input) = input {
                 self.host.step(input);
             }
-            self.step_what_waits()?;
+            self.drain_inputs()?;
             self.turn()?;
         }
     }
@@ -148,11 +148,11 @@ impl<M: StateMachine> Shell<M> {
         Ok(Input::Written(written.ok_or_else(gone)?.map_err(StopReason::Storage)?))
     }
 
-    fn step_what_waits(&mut self) -> Result<(), StopReason> {
+    fn drain_inputs(&mut self) -> Result<(), StopReason> {
         while let Ok(written) = self.written.try_recv() {
             self.host.step(Self::durable(Some(written))?);
         }
-        for _ in 0..TOGETHER {
+        for _ in 0..MAX_INPUTS_PER_TURN {
             let Ok(input) = self.waiting.try_recv() else { break };
             self.host.step(input);
         }

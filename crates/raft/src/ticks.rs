@@ -13,23 +13,23 @@ pub(crate) struct Ticks {
     /// The time of the last counted tick.
     last: Instant,
     /// The number of ticks in the current sleep.
-    asleep: u32,
+    sleep_ticks: u32,
 }
 
 impl Ticks {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self { last: now, asleep: 1 }
+        Self { last: now, sleep_ticks: 1 }
     }
 
     /// Sets the number of ticks to sleep, and returns the wake-up time.
     pub(crate) fn sleep_for(&mut self, ticks: u64) -> Instant {
-        self.asleep = u32::try_from(ticks).unwrap_or(u32::MAX).max(1);
+        self.sleep_ticks = u32::try_from(ticks).unwrap_or(u32::MAX).max(1);
         self.due()
     }
 
     /// Returns the wake-up time.
     pub(crate) fn due(&self) -> Instant {
-        self.last + TICK * self.asleep
+        self.last + TICK * self.sleep_ticks
     }
 
     /// Returns the number of ticks since the last call.
@@ -37,9 +37,9 @@ impl Ticks {
     /// A stall counts as no more than the planned sleep, because messages that arrived during it are still unread.
     pub(crate) fn passed(&mut self, now: Instant) -> u32 {
         let passed = u32::try_from(now.duration_since(self.last).as_nanos() / TICK.as_nanos()).unwrap_or(u32::MAX);
-        if passed > self.asleep {
+        if passed > self.sleep_ticks {
             self.last = now;
-            return self.asleep;
+            return self.sleep_ticks;
         }
         self.last += TICK * passed;
         passed
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_counted_whenever_somebody_looks_and_none_is_lost() {
+    fn no_tick_is_lost_between_calls() {
         let begun = Instant::now();
         let at = |millis| begun + Duration::from_millis(millis);
         let mut ticks = Ticks::new(begun);
@@ -59,11 +59,11 @@ mod tests {
         assert_eq!([ticks.passed(at(49)), ticks.passed(at(120)), ticks.passed(at(199))], [0, 2, 1]);
         assert_eq!(ticks.sleep_for(2), at(250));
         assert_eq!([ticks.passed(at(251)), ticks.passed(at(260))], [2, 0]);
-        assert_eq!(ticks.sleep_for(0), at(300), "some time passes before the next look");
+        assert_eq!(ticks.sleep_for(0), at(300), "a sleep lasts at least one tick");
     }
 
     #[test]
-    fn a_stall_counts_for_no_more_than_was_slept_for_and_time_goes_on_after_it() {
+    fn a_stall_counts_as_at_most_the_planned_sleep() {
         let begun = Instant::now();
         let at = |millis| begun + Duration::from_millis(millis);
         let mut ticks = Ticks::new(begun);
@@ -72,6 +72,6 @@ mod tests {
         assert_eq!(ticks.sleep_for(1), at(3_050));
         assert_eq!(ticks.passed(at(3_050)), 1);
         ticks.sleep_for(1);
-        assert_eq!(ticks.passed(at(3_200)), 1, "a machine that always stalls is not one on which time stands still");
+        assert_eq!(ticks.passed(at(3_200)), 1, "time advances even if every sleep stalls");
     }
 }

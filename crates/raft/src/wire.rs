@@ -12,7 +12,7 @@ use crate::store;
 pub(crate) struct InvalidMessage(&'static str);
 
 /// The maximum number of entries in a message, well above what Raft sends.
-const MOST_ENTRIES: usize = 65_536;
+const MAX_ENTRIES: usize = 65_536;
 
 pub(crate) fn to_wire(mut message: eraftpb::Message) -> wire::Message {
     let snapshot = message.has_snapshot().then(|| meta_to_wire(message.get_snapshot().get_metadata()));
@@ -69,7 +69,7 @@ pub(crate) fn from_wire(from: u64, to: u64, message: wire::Message) -> Result<er
     if is_local(kind) {
         return Err(InvalidMessage("local-only message type"));
     }
-    if message.entries.len() > MOST_ENTRIES
+    if message.entries.len() > MAX_ENTRIES
         || message.entries.windows(2).any(|pair| pair[1].index != pair[0].index.wrapping_add(1))
     {
         return Err(InvalidMessage("invalid entries"));
@@ -113,9 +113,12 @@ fn check_shape(kind: eraftpb::MessageType, message: &wire::Message) -> Result<()
 /// Checks terms and indexes. The `raft` crate treats a message with term 0 as local, adds to these numbers without
 /// overflow checks, and uses term 0 for indexes outside its log.
 fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<(), InvalidMessage> {
-    const MOST: u64 = 1 << 62;
+    const MAX_NUMBER: u64 = 1 << 62;
     let wire::Message { term, log_term, index, commit, commit_term, request_snapshot, reject_hint, .. } = *message;
-    if [term, log_term, index, commit, commit_term, request_snapshot, reject_hint].iter().any(|number| *number > MOST) {
+    if [term, log_term, index, commit, commit_term, request_snapshot, reject_hint]
+        .iter()
+        .any(|number| *number > MAX_NUMBER)
+    {
         return Err(InvalidMessage("number out of range"));
     }
     let fits = match kind {
@@ -127,7 +130,7 @@ fn check_numbers(kind: eraftpb::MessageType, message: &wire::Message) -> Result<
         }
         eraftpb::MessageType::MsgSnapshot => {
             let meta = message.snapshot.as_ref();
-            meta.is_some_and(|meta| (1..=MOST).contains(&meta.index) && (1..=term).contains(&meta.term))
+            meta.is_some_and(|meta| (1..=MAX_NUMBER).contains(&meta.index) && (1..=term).contains(&meta.term))
         }
         _ => term > 0,
     };
@@ -164,14 +167,14 @@ fn entry_from_wire(entry: wire::Entry) -> Result<eraftpb::Entry, InvalidMessage>
     raft.data = match kind {
         eraftpb::EntryType::EntryNormal => entry.data,
         // Raft decodes these with protobuf 2, so re-encode them from the output of our own decoder.
-        eraftpb::EntryType::EntryConfChangeV2 => conf_change_anew(&entry.data)?,
+        eraftpb::EntryType::EntryConfChangeV2 => reencode_conf_change(&entry.data)?,
         eraftpb::EntryType::EntryConfChange => return Err(InvalidMessage("unsupported entry type")),
     };
     raft.context = entry.context;
     Ok(raft)
 }
 
-fn conf_change_anew(data: &[u8]) -> Result<bytes::Bytes, InvalidMessage> {
+fn reencode_conf_change(data: &[u8]) -> Result<bytes::Bytes, InvalidMessage> {
     const CHANGE: InvalidMessage = InvalidMessage("malformed membership change");
     let parsed = <wire::ConfChangeV2 as prost::Message>::decode(data).map_err(|_| CHANGE)?;
     let mut change = eraftpb::ConfChangeV2::default();
@@ -245,19 +248,19 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_members_arrives_as_it_was_sent() {
+    fn a_membership_change_round_trips() {
         assert_eq!(entry_from_wire(entry_to_wire(change())).unwrap(), change());
     }
 
     #[test]
-    fn an_empty_change_which_ends_a_joint_configuration_arrives_too() {
+    fn an_empty_membership_change_round_trips() {
         let mut entry = change();
         entry.data = bytes::Bytes::new();
         assert_eq!(entry_from_wire(entry_to_wire(entry.clone())).unwrap(), entry);
     }
 
     #[test]
-    fn types_that_steer_a_host_are_refused() {
+    fn local_and_unknown_message_types_are_rejected() {
         for kind in [0, 1, 2, 10, 11, 12, 99, u32::MAX] {
             let message = wire::Message { r#type: kind, ..Default::default() };
             assert!(from_wire(1, 2, message).is_err(), "{kind}");
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_with_terms_that_no_leader_has_is_refused() {
+    fn impossible_terms_are_rejected() {
         let heartbeat = |term| wire::Message { r#type: 8, term, ..Default::default() };
         assert!(from_wire(1, 2, heartbeat(1)).is_ok());
         assert!(from_wire(1, 2, heartbeat(0)).is_err() && from_wire(1, 2, heartbeat(u64::MAX)).is_err());
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_whose_entries_raft_would_panic_at_is_refused() {
+    fn entries_that_would_panic_raft_are_rejected() {
         let entry = wire::Entry { index: 7, term: 2, ..Default::default() };
         let message = |kind: eraftpb::MessageType, index, entries| wire::Message {
             r#type: number(kind.value()),
@@ -289,7 +292,7 @@ mod tests {
         assert!(from_wire(1, 2, message(read, 0, Vec::new())).is_err());
         let asked = message(read, 0, vec![entry.clone()]);
         assert!(from_wire(1, 2, wire::Message { term: 0, ..asked.clone() }).is_ok());
-        assert!(from_wire(1, 2, asked).is_err(), "it would be passed on with a term");
+        assert!(from_wire(1, 2, asked).is_err(), "a forwarded read must have no term");
         let append = eraftpb::MessageType::MsgAppend;
         assert!(from_wire(1, 2, message(append, 9, vec![entry.clone()])).is_err());
         assert!(from_wire(1, 2, message(append, u64::MAX, vec![entry.clone()])).is_err());
@@ -298,7 +301,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_message_arrives_as_it_was_sent(kind in 3_i32..10, numbers: [u64; 8], reject: bool, context: Vec<u8>, data: Vec<Vec<u8>>) {
+        fn messages_round_trip(kind in 3_i32..10, numbers: [u64; 8], reject: bool, context: Vec<u8>, data: Vec<Vec<u8>>) {
             let numbers = numbers.map(|number| number >> 2);
             let (term, log_term) = (numbers[0].max(numbers[1]) + 1, numbers[0].min(numbers[1]) + 1);
             let mut message = eraftpb::Message { from: 1, to: 2, term, log_term, ..Default::default() };
@@ -320,7 +323,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic_what_reads_messages(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             use prost::Message as _;
             if let Ok(message) = wire::Message::decode(&*bytes) {
                 let _ = from_wire(1, 2, message);
@@ -332,7 +335,7 @@ mod tests {
         }
 
         #[test]
-        fn no_entry_panics_the_reader(kind in 0_u32..4, data: Vec<u8>, context: Vec<u8>) {
+        fn decoding_arbitrary_entries_never_panics(kind in 0_u32..4, data: Vec<u8>, context: Vec<u8>) {
             let _ = entry_from_wire(wire::Entry { r#type: kind, term: 1, index: 1, data: data.into(), context: context.into() });
         }
     }

@@ -20,14 +20,14 @@ async fn three_hosts_apply_the_same_commands_in_the_same_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn one_host_alone_leads_at_once() {
+async fn a_single_host_elects_itself() {
     let cluster = Cluster::form(1, 1_000, 1_000).await;
     cluster.apply(0..5).await;
     assert_eq!(cluster.nodes[0].journal.all(), expected(5));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_follower_proposes_nothing_and_names_the_leader() {
+async fn a_follower_rejects_proposals_and_names_the_leader() {
     let cluster = Cluster::form(3, 1_000, 1_000).await;
     let leader = cluster.leader().await.member.id;
     let follower = cluster.nodes.iter().find(|node| node.member.id != leader).unwrap();
@@ -37,19 +37,19 @@ async fn a_follower_proposes_nothing_and_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_barrier_on_any_host_shows_what_was_committed_before() {
+async fn a_read_barrier_on_any_host_sees_earlier_commits() {
     let cluster = Cluster::form(3, 1_000, 1_000).await;
     for round in 0..10 {
         cluster.apply(round..round + 1).await;
         for node in &cluster.nodes {
-            node.raft.read_barrier().await.unwrap();
+            node.read_barrier().await;
             assert_eq!(node.journal.all(), expected(round + 1));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_killed_leader_is_replaced_and_comes_back_with_what_it_missed() {
+async fn a_killed_leader_is_replaced_and_catches_up() {
     let mut cluster = Cluster::form(3, 1_000, 1_000).await;
     cluster.apply(0..10).await;
     let leader = cluster.leader().await.member.id;
@@ -62,7 +62,7 @@ async fn a_killed_leader_is_replaced_and_comes_back_with_what_it_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn all_hosts_killed_come_back_with_everything() {
+async fn no_command_is_lost_when_all_hosts_crash() {
     let mut cluster = Cluster::form(3, 7, 3).await;
     cluster.apply(0..40).await;
     let mut found = Vec::new();
@@ -77,7 +77,7 @@ async fn all_hosts_killed_come_back_with_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_member_that_comes_back_at_another_address_is_found_there() {
+async fn a_member_can_restart_at_a_new_address() {
     let mut cluster = Cluster::form(3, 1_000, 1_000).await;
     cluster.apply(0..3).await;
     let (mut moved, file) = cluster.crash_a_follower().await;
@@ -100,7 +100,7 @@ async fn a_follower_far_behind_is_sent_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_wiped_master_is_replaced_by_a_new_id_that_learns_first_and_votes_then() {
+async fn a_wiped_master_rejoins_as_a_learner_with_a_new_id() {
     let mut hosts = Cluster::form(3, 10, 2).await;
     hosts.apply(0..30).await;
     let (old, file) = hosts.crash_a_follower().await;
@@ -133,13 +133,12 @@ async fn a_wiped_master_is_replaced_by_a_new_id_that_learns_first_and_votes_then
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn leadership_is_handed_over_on_request_and_on_shutdown() {
+async fn leadership_is_transferred_on_request_and_on_shutdown() {
     let mut cluster = Cluster::form(3, 1_000, 1_000).await;
     cluster.apply(0..3).await;
     let first = cluster.leader().await.member.id;
     let to = cluster.nodes.iter().map(|node| node.member.id).find(|id| *id != first).unwrap();
-    let leader = cluster.leader().await;
-    assert_eq!(leader.raft.transfer(Some(to)).await, Ok(to));
+    assert_eq!(cluster.transfer(to).await, to);
     let at = cluster.nodes.iter().position(|node| node.member.id == to).unwrap();
     cluster.nodes[at].until("it leads", |status| status.established.is_some()).await;
     let node = cluster.nodes.remove(at);
@@ -150,18 +149,18 @@ async fn leadership_is_handed_over_on_request_and_on_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_member_that_was_taken_out_sees_it_and_votes_no_more() {
+async fn a_removed_member_learns_of_its_removal() {
     let cluster = Cluster::form(3, 1_000, 1_000).await;
     cluster.apply(0..3).await;
     let leader = cluster.leader().await;
     let out = cluster.nodes.iter().find(|node| node.member.id != leader.member.id).unwrap();
     leader.raft.remove(out.member.id).await.unwrap();
-    out.until("it sees that it is out", |status| status.role == Role::Removed).await;
+    out.until("it is removed", |status| status.role == Role::Removed).await;
     assert_eq!(leader.raft.remove(leader.member.id).await, Err(ChangeError::Leads { id: leader.member.id }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_survivor_goes_on_alone_with_its_whole_log_and_the_others_are_told_that_they_are_out() {
+async fn disaster_recovery_keeps_the_whole_log_and_removes_the_old_members() {
     let mut hosts = Cluster::form(3, 10, 2).await;
     hosts.apply(0..35).await;
     hosts.agree().await;
@@ -185,7 +184,7 @@ async fn a_survivor_goes_on_alone_with_its_whole_log_and_the_others_are_told_tha
 
     let (member, file) = found.pop().unwrap();
     let back = Node::start(&member, &file, 10, 2).await;
-    back.until("it is told that it is out", |status| status.role == Role::Removed).await;
+    back.until("it is removed", |status| status.role == Role::Removed).await;
     assert_eq!(hosts.nodes[0].raft.add_learner(member).await.unwrap_err().code(), codes::ID_USED_BEFORE);
 }
 

@@ -6,27 +6,27 @@ use raft::Storage as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry};
 use squall_types::cluster::{RaftId, Revision};
 
-use super::{Answer, Change, Host, tell};
+use super::{Change, Host, Responder, reply_to};
 use crate::error::{ChangeError, StopReason};
 use crate::handle::Terms;
 use crate::machine::StateMachine;
 use crate::members::{Member, Members, Standing};
 
 /// The maximum lag, in entries, at which a learner is promoted. A lagging voter would slow down commits.
-const CAUGHT_UP: u64 = 256;
+const MAX_PROMOTION_LAG: u64 = 256;
 
 /// A membership change that was proposed but is not applied yet.
-pub(super) struct Changing {
+pub(super) struct PendingChange {
     index: u64,
     term: u64,
-    answer: Answer<Revision, ChangeError>,
+    answer: Responder<Revision, ChangeError>,
 }
 
 impl<M: StateMachine> Host<M> {
-    pub(super) fn change(&mut self, change: Change, terms: Terms, answer: Answer<Revision, ChangeError>) {
+    pub(super) fn change(&mut self, change: Change, terms: Terms, answer: Responder<Revision, ChangeError>) {
         match self.propose_change(change, terms) {
-            Ok((index, term)) => self.changing = Some(Changing { index, term, answer }),
-            Err(error) => tell(answer, Err(error)),
+            Ok((index, term)) => self.pending_change = Some(PendingChange { index, term, answer }),
+            Err(error) => reply_to(answer, Err(error)),
         }
     }
 
@@ -34,13 +34,13 @@ impl<M: StateMachine> Host<M> {
         if !self.is_leader() {
             return Err(ChangeError::NotLeader { leader: self.leader() });
         }
-        if self.changing.is_some() || self.raw.raft.has_pending_conf() {
+        if self.pending_change.is_some() || self.raw.raft.has_pending_conf() {
             return Err(ChangeError::InProgress);
         }
         if terms.seen.is_some_and(|seen| seen != self.members) {
             return Err(ChangeError::Changed);
         }
-        let (kind, id, context) = self.checked(change)?;
+        let (kind, id, context) = self.validate_change(change)?;
         let mut single = ConfChangeSingle { node_id: id.get(), ..Default::default() };
         single.set_change_type(kind);
         let mut proposal = ConfChangeV2::default();
@@ -51,15 +51,15 @@ impl<M: StateMachine> Host<M> {
     }
 
     /// Validates a change, and returns the type, member and context to propose.
-    fn checked(&self, change: Change) -> Result<(ConfChangeType, RaftId, Vec<u8>), ChangeError> {
+    fn validate_change(&self, change: Change) -> Result<(ConfChangeType, RaftId, Vec<u8>), ChangeError> {
         match change {
             Change::AddLearner(member) => {
                 let id = member.id;
                 if self.members.was_removed(id) {
                     return Err(ChangeError::IdUsedBefore { id });
                 }
-                let there = self.members.get(id).or_else(|| self.members.named(&member.name));
-                if let Some((member, _)) = there {
+                let existing = self.members.get(id).or_else(|| self.members.named(&member.name));
+                if let Some((member, _)) = existing {
                     return Err(ChangeError::AlreadyMember { id: member.id });
                 }
                 Ok((ConfChangeType::AddLearnerNode, id, encode(&member)))
@@ -70,7 +70,7 @@ impl<M: StateMachine> Host<M> {
                     return Err(ChangeError::NotALearner { id });
                 }
                 let behind = self.raw.raft.raft_log.committed.saturating_sub(self.matched(id));
-                if behind > CAUGHT_UP || !self.is_alive(id) {
+                if behind > MAX_PROMOTION_LAG || !self.is_alive(id) {
                     return Err(ChangeError::NotCaughtUp { id, behind });
                 }
                 Ok((ConfChangeType::AddNode, id, Vec::new()))
@@ -97,36 +97,38 @@ impl<M: StateMachine> Host<M> {
     /// Applies a committed change to the membership, and replies to its proposer.
     pub(super) fn members_changed(&mut self, entry: &Entry, change: &ConfChangeV2) {
         let members = Arc::make_mut(&mut self.members);
-        carry_out(members, entry, change);
+        apply_to_members(members, entry, change);
         if members.was_removed(self.id) {
             self.leave();
         }
         self.machine.members_changed_by(Revision::new(entry.index), &self.members, &change.context);
-        if let Some(changing) = self.changing.take_if(|changing| changing.index <= entry.index) {
-            let made = changing.index == entry.index && changing.term == entry.term;
-            let answer = if made { Ok(Revision::new(entry.index)) } else { Err(ChangeError::Unknown) };
-            tell(changing.answer, answer);
+        if let Some(pending_change) = self.pending_change.take_if(|pending_change| pending_change.index <= entry.index)
+        {
+            let is_ours = pending_change.index == entry.index && pending_change.term == entry.term;
+            let answer = if is_ours { Ok(Revision::new(entry.index)) } else { Err(ChangeError::Unknown) };
+            reply_to(pending_change.answer, answer);
         }
     }
 
     /// Fails the pending change if another leader's entries, starting at `from`, have overwritten it.
     pub(super) fn change_replaced(&mut self, from: u64) {
         let term_at = |index| self.raw.store().term(index).ok();
-        let gone = self.changing.as_ref().is_some_and(|it| it.index >= from && term_at(it.index) != Some(it.term));
-        if let Some(changing) = self.changing.take_if(|_| gone) {
-            tell(changing.answer, Err(ChangeError::Unknown));
+        let is_overwritten =
+            self.pending_change.as_ref().is_some_and(|it| it.index >= from && term_at(it.index) != Some(it.term));
+        if let Some(pending_change) = self.pending_change.take_if(|_| is_overwritten) {
+            reply_to(pending_change.answer, Err(ChangeError::Unknown));
         }
     }
 
     pub(super) fn change_covered(&mut self, index: u64) {
-        if let Some(changing) = self.changing.take_if(|changing| changing.index <= index) {
-            tell(changing.answer, Err(ChangeError::Unknown));
+        if let Some(pending_change) = self.pending_change.take_if(|pending_change| pending_change.index <= index) {
+            reply_to(pending_change.answer, Err(ChangeError::Unknown));
         }
     }
 }
 
 /// Applies a committed change to a membership list.
-pub(crate) fn carry_out(members: &mut Members, entry: &Entry, change: &ConfChangeV2) {
+pub(crate) fn apply_to_members(members: &mut Members, entry: &Entry, change: &ConfChangeV2) {
     for single in change.get_changes() {
         let Some(id) = RaftId::new(single.node_id) else { continue };
         match single.get_change_type() {
@@ -142,7 +144,7 @@ pub(crate) fn carry_out(members: &mut Members, entry: &Entry, change: &ConfChang
 }
 
 /// Decodes the membership change in an entry.
-pub(crate) fn read(entry: &Entry) -> Result<ConfChangeV2, StopReason> {
+pub(crate) fn decode_change(entry: &Entry) -> Result<ConfChangeV2, StopReason> {
     protobuf::Message::parse_from_bytes(&entry.data)
         .map_err(|_| StopReason::Defect { what: "cannot decode a committed membership change".to_owned() })
 }

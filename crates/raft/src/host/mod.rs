@@ -22,18 +22,18 @@ use raft::{RawNode, StateRole};
 use squall_types::cluster::{ClusterId, RaftId, Revision, Term};
 use tokio::sync::oneshot;
 
-use self::change::Changing;
+use self::change::PendingChange;
 use self::propose::Proposals;
 use self::read::Reads;
 use self::ready::InFlight;
-use self::transfer::Transferring;
+use self::transfer::PendingTransfer;
 use crate::error::{ChangeError, ProposeError, ReadError, StopReason, TransferError};
 use crate::handle::Terms;
 use crate::log::Log;
 use crate::logger::logger;
 use crate::machine::{Applied, StateMachine};
 use crate::members::{Member, Members, Standing};
-use crate::status::{Health, Progress, Role, Status, reached_at};
+use crate::status::{Health, Progress, Role, Status, member_address};
 use crate::store::{self, Batch, Contents, StorageError};
 
 /// The base election timeout, in ticks. The randomized timeout is up to twice as long.
@@ -61,11 +61,11 @@ impl Default for Keeping {
 }
 
 /// The reply channel of a request.
-pub(crate) type Answer<T, E> = oneshot::Sender<Result<T, E>>;
+pub(crate) type Responder<T, E> = oneshot::Sender<Result<T, E>>;
 
 /// Sends a reply. The caller may have stopped waiting.
-fn tell<T>(who: oneshot::Sender<T>, what: T) {
-    let _ = who.send(what);
+fn reply_to<T>(responder: oneshot::Sender<T>, value: T) {
+    let _ = responder.send(value);
 }
 
 /// A requested membership change.
@@ -89,19 +89,19 @@ pub(crate) enum Input<R> {
     },
     Propose {
         command: Bytes,
-        answer: Answer<Applied<R>, ProposeError>,
+        answer: Responder<Applied<R>, ProposeError>,
     },
     Read {
-        answer: Answer<Revision, ReadError>,
+        answer: Responder<Revision, ReadError>,
     },
     Change {
         change: Change,
         terms: Terms,
-        answer: Answer<Revision, ChangeError>,
+        answer: Responder<Revision, ChangeError>,
     },
     Transfer {
         to: Option<RaftId>,
-        answer: Answer<RaftId, TransferError>,
+        answer: Responder<RaftId, TransferError>,
     },
     Unreachable(RaftId),
     SnapshotSent {
@@ -134,7 +134,7 @@ pub(crate) struct Host<M: StateMachine> {
     keeping: Keeping,
     seed: u64,
     ticks: u64,
-    last_heard: BTreeMap<u64, u64>,
+    last_contact: BTreeMap<u64, u64>,
     applied: u64,
     /// The term and index of the first entry that this host applied from its own term as leader.
     established: Option<(u64, u64)>,
@@ -148,8 +148,8 @@ pub(crate) struct Host<M: StateMachine> {
     hard_is_dirty: bool,
     proposals: Proposals<M::Reply>,
     reads: Reads,
-    changing: Option<Changing>,
-    transferring: Option<Transferring>,
+    pending_change: Option<PendingChange>,
+    pending_transfer: Option<PendingTransfer>,
     out: Output,
     #[cfg(any(test, feature = "planted"))]
     planted: Option<injected_bugs::Planted>,
@@ -204,7 +204,7 @@ impl<M: StateMachine> Host<M> {
             keeping,
             seed,
             ticks: 0,
-            last_heard: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
             applied,
             established: None,
             write: 0,
@@ -212,8 +212,8 @@ impl<M: StateMachine> Host<M> {
             hard_is_dirty: false,
             proposals: Proposals::default(),
             reads: Reads::default(),
-            changing: None,
-            transferring: None,
+            pending_change: None,
+            pending_transfer: None,
             out: Output::default(),
             #[cfg(any(test, feature = "planted"))]
             planted: None,
@@ -239,7 +239,7 @@ impl<M: StateMachine> Host<M> {
             Input::Peer { message, stored } => self.receive(message, stored),
             Input::Address { id, address } => drop(Arc::make_mut(&mut self.heard_from).insert(id, address)),
             Input::Propose { command, answer } => self.propose(command, answer),
-            Input::Read { answer } => self.reads.ask(answer),
+            Input::Read { answer } => self.reads.enqueue(answer),
             Input::Change { change, terms, answer } => self.change(change, terms, answer),
             Input::Transfer { to, answer } => self.transfer(to, answer),
             Input::Unreachable(id) => self.raw.report_unreachable(id.get()),
@@ -257,7 +257,7 @@ impl<M: StateMachine> Host<M> {
     fn tick(&mut self) {
         self.ticks += 1;
         // A removed member would only disrupt the others with elections.
-        if !self.removed && !self.must_not_stand() {
+        if !self.removed && !self.must_not_campaign() {
             self.raw.tick();
         }
         self.tick_reads();
@@ -269,7 +269,7 @@ impl<M: StateMachine> Host<M> {
     /// A tick that could trigger an election or a step-down is never batched with others, so that queued messages are
     /// processed before it.
     pub(crate) fn idle_ticks(&self) -> u64 {
-        if self.reads.are_waiting() || self.transferring.is_some() || self.must_not_stand() {
+        if self.reads.has_pending() || self.pending_transfer.is_some() || self.must_not_campaign() {
             return 1;
         }
         let raft = &self.raw.raft;
@@ -286,7 +286,7 @@ impl<M: StateMachine> Host<M> {
     ///
     /// While a received snapshot is being written, it would look for compacted entries. A sole voter would win
     /// immediately, which requires its whole log to be durable.
-    fn must_not_stand(&self) -> bool {
+    fn must_not_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let alone = self.raw.raft.prs().is_singleton();
         !self.is_leader() && (log.applied + 1 < log.first_index() || alone && !self.in_flight.is_empty())
@@ -297,10 +297,10 @@ impl<M: StateMachine> Host<M> {
         if self.fenced {
             return;
         }
-        self.last_heard.insert(message.from, self.ticks);
+        self.last_contact.insert(message.from, self.ticks);
         let snapshot =
             (message.get_msg_type() == MessageType::MsgSnapshot).then(|| message.get_snapshot().get_metadata().index);
-        if self.refuses(&message) {
+        if self.should_drop(&message) {
             return;
         }
         match self.raw.step(message) {
@@ -315,15 +315,15 @@ impl<M: StateMachine> Host<M> {
 
     /// Returns `true` for a message that must be dropped. The `raft` crate trusts a peer's claims about this log, and
     /// panics if they are false.
-    fn refuses(&self, message: &Message) -> bool {
+    fn should_drop(&self, message: &Message) -> bool {
         match message.get_msg_type() {
-            MessageType::MsgTimeoutNow if self.must_not_stand() => return true,
+            MessageType::MsgTimeoutNow if self.must_not_campaign() => return true,
             // Leadership transfers are only requested locally.
             MessageType::MsgTransferLeader => return true,
             MessageType::MsgSnapshot => {
                 let snapshot = message.get_snapshot();
                 let conf = crate::wire::conf_from_raft(snapshot.get_metadata().get_conf_state());
-                return store::decode_image(&snapshot.data).is_err() || !conf.fits();
+                return store::decode_image(&snapshot.data).is_err() || !conf.is_valid();
             }
             _ => {}
         }
@@ -398,8 +398,8 @@ impl<M: StateMachine> Host<M> {
     }
 
     fn is_alive(&self, id: RaftId) -> bool {
-        let heard = self.last_heard.get(&id.get());
-        id == self.id || heard.is_some_and(|at| self.ticks - at <= ALIVE_TICKS)
+        let contact = self.last_contact.get(&id.get());
+        id == self.id || contact.is_some_and(|at| self.ticks - at <= ALIVE_TICKS)
     }
 
     fn matched(&self, id: RaftId) -> u64 {
@@ -420,7 +420,7 @@ impl<M: StateMachine> Host<M> {
 
     /// Returns a member's last known address.
     pub(crate) fn address(&self, id: RaftId) -> Option<&str> {
-        reached_at(&self.heard_from, &self.members, id)
+        member_address(&self.heard_from, &self.members, id)
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use squall_types::cluster::Revision;
 
-use super::{Answer, Host, tell};
+use super::{Host, Responder, reply_to};
 use crate::error::ProposeError;
 use crate::machine::{Applied, StateMachine};
 
 /// The maximum size of a command, in bytes.
-pub(crate) const LARGEST: usize = 16 << 20;
+pub(crate) const MAX_COMMAND_BYTES: usize = 16 << 20;
 /// The maximum number of proposals in flight.
-const MOST: usize = 8_192;
+const MAX_PROPOSALS: usize = 8_192;
 
 /// Pending proposals by log index, each with the term in which it was proposed. A different term at that index means
 /// that the entry was overwritten.
-pub(super) struct Proposals<R>(BTreeMap<u64, (u64, Answer<Applied<R>, ProposeError>)>);
+pub(super) struct Proposals<R>(BTreeMap<u64, (u64, Responder<Applied<R>, ProposeError>)>);
 
 impl<R> Default for Proposals<R> {
     fn default() -> Self {
@@ -29,9 +29,9 @@ impl<R> Proposals<R> {
     pub(super) fn applied(&mut self, index: u64, term: u64, reply: R) {
         match self.0.remove(&index) {
             Some((proposed, answer)) if proposed == term => {
-                tell(answer, Ok(Applied { index: Revision::new(index), reply }));
+                reply_to(answer, Ok(Applied { index: Revision::new(index), reply }));
             }
-            Some((_, answer)) => tell(answer, Err(ProposeError::NotLeader { leader: None })),
+            Some((_, answer)) => reply_to(answer, Err(ProposeError::NotLeader { leader: None })),
             None => {}
         }
     }
@@ -40,30 +40,30 @@ impl<R> Proposals<R> {
     pub(super) fn covered(&mut self, index: u64) {
         let later = self.0.split_off(&(index + 1));
         for (_, (_, answer)) in std::mem::replace(&mut self.0, later) {
-            tell(answer, Err(ProposeError::Unknown));
+            reply_to(answer, Err(ProposeError::Unknown));
         }
     }
 
     /// Fails the proposals that another leader's entries have overwritten, starting at `from`. The outcome is unknown:
     /// a third master may still have the old entries, and commit them if it is elected.
     pub(super) fn replaced(&mut self, from: u64, term_at: impl Fn(u64) -> Option<u64>) {
-        let gone: Vec<u64> = self
+        let overwritten: Vec<u64> = self
             .0
             .range(from..)
             .filter(|&(&index, &(term, _))| term_at(index) != Some(term))
             .map(|(&index, _)| index)
             .collect();
-        for (_, answer) in gone.iter().filter_map(|index| self.0.remove(index)) {
-            tell(answer, Err(ProposeError::Unknown));
+        for (_, answer) in overwritten.iter().filter_map(|index| self.0.remove(index)) {
+            reply_to(answer, Err(ProposeError::Unknown));
         }
     }
 }
 
 impl<M: StateMachine> Host<M> {
-    pub(super) fn propose(&mut self, command: Bytes, answer: Answer<Applied<M::Reply>, ProposeError>) {
+    pub(super) fn propose(&mut self, command: Bytes, answer: Responder<Applied<M::Reply>, ProposeError>) {
         match self.try_propose(command) {
             Ok((index, term)) => drop(self.proposals.0.insert(index, (term, answer))),
-            Err(error) => tell(answer, Err(error)),
+            Err(error) => reply_to(answer, Err(error)),
         }
     }
 
@@ -73,10 +73,10 @@ impl<M: StateMachine> Host<M> {
         if !self.is_leader() || self.raw.raft.lead_transferee.is_some() {
             return Err(ProposeError::NotLeader { leader: self.leader().filter(|leader| *leader != self.id) });
         }
-        if command.len() > LARGEST {
-            return Err(ProposeError::TooLarge { size: command.len(), limit: LARGEST });
+        if command.len() > MAX_COMMAND_BYTES {
+            return Err(ProposeError::TooLarge { size: command.len(), limit: MAX_COMMAND_BYTES });
         }
-        if self.proposals.0.len() >= MOST {
+        if self.proposals.0.len() >= MAX_PROPOSALS {
             return Err(ProposeError::Overloaded);
         }
         self.raw.propose(Vec::new(), command.into()).map_err(|_| ProposeError::Overloaded)?;

@@ -5,19 +5,19 @@
 
 use squall_types::cluster::Revision;
 
-use super::{Answer, Host, tell};
+use super::{Host, Responder, reply_to};
 use crate::error::ReadError;
 use crate::machine::StateMachine;
 
-const PATIENCE: u64 = 40;
+const TIMEOUT_TICKS: u64 = 40;
 /// A read that has had no response for this many ticks is issued again.
-const AGAIN: u64 = 6;
-const MOST: usize = 65_536;
+const RETRY_TICKS: u64 = 6;
+const MAX_PENDING_READS: usize = 65_536;
 
-type Waiting = Answer<Revision, ReadError>;
+type Waiting = Responder<Revision, ReadError>;
 
 /// Reads that share one `ReadIndex` request.
-struct Asked {
+struct ReadBatch {
     number: u64,
     at: u64,
     /// The reads, each with the tick at which it arrived.
@@ -27,72 +27,72 @@ struct Asked {
 #[derive(Default)]
 pub(super) struct Reads {
     /// Reads that have not been issued to Raft yet.
-    fresh: Vec<(u64, Waiting)>,
-    asked: Vec<Asked>,
+    queued: Vec<(u64, Waiting)>,
+    issued: Vec<ReadBatch>,
     /// Confirmed reads, to be served once their index is applied.
-    known: Vec<(u64, Vec<(u64, Waiting)>)>,
+    confirmed: Vec<(u64, Vec<(u64, Waiting)>)>,
     next: u64,
     waiting: usize,
     now: u64,
 }
 
 impl Reads {
-    pub(super) fn ask(&mut self, answer: Waiting) {
-        if self.waiting >= MOST {
-            tell(answer, Err(ReadError::Overloaded));
+    pub(super) fn enqueue(&mut self, answer: Waiting) {
+        if self.waiting >= MAX_PENDING_READS {
+            reply_to(answer, Err(ReadError::Overloaded));
             return;
         }
         self.waiting += 1;
-        self.fresh.push((self.now, answer));
+        self.queued.push((self.now, answer));
     }
 
-    pub(super) const fn are_waiting(&self) -> bool {
+    pub(super) const fn has_pending(&self) -> bool {
         self.waiting > 0
     }
 
     /// Moves the queued reads into a new batch, and returns its number.
     fn issue(&mut self) -> Option<u64> {
-        if self.fresh.is_empty() {
+        if self.queued.is_empty() {
             return None;
         }
         self.next += 1;
-        let reads = std::mem::take(&mut self.fresh);
-        self.asked.push(Asked { number: self.next, at: self.now, reads });
+        let reads = std::mem::take(&mut self.queued);
+        self.issued.push(ReadBatch { number: self.next, at: self.now, reads });
         Some(self.next)
     }
 
-    pub(super) fn answered(&mut self, number: u64, index: u64) {
-        if let Some(at) = self.asked.iter().position(|asked| asked.number == number) {
-            self.known.push((index, self.asked.swap_remove(at).reads));
+    pub(super) fn confirm(&mut self, number: u64, index: u64) {
+        if let Some(at) = self.issued.iter().position(|batch| batch.number == number) {
+            self.confirmed.push((index, self.issued.swap_remove(at).reads));
         }
     }
 
     fn serve(&mut self, applied: u64) {
-        for (index, reads) in std::mem::take(&mut self.known) {
+        for (index, reads) in std::mem::take(&mut self.confirmed) {
             if index > applied {
-                self.known.push((index, reads));
+                self.confirmed.push((index, reads));
                 continue;
             }
             self.waiting -= reads.len();
-            reads.into_iter().for_each(|(_, answer)| tell(answer, Ok(Revision::new(index))));
+            reads.into_iter().for_each(|(_, answer)| reply_to(answer, Ok(Revision::new(index))));
         }
     }
 
     fn tick(&mut self, now: u64) {
         self.now = now;
-        for asked in std::mem::take(&mut self.asked) {
-            if now - asked.at >= AGAIN {
-                self.fresh.extend(asked.reads);
+        for batch in std::mem::take(&mut self.issued) {
+            if now - batch.at >= RETRY_TICKS {
+                self.queued.extend(batch.reads);
             } else {
-                self.asked.push(asked);
+                self.issued.push(batch);
             }
         }
-        for (since, answer) in std::mem::take(&mut self.fresh) {
-            if now - since >= PATIENCE {
+        for (since, answer) in std::mem::take(&mut self.queued) {
+            if now - since >= TIMEOUT_TICKS {
                 self.waiting -= 1;
-                tell(answer, Err(ReadError::NoLeader));
+                reply_to(answer, Err(ReadError::NoLeader));
             } else {
-                self.fresh.push((since, answer));
+                self.queued.push((since, answer));
             }
         }
     }
@@ -105,14 +105,15 @@ impl<M: StateMachine> Host<M> {
 
     /// Issues the queued reads, if Raft can accept them.
     pub(super) fn issue_reads(&mut self) {
-        let takes = if self.is_leader() { self.raw.raft.commit_to_current_term() } else { self.leader().is_some() };
-        if !takes || self.removed {
+        let can_accept =
+            if self.is_leader() { self.raw.raft.commit_to_current_term() } else { self.leader().is_some() };
+        if !can_accept || self.removed {
             return;
         }
         if let Some(number) = self.reads.issue() {
             #[cfg(any(test, feature = "planted"))]
             if self.has(super::injected_bugs::Planted::ReadWithoutQuorum) && self.is_leader() {
-                self.reads.answered(number, self.applied);
+                self.reads.confirm(number, self.applied);
                 return;
             }
             let context = self.read_context(number);
@@ -131,7 +132,7 @@ impl<M: StateMachine> Host<M> {
     pub(super) fn read_state(&mut self, context: &[u8], index: u64) {
         let number = context.last_chunk().map(|number| u64::from_le_bytes(*number));
         if let Some(number) = number.filter(|number| self.read_context(*number) == context) {
-            self.reads.answered(number, index);
+            self.reads.confirm(number, index);
         }
     }
 

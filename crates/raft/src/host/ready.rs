@@ -5,7 +5,7 @@ use raft::eraftpb::{Entry, EntryType, Message};
 use squall_types::cluster::Revision;
 use tokio::sync::oneshot;
 
-use super::{Host, change, tell};
+use super::{Host, change, reply_to};
 use crate::error::StopReason;
 use crate::machine::StateMachine;
 use crate::store::{self, Batch, HardState};
@@ -35,18 +35,18 @@ impl<M: StateMachine> Host<M> {
         let committed = ready.take_committed_entries();
         let entries = ready.take_entries();
         self.append(&entries, &mut batch);
-        self.keep_hard_state(&ready, &mut batch);
+        self.stage_hard_state(&ready, &mut batch);
         let (number, messages) = (ready.number(), ready.take_persisted_messages());
         self.raw.advance_append_async(ready);
-        self.hand_over(batch, number, messages);
+        self.submit(batch, number, messages);
         self.apply(committed)?;
-        self.tell_applied();
+        self.advance_applied();
         Ok(())
     }
 
     /// Advances Raft's applied index, but not beyond the durable one. A received snapshot is applied before it is
     /// durable.
-    fn tell_applied(&mut self) {
+    fn advance_applied(&mut self) {
         let log = &self.raw.raft.raft_log;
         let applied = self.applied.min(log.persisted);
         if applied > log.applied {
@@ -64,7 +64,7 @@ impl<M: StateMachine> Host<M> {
         self.change_replaced(from);
     }
 
-    fn keep_hard_state(&mut self, ready: &Ready, batch: &mut Batch) {
+    fn stage_hard_state(&mut self, ready: &Ready, batch: &mut Batch) {
         if let Some(hard) = ready.hs() {
             let hard = HardState { term: hard.term, vote: hard.vote, commit: hard.commit };
             let commit = hard.commit.max(self.raw.store().snapshot_index());
@@ -82,7 +82,7 @@ impl<M: StateMachine> Host<M> {
         }
     }
 
-    fn hand_over(&mut self, batch: Batch, ready: u64, messages: Vec<Message>) {
+    fn submit(&mut self, batch: Batch, ready: u64, messages: Vec<Message>) {
         #[cfg(any(test, feature = "planted"))]
         if self.has(super::injected_bugs::Planted::SkippedFsync) && batch.snapshot.is_none() {
             self.write(batch);
@@ -120,7 +120,7 @@ impl<M: StateMachine> Host<M> {
             });
         } else {
             let has_it = self.raw.raft.raft_log.committed >= index;
-            tell(stored, has_it);
+            reply_to(stored, has_it);
         }
     }
 
@@ -131,8 +131,8 @@ impl<M: StateMachine> Host<M> {
                 self.raw.on_persist_ready(ready);
             }
             self.out.messages.extend(done.messages);
-            self.tell_applied();
-            done.stored.into_iter().for_each(|stored| tell(stored, true));
+            self.advance_applied();
+            done.stored.into_iter().for_each(|stored| reply_to(stored, true));
         }
     }
 
@@ -158,7 +158,7 @@ impl<M: StateMachine> Host<M> {
     }
 
     fn apply_change(&mut self, entry: &Entry) -> Result<(), StopReason> {
-        let change = change::read(entry)?;
+        let change = change::decode_change(entry)?;
         let conf =
             self.raw.apply_conf_change(&change).map_err(|error| StopReason::Defect { what: error.to_string() })?;
         self.members_changed(entry, &change);

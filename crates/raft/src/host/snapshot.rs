@@ -12,7 +12,7 @@ use crate::wire::conf_from_raft;
 impl<M: StateMachine> Host<M> {
     pub(super) fn snapshot_if_due(&mut self) {
         let since = self.applied - self.raw.store().snapshot_index();
-        let wanted = self.raw.store().take_wanted() && since > 0;
+        let wanted = self.raw.store().take_snapshot_request() && since > 0;
         // Use growth since the last compaction, not total size, because unapplied entries cannot be compacted.
         let large = since > 0 && self.raw.store().growth() > self.keeping.bytes / 2;
         if wanted || large || since >= self.keeping.snapshot_every.max(1) {

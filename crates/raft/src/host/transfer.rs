@@ -2,28 +2,28 @@
 
 use squall_types::cluster::RaftId;
 
-use super::{Answer, Host, tell};
+use super::{Host, Responder, reply_to};
 use crate::error::TransferError;
 use crate::machine::StateMachine;
 
 /// The number of ticks that the target has to take over.
-const PATIENCE: u64 = 20;
+const TIMEOUT_TICKS: u64 = 20;
 
-pub(super) struct Transferring {
+pub(super) struct PendingTransfer {
     to: RaftId,
     since: u64,
-    answer: Answer<RaftId, TransferError>,
+    answer: Responder<RaftId, TransferError>,
 }
 
 impl<M: StateMachine> Host<M> {
-    pub(super) fn transfer(&mut self, to: Option<RaftId>, answer: Answer<RaftId, TransferError>) {
+    pub(super) fn transfer(&mut self, to: Option<RaftId>, answer: Responder<RaftId, TransferError>) {
         match self.target(to) {
-            Ok(to) if to == self.id => tell(answer, Ok(to)),
+            Ok(to) if to == self.id => reply_to(answer, Ok(to)),
             Ok(to) => {
                 self.raw.transfer_leader(to.get());
-                self.transferring = Some(Transferring { to, since: self.ticks, answer });
+                self.pending_transfer = Some(PendingTransfer { to, since: self.ticks, answer });
             }
-            Err(error) => tell(answer, Err(error)),
+            Err(error) => reply_to(answer, Err(error)),
         }
     }
 
@@ -39,15 +39,15 @@ impl<M: StateMachine> Host<M> {
 
     pub(super) fn settle_transfer(&mut self) {
         let leader = self.leader();
-        if let Some(done) = self.transferring.take_if(|it| leader.is_some_and(|leader| leader == it.to)) {
-            tell(done.answer, Ok(done.to));
+        if let Some(done) = self.pending_transfer.take_if(|it| leader.is_some_and(|leader| leader == it.to)) {
+            reply_to(done.answer, Ok(done.to));
         }
     }
 
     pub(super) fn tick_transfer(&mut self) {
         let now = self.ticks;
-        if let Some(late) = self.transferring.take_if(|it| now - it.since >= PATIENCE) {
-            tell(late.answer, Err(TransferError::TimedOut { to: late.to }));
+        if let Some(late) = self.pending_transfer.take_if(|it| now - it.since >= TIMEOUT_TICKS) {
+            reply_to(late.answer, Err(TransferError::TimedOut { to: late.to }));
         }
     }
 }

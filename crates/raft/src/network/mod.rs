@@ -15,4 +15,4 @@ pub trait Dial: Send + Sync + 'static {
 }
 
 /// The maximum message size in bytes: the largest command plus overhead.
-pub(crate) const LONGEST: usize = 24 << 20;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 24 << 20;

@@ -15,15 +15,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Dial, LONGEST};
+use super::{Dial, MAX_MESSAGE_BYTES};
 use crate::host::Input;
 use crate::wire::to_wire;
 
 /// The capacity of each peer's queue. Raft retransmits dropped messages.
-const QUEUE: usize = 1_024;
-const PAUSE: Duration = Duration::from_millis(100);
-const CHUNK: usize = 256 << 10;
-const SNAPSHOT: Duration = Duration::from_secs(60);
+const QUEUE_CAPACITY: usize = 1_024;
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+const CHUNK_BYTES: usize = 256 << 10;
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Peer {
     address: String,
@@ -32,7 +32,7 @@ struct Peer {
 
 /// The connections to peers. Dropping this cancels their tasks.
 pub(crate) struct Peers<R> {
-    me: RaftId,
+    own_id: RaftId,
     cluster: ClusterId,
     address: String,
     dial: Arc<dyn Dial>,
@@ -43,13 +43,13 @@ pub(crate) struct Peers<R> {
 
 impl<R: Send + 'static> Peers<R> {
     pub(crate) fn new(
-        me: RaftId,
+        own_id: RaftId,
         cluster: ClusterId,
         address: String,
         dial: Arc<dyn Dial>,
         inputs: mpsc::Sender<Input<R>>,
     ) -> Self {
-        Self { me, cluster, address, dial, peers: BTreeMap::new(), inputs, tasks: JoinSet::new() }
+        Self { own_id, cluster, address, dial, peers: BTreeMap::new(), inputs, tasks: JoinSet::new() }
     }
 
     /// Queues a message for a peer. Fails if the peer's queue is full.
@@ -69,12 +69,12 @@ impl<R: Send + 'static> Peers<R> {
     }
 
     fn envelope(&self, to: RaftId, message: Message) -> Envelope {
-        let (cluster_id, from, to) = (self.cluster.get(), self.me.get(), to.get());
+        let (cluster_id, from, to) = (self.cluster.get(), self.own_id.get(), to.get());
         Envelope { cluster_id, from, to, message: Some(to_wire(message)), address: self.address.clone() }
     }
 
     fn start(&mut self, to: RaftId, address: &str) -> Peer {
-        let (queue, waiting) = mpsc::channel(QUEUE);
+        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let (channel, inputs) = (self.dial.channel(address), self.inputs.clone());
         self.tasks.spawn(deliver(to, address.to_owned(), channel, waiting, inputs));
         Peer { address: address.to_owned(), queue }
@@ -89,7 +89,7 @@ impl<R: Send + 'static> Peers<R> {
         };
         let (channel, inputs) = (self.dial.channel(address), self.inputs.clone());
         self.tasks.spawn(async move {
-            let installed = tokio::time::timeout(SNAPSHOT, install(channel, header, data)).await;
+            let installed = tokio::time::timeout(SNAPSHOT_TIMEOUT, install(channel, header, data)).await;
             let stored = matches!(installed, Ok(Ok(true)));
             // The host may have stopped.
             let _ = inputs.send(Input::SnapshotSent { to, stored }).await;
@@ -108,16 +108,16 @@ async fn deliver<R>(
     mut waiting: mpsc::Receiver<Envelope>,
     inputs: mpsc::Sender<Input<R>>,
 ) {
-    let mut client = RaftClient::new(channel).max_encoding_message_size(LONGEST);
+    let mut client = RaftClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES);
     // Log a connection failure only once per outage.
-    let mut told = false;
+    let mut failure_logged = false;
     while let Some(first) = waiting.recv().await {
         let (stream, outgoing) = mpsc::channel(1);
         let sending = pump(first, &mut waiting, &stream);
         let call = client.messages(ReceiverStream::new(outgoing));
         let ended = tokio::select! {
             biased;
-            notice = listen(&address, call, &mut told) => notice,
+            notice = listen(&address, call, &mut failure_logged) => notice,
             // The queue was closed.
             () = sending => return,
         };
@@ -128,7 +128,7 @@ async fn deliver<R>(
         if inputs.send(input).await.is_err() {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
         // Queued messages are stale by now. Raft retransmits what the peer still needs.
         while waiting.try_recv().is_ok() {}
     }
@@ -156,18 +156,18 @@ type Notices = tonic::Response<tonic::Streaming<squall_proto::internal::Notice>>
 async fn listen(
     address: &str,
     call: impl Future<Output = Result<Notices, tonic::Status>>,
-    told: &mut bool,
+    failure_logged: &mut bool,
 ) -> Option<Notice> {
     let mut notices = match call.await {
         Ok(notices) => notices.into_inner(),
         Err(status) => {
-            if !std::mem::replace(told, true) {
-                tracing::warn!("cannot reach the master at {address}: {}", innermost(&status));
+            if !std::mem::replace(failure_logged, true) {
+                tracing::warn!("cannot reach the master at {address}: {}", root_cause(&status));
             }
             return None;
         }
     };
-    if std::mem::take(told) {
+    if std::mem::take(failure_logged) {
         tracing::info!("the master at {address} is reachable again");
     }
     match notices.message().await {
@@ -177,7 +177,7 @@ async fn listen(
 }
 
 /// Returns the root cause of an error. The outer errors are too generic to be useful.
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut inner = error;
     while let Some(source) = inner.source() {
         inner = source;
@@ -187,8 +187,8 @@ fn innermost(error: &dyn std::error::Error) -> String {
 
 async fn install(channel: Channel, header: SnapshotHeader, data: bytes::Bytes) -> Result<bool, tonic::Status> {
     let header = SnapshotChunk { part: Some(snapshot_chunk::Part::Header(header)) };
-    let chunks = (0..data.len()).step_by(CHUNK).map(move |at| {
-        let part = snapshot_chunk::Part::Data(data.slice(at..data.len().min(at + CHUNK)));
+    let chunks = (0..data.len()).step_by(CHUNK_BYTES).map(move |at| {
+        let part = snapshot_chunk::Part::Data(data.slice(at..data.len().min(at + CHUNK_BYTES)));
         SnapshotChunk { part: Some(part) }
     });
     let result = RaftClient::new(channel).install_snapshot(stream::iter(std::iter::once(header).chain(chunks))).await?;

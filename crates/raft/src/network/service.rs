@@ -11,16 +11,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Request, Response, Status, Streaming};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::LONGEST;
+use super::MAX_MESSAGE_BYTES;
 use crate::host::Input;
 use crate::status::Status as HostStatus;
 use crate::wire::from_wire;
 
-const LARGEST: u64 = 1 << 30;
+const MAX_SNAPSHOT_BYTES: u64 = 1 << 30;
 
 /// The gRPC service through which a host receives Raft messages.
 pub struct RaftService<R> {
-    pub(crate) me: RaftId,
+    pub(crate) own_id: RaftId,
     pub(crate) cluster: ClusterId,
     pub(crate) inputs: mpsc::Sender<Input<R>>,
     pub(crate) status: watch::Receiver<HostStatus>,
@@ -28,14 +28,14 @@ pub struct RaftService<R> {
 
 impl<R> Clone for RaftService<R> {
     fn clone(&self) -> Self {
-        Self { me: self.me, cluster: self.cluster, inputs: self.inputs.clone(), status: self.status.clone() }
+        Self { own_id: self.own_id, cluster: self.cluster, inputs: self.inputs.clone(), status: self.status.clone() }
     }
 }
 
 impl<R: Send + 'static> RaftService<R> {
     /// Wraps the service for a tonic server.
     pub fn into_server(self) -> RaftServer<Self> {
-        RaftServer::new(self).max_decoding_message_size(LONGEST)
+        RaftServer::new(self).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Checks that an envelope is addressed to this cluster and master, and returns its sender.
@@ -49,13 +49,13 @@ impl<R: Send + 'static> RaftService<R> {
         if self.status.borrow().members.was_removed(from) {
             return Ok(Sender::Removed);
         }
-        if envelope.to != self.me.get() {
+        if envelope.to != self.own_id.get() {
             return Err(Status::not_found("the master at this address has a different Raft id"));
         }
         Ok(Sender::Peer(from))
     }
 
-    async fn hand_on(
+    async fn forward(
         &self,
         from: RaftId,
         envelope: Envelope,
@@ -108,7 +108,7 @@ impl<R: Send + 'static> Raft for RaftService<R> {
                 };
                 // The sender's address cannot change during a connection.
                 let address = std::mem::take(&mut is_first).then(|| envelope.address.clone());
-                if let Err(refused) = service.hand_on(from, envelope, address, None).await {
+                if let Err(refused) = service.forward(from, envelope, address, None).await {
                     return Some((Err(refused), None));
                 }
             }
@@ -132,7 +132,7 @@ impl<R: Send + 'static> Raft for RaftService<R> {
         let data = collect(&header, &mut chunks).await?;
         let (stored, durable) = oneshot::channel();
         let address = Some(envelope.address.clone());
-        self.hand_on(from, envelope, address, Some((data, stored))).await?;
+        self.forward(from, envelope, address, Some((data, stored))).await?;
         // The channel is dropped if the host refuses the snapshot.
         let stored = durable.await.unwrap_or(false);
         let reason = if stored { "" } else { "snapshot rejected" }.to_owned();
@@ -141,11 +141,11 @@ impl<R: Send + 'static> Raft for RaftService<R> {
 }
 
 async fn collect(header: &SnapshotHeader, chunks: &mut Streaming<SnapshotChunk>) -> Result<Bytes, Status> {
-    let mut coming = IncomingSnapshot::new(header)?;
+    let mut snapshot = IncomingSnapshot::new(header)?;
     while let Some(chunk) = chunks.message().await? {
-        coming.take(chunk)?;
+        snapshot.take(chunk)?;
     }
-    coming.end()
+    snapshot.end()
 }
 
 /// Reassembles a snapshot from its chunks.
@@ -158,7 +158,8 @@ struct IncomingSnapshot {
 
 impl IncomingSnapshot {
     fn new(header: &SnapshotHeader) -> Result<Self, Status> {
-        let size = usize::try_from(header.size.min(LARGEST + 1)).ok().filter(|_| header.size <= LARGEST);
+        let size =
+            usize::try_from(header.size.min(MAX_SNAPSHOT_BYTES + 1)).ok().filter(|_| header.size <= MAX_SNAPSHOT_BYTES);
         let size = size.ok_or_else(|| Status::out_of_range("the snapshot is too large"))?;
         Ok(Self { size, checksum: header.checksum, data: BytesMut::new() })
     }
@@ -195,9 +196,9 @@ mod tests {
     use crate::status::{Health, Role};
 
     fn service() -> RaftService<()> {
-        let (me, cluster) = (RaftId::new(1).unwrap(), ClusterId::new(7).unwrap());
+        let (own_id, cluster) = (RaftId::new(1).unwrap(), ClusterId::new(7).unwrap());
         let status = HostStatus {
-            id: me,
+            id: own_id,
             cluster,
             role: Role::Follower,
             term: Term::new(1),
@@ -211,42 +212,42 @@ mod tests {
             progress: [].into(),
             health: Health::Running,
         };
-        RaftService { me, cluster, inputs: mpsc::channel(1).0, status: watch::channel(status).1 }
+        RaftService { own_id, cluster, inputs: mpsc::channel(1).0, status: watch::channel(status).1 }
     }
 
     #[test]
-    fn what_belongs_to_another_cluster_or_another_disk_is_refused() {
+    fn misaddressed_envelopes_are_rejected() {
         let from = |cluster_id, from, to| {
             let envelope = Envelope { cluster_id, from, to, ..Envelope::default() };
             service().admit(&envelope).map(drop).map_err(|refused| refused.code())
         };
         assert_eq!(from(7, 2, 1), Ok(()));
-        assert_eq!(from(8, 2, 1), Err(Code::FailedPrecondition), "another cluster's");
-        assert_eq!(from(7, 2, 3), Err(Code::NotFound), "for who was here before");
+        assert_eq!(from(8, 2, 1), Err(Code::FailedPrecondition), "from another cluster");
+        assert_eq!(from(7, 2, 3), Err(Code::NotFound), "addressed to an earlier Raft id");
         assert_eq!(from(7, 0, 1), Err(Code::InvalidArgument));
     }
 
     proptest! {
         #[test]
-        fn a_snapshot_is_taken_as_it_was_sent_or_not_at_all(
+        fn a_snapshot_is_accepted_only_if_intact(
             sent in vec(vec(any::<u8>(), 0..9), 0..5),
-            lies: (Option<u64>, Option<u64>),
+            overrides: (Option<u64>, Option<u64>),
             second_header in prop::bool::weighted(0.1),
         ) {
             let whole = sent.concat();
             let header = SnapshotHeader {
-                size: lies.0.unwrap_or(whole.len() as u64),
-                checksum: lies.1.unwrap_or_else(|| xxh3_64(&whole)),
+                size: overrides.0.unwrap_or(whole.len() as u64),
+                checksum: overrides.1.unwrap_or_else(|| xxh3_64(&whole)),
                 ..SnapshotHeader::default()
             };
             let again = second_header.then(|| snapshot_chunk::Part::Header(header.clone()));
             let parts = sent.into_iter().map(|piece| snapshot_chunk::Part::Data(piece.into())).chain(again);
-            let taken = IncomingSnapshot::new(&header).and_then(|mut coming| {
-                parts.into_iter().try_for_each(|part| coming.take(SnapshotChunk { part: Some(part) }))?;
-                coming.end()
+            let taken = IncomingSnapshot::new(&header).and_then(|mut snapshot| {
+                parts.into_iter().try_for_each(|part| snapshot.take(SnapshotChunk { part: Some(part) }))?;
+                snapshot.end()
             });
-            let is_true = !second_header && lies == (None, None);
-            prop_assert_eq!(taken.ok().map(|it| it.to_vec()), is_true.then_some(whole));
+            let is_valid = !second_header && overrides == (None, None);
+            prop_assert_eq!(taken.ok().map(|it| it.to_vec()), is_valid.then_some(whole));
         }
     }
 }

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The format version that is written. Older versions stay readable as long as upgrades from them are supported.
 pub(super) const FORMAT: u8 = 1;
-const SUM: usize = 8;
+const CHECKSUM_BYTES: usize = 8;
 
 /// A kind of corruption in stored data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,21 +47,21 @@ pub enum Flaw {
 
 pub(super) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
     let bytes = postcard::to_extend(record, vec![FORMAT]);
-    sealed(bytes.expect("records are plain data, which postcard can always write"))
+    with_checksum(bytes.expect("records are plain data, which postcard can always write"))
 }
 
 /// A record that releases with this format refuse as [`Flaw::Newer`].
-pub(super) fn of_a_newer_release() -> Vec<u8> {
-    sealed(vec![FORMAT + 1])
+pub(super) fn newer_format_marker() -> Vec<u8> {
+    with_checksum(vec![FORMAT + 1])
 }
 
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
     bytes
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Flaw> {
-    let (record, sum) = bytes.split_last_chunk::<SUM>().ok_or(Flaw::Short)?;
+    let (record, sum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Flaw::Short)?;
     if xxh3_64(record) != u64::from_le_bytes(*sum) {
         return Err(Flaw::Checksum);
     }
@@ -84,7 +84,7 @@ mod tests {
 
     /// Adds a valid version and checksum, so that the decoder reaches the body.
     fn record(body: &[u8]) -> Vec<u8> {
-        sealed([&[FORMAT], body].concat())
+        with_checksum([&[FORMAT], body].concat())
     }
 
     fn entry() -> Entry {
@@ -92,19 +92,19 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_from_damage() {
-        assert_eq!(decode::<Entry>(&of_a_newer_release()), Err(Flaw::Newer(FORMAT + 1)));
+    fn a_newer_format_is_distinguished_from_corruption() {
+        assert_eq!(decode::<Entry>(&newer_format_marker()), Err(Flaw::Newer(FORMAT + 1)));
     }
 
     proptest! {
         #[test]
-        fn a_record_is_read_back(index: u64, term: u64, kind: u8, data: Vec<u8>, context: Vec<u8>) {
+        fn records_round_trip(index: u64, term: u64, kind: u8, data: Vec<u8>, context: Vec<u8>) {
             let entry = Entry { index, term, kind, data, context };
             prop_assert_eq!(decode(&encode(&entry)), Ok(entry));
         }
 
         #[test]
-        fn one_flipped_bit_is_seen(at in 0_usize..1_000, bit in 0..8) {
+        fn a_flipped_bit_is_detected(at in 0_usize..1_000, bit in 0..8) {
             let mut bytes = encode(&entry());
             let at = at % bytes.len();
             bytes[at] ^= 1_u8 << bit;
@@ -112,7 +112,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic_the_reader_of_any_record(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             for bytes in [record(&bytes), bytes] {
                 let _ = decode::<Entry>(&bytes);
                 let _ = decode::<HardState>(&bytes);
@@ -123,13 +123,13 @@ mod tests {
         }
 
         #[test]
-        fn a_length_that_lies_sets_no_memory_aside(before in 0_usize..40) {
+        fn a_huge_length_prefix_causes_no_allocation(before in 0_usize..40) {
             // Insert a varint of 2⁶³ at each position of an otherwise valid record.
             let whole = encode(&Snapshot { index: 7, term: 3, conf: crate::store::ConfState { voters: vec![1, 2, 3], ..Default::default() }, image: vec![9; 20] });
-            let body = &whole[1..whole.len() - SUM];
+            let body = &whole[1..whole.len() - CHECKSUM_BYTES];
             let at = before.min(body.len());
-            let lying = [&body[..at], &[0xff; 8], &[0x7f], &body[at..]].concat();
-            let _ = decode::<Snapshot>(&record(&lying));
+            let oversized = [&body[..at], &[0xff; 8], &[0x7f], &body[at..]].concat();
+            let _ = decode::<Snapshot>(&record(&oversized));
         }
     }
 }

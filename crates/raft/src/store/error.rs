@@ -89,7 +89,7 @@ impl StorageError {
         }
     }
 
-    pub(super) fn of_io(error: io::Error) -> Self {
+    pub(super) fn from_io(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
                 Self::Full(error)
@@ -99,9 +99,9 @@ impl StorageError {
         }
     }
 
-    pub(super) fn of_redb(error: impl Into<redb::Error>) -> Self {
+    pub(super) fn from_redb(error: impl Into<redb::Error>) -> Self {
         match error.into() {
-            redb::Error::Io(error) => Self::of_io(error),
+            redb::Error::Io(error) => Self::from_io(error),
             redb::Error::Corrupted(_) => Self::Damaged { what: "the Raft log", flaw: Flaw::Database },
             redb::Error::DatabaseAlreadyOpen => Self::InUse,
             redb::Error::UpgradeRequired(found) => {

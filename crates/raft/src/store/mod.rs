@@ -132,11 +132,11 @@ pub struct Batch {
 
 impl ConfState {
     /// Returns `true` if the configuration is valid. Members change one at a time, so a joint configuration is invalid.
-    pub(crate) fn fits(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let all: Vec<u64> = self.voters.iter().chain(&self.learners).copied().collect();
-        let each_once = all.iter().collect::<std::collections::BTreeSet<_>>().len() == all.len();
-        let under_way = !self.voters_outgoing.is_empty() || !self.learners_next.is_empty() || self.auto_leave;
-        !self.voters.is_empty() && each_once && !all.contains(&0) && !under_way
+        let is_unique = all.iter().collect::<std::collections::BTreeSet<_>>().len() == all.len();
+        let is_joint = !self.voters_outgoing.is_empty() || !self.learners_next.is_empty() || self.auto_leave;
+        !self.voters.is_empty() && is_unique && !all.contains(&0) && !is_joint
     }
 }
 
@@ -165,17 +165,23 @@ pub(crate) const SEED: Revision = Revision::new(1);
 pub fn seed(identity: Identity, voters: Vec<Member>, state: Vec<u8>) -> Batch {
     let members = Members::of_voters(voters);
     let voters = members.iter().map(|(member, _)| member.id.get()).collect();
-    begin(identity, members, voters, state, (SEED.get(), 1))
+    initial_batch(identity, members, voters, state, (SEED.get(), 1))
 }
 
 /// Returns the batch that replaces the log in a disaster recovery. `members` must all be voters, and `at` is the log
 /// index of `state`.
 pub fn rebirth(identity: Identity, members: Members, state: Vec<u8>, at: Revision, term: Term) -> Batch {
     let voters = members.voters().map(|member| member.id.get()).collect();
-    Batch { clear: true, ..begin(identity, members, voters, state, (at.get(), term.get())) }
+    Batch { clear: true, ..initial_batch(identity, members, voters, state, (at.get(), term.get())) }
 }
 
-fn begin(identity: Identity, members: Members, voters: Vec<u64>, state: Vec<u8>, (index, term): (u64, u64)) -> Batch {
+fn initial_batch(
+    identity: Identity,
+    members: Members,
+    voters: Vec<u64>,
+    state: Vec<u8>,
+    (index, term): (u64, u64),
+) -> Batch {
     let conf = ConfState { voters, ..ConfState::default() };
     let image = codec::encode(&Image { members, state });
     Batch {
@@ -210,9 +216,9 @@ impl Log {
     /// Checks the invariants whose violation would make the `raft` crate panic.
     pub(crate) fn validate(&self) -> Result<(), StorageError> {
         let damaged = |flaw| Err(StorageError::Damaged { what: "the Raft log", flaw });
-        let rising =
+        let is_consecutive =
             self.entries.windows(2).all(|pair| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term);
-        if !rising {
+        if !is_consecutive {
             return damaged(codec::Flaw::Gap);
         }
         let first = self.entries.first().map_or(self.snapshot.index + 1, |entry| entry.index);
@@ -221,7 +227,7 @@ impl Log {
         if !reaches || self.snapshot.index == 0 {
             return damaged(codec::Flaw::Gap);
         }
-        if !self.snapshot.conf.fits() {
+        if !self.snapshot.conf.is_valid() {
             return damaged(codec::Flaw::Content);
         }
         if self.hard.commit < self.snapshot.index || self.hard.commit > last {

@@ -44,7 +44,7 @@ fn assert_code(error: &StorageError, code: Code) {
 }
 
 #[test]
-fn what_was_written_is_found_again() {
+fn written_data_survives_reopening() {
     let (_folder, _, contents) = whole();
     let log = contents.log.unwrap();
     assert_eq!(log.hard, HardState { term: 2, vote: 1, commit: 29 });
@@ -52,7 +52,7 @@ fn what_was_written_is_found_again() {
 }
 
 #[test]
-fn a_file_cut_short_anywhere_is_damaged_or_holds_all() {
+fn a_truncated_file_is_rejected_or_intact() {
     let (_folder, path, contents) = whole();
     let bytes = fs::read(&path).unwrap();
     for length in (1..bytes.len()).step_by(bytes.len() / 60) {
@@ -65,7 +65,7 @@ fn a_file_cut_short_anywhere_is_damaged_or_holds_all() {
 }
 
 #[test]
-fn a_file_with_a_flipped_bit_is_refused_or_holds_what_was_written() {
+fn a_file_with_a_flipped_bit_is_rejected_or_intact() {
     let (_folder, path, contents) = whole();
     let bytes = fs::read(&path).unwrap();
     for at in (0..320).chain((320..bytes.len()).step_by(bytes.len() / 100)) {
@@ -79,7 +79,7 @@ fn a_file_with_a_flipped_bit_is_refused_or_holds_what_was_written() {
 }
 
 #[test]
-fn a_file_that_is_no_database_is_damaged() {
+fn a_foreign_file_is_reported_as_corrupt() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("log.redb");
     fs::write(&path, b"something else, and long enough to be taken for a header of a database file").unwrap();
@@ -87,7 +87,7 @@ fn a_file_that_is_no_database_is_damaged() {
 }
 
 #[test]
-fn another_masters_file_is_named() {
+fn another_masters_file_is_rejected() {
     let (_folder, path, _) = whole();
     let error = RedbDisk::open(&path, &"m2".parse().unwrap()).err().unwrap();
     assert_code(&error, codes::STORE_OF_ANOTHER_MASTER);
@@ -101,7 +101,7 @@ fn a_file_in_use_is_refused() {
 }
 
 #[test]
-fn entries_that_are_missing_are_damage() {
+fn a_gap_in_the_log_is_corruption() {
     let (_folder, path, _) = whole();
     let mut disk = RedbDisk::open(&path, &name()).unwrap().0;
     let gap = Entry { index: 40, term: 2, kind: 0, data: Vec::new(), context: Vec::new() };
@@ -111,7 +111,7 @@ fn entries_that_are_missing_are_damage() {
 }
 
 #[test]
-fn a_commit_beyond_the_log_is_damage() {
+fn a_commit_beyond_the_log_is_corruption() {
     let (_folder, path, _) = whole();
     let mut disk = RedbDisk::open(&path, &name()).unwrap().0;
     let hard = HardState { term: 2, vote: 1, commit: 31 };
@@ -121,8 +121,8 @@ fn a_commit_beyond_the_log_is_damage() {
 }
 
 #[test]
-fn the_systems_refusals_are_told_apart() {
-    let of = |errno| StorageError::of_io(std::io::Error::from_raw_os_error(errno)).code();
+fn io_errors_map_to_distinct_codes() {
+    let of = |errno| StorageError::from_io(std::io::Error::from_raw_os_error(errno)).code();
     // Linux: ENOSPC, EDQUOT, EROFS, EACCES, EIO.
     assert_eq!([of(28), of(122)], [codes::STORE_FULL; 2]);
     assert_eq!([of(30), of(13)], [codes::STORE_READ_ONLY; 2]);

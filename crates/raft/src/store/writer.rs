@@ -36,7 +36,7 @@ impl Writer {
         match self {
             Self::Task(disk, pause) => {
                 let (sender, batches) = channel::unbounded_channel();
-                tokio::spawn(write_in_time(disk, pause, batches, answers));
+                tokio::spawn(write_with_delay(disk, pause, batches, answers));
                 Ok(Queue::Task(sender))
             }
             Self::Thread(disk) => {
@@ -63,13 +63,13 @@ impl Queue {
 
 fn write_all(mut disk: Box<dyn Disk>, batches: &mpsc::Receiver<Numbered>, answers: &channel::UnboundedSender<Written>) {
     while let Ok(first) = batches.recv() {
-        if !write_together(&mut *disk, first, || batches.try_recv().ok(), answers) {
+        if !write_merged(&mut *disk, first, || batches.try_recv().ok(), answers) {
             return;
         }
     }
 }
 
-async fn write_in_time(
+async fn write_with_delay(
     mut disk: Box<dyn Disk>,
     mut pause: Pause,
     mut batches: channel::UnboundedReceiver<Numbered>,
@@ -77,7 +77,7 @@ async fn write_in_time(
 ) {
     while let Some(first) = batches.recv().await {
         tokio::time::sleep(pause()).await;
-        if !write_together(&mut *disk, first, || batches.try_recv().ok(), &answers) {
+        if !write_merged(&mut *disk, first, || batches.try_recv().ok(), &answers) {
             return;
         }
     }
@@ -85,14 +85,14 @@ async fn write_in_time(
 
 /// Writes a batch and those queued behind it, merging them where possible (group commit). Returns `false` if the writer
 /// must stop.
-fn write_together(
+fn write_merged(
     disk: &mut dyn Disk,
     (mut last, mut batch): Numbered,
     mut next: impl FnMut() -> Option<Numbered>,
     answers: &channel::UnboundedSender<Written>,
 ) -> bool {
     while let Some((number, next)) = next() {
-        if joins(&batch, &next) {
+        if can_merge(&batch, &next) {
             batch.hard = next.hard.or(batch.hard);
             batch.entries.extend(next.entries);
         } else {
@@ -108,12 +108,12 @@ fn write_together(
 
 fn written(disk: &mut dyn Disk, number: u64, batch: &Batch, answers: &channel::UnboundedSender<Written>) -> bool {
     let written = disk.write(batch).map(|()| number);
-    let go_on = written.is_ok();
-    answers.send(written).is_ok() && go_on
+    let is_written = written.is_ok();
+    answers.send(written).is_ok() && is_written
 }
 
 /// Returns `true` if both batches only append and the second directly follows the first.
-fn joins(batch: &Batch, next: &Batch) -> bool {
+fn can_merge(batch: &Batch, next: &Batch) -> bool {
     let plain =
         |batch: &Batch| batch.snapshot.is_none() && batch.first.is_none() && !batch.clear && batch.identity.is_none();
     let follows = match (batch.entries.last(), next.entries.first()) {
@@ -152,27 +152,27 @@ mod tests {
 
     /// Writes queued batches. Returns the entry indexes of each sync, and the acknowledged batch numbers.
     fn written(batches: Vec<Batch>) -> (Vec<Vec<u64>>, Vec<u64>) {
-        let (mut disk, (answers, mut told)) = (Syncs::default(), channel::unbounded_channel());
+        let (mut disk, (answers, mut acknowledged)) = (Syncs::default(), channel::unbounded_channel());
         let mut waiting = (1..).zip(batches);
         let first = waiting.next().unwrap();
-        assert!(write_together(&mut disk, first, || waiting.next(), &answers));
+        assert!(write_merged(&mut disk, first, || waiting.next(), &answers));
         drop(answers);
-        let told = std::iter::from_fn(|| told.blocking_recv()).map(Result::unwrap).collect();
+        let acknowledged = std::iter::from_fn(|| acknowledged.blocking_recv()).map(Result::unwrap).collect();
         let syncs = disk.0.lock().unwrap();
         assert_eq!(
             syncs.last().unwrap().hard.map(|hard| hard.commit),
             syncs.last().unwrap().entries.last().map(|it| it.index)
         );
-        (syncs.iter().map(|batch| batch.entries.iter().map(|it| it.index).collect()).collect(), told)
+        (syncs.iter().map(|batch| batch.entries.iter().map(|it| it.index).collect()).collect(), acknowledged)
     }
 
     #[test]
-    fn what_waits_together_is_written_with_one_sync() {
+    fn queued_appends_share_one_sync() {
         assert_eq!(written((5..=9).map(appended).collect()), (vec![vec![5, 6, 7, 8, 9]], vec![5]));
     }
 
     #[test]
-    fn what_takes_the_place_of_entries_before_it_is_written_behind_them() {
+    fn overwrites_and_compactions_are_not_merged() {
         assert_eq!(written([5, 6, 6, 7].map(appended).to_vec()), (vec![vec![5, 6], vec![6, 7]], vec![2, 4]));
         let cut = Batch { first: Some((3, 1)), ..appended(7) };
         assert_eq!(written(vec![appended(6), cut]), (vec![vec![6], vec![7]], vec![1, 2]));

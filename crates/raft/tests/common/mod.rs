@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Endpoint, Server};
 
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The commands applied, in order.
 #[derive(Clone, Default)]
@@ -108,12 +108,12 @@ impl Node {
         };
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let Running { handle, service, ended } = {
-            let _on_it = runtime.enter();
+            let _guard = runtime.enter();
             start(settings, journal.clone()).unwrap()
         };
         let address = member.address.clone();
         runtime.spawn(async move {
-            let listener = listen_again(address.parse().unwrap()).await;
+            let listener = bind_with_retry(address.parse().unwrap()).await;
             Server::builder()
                 .add_service(service.into_server())
                 .serve_with_incoming(TcpListenerStream::new(listener))
@@ -144,17 +144,25 @@ impl Node {
         self.raft.status().borrow().clone()
     }
 
+    /// Passes a read barrier. Retries, because the host's own timeout can expire on a busy machine.
+    pub async fn read_barrier(&self) {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        while let Err(error) = self.raft.read_barrier().await {
+            assert!(tokio::time::Instant::now() < deadline, "{error}");
+        }
+    }
+
     /// Waits until the node's status meets a condition.
-    pub async fn until(&self, what: &str, is: impl FnMut(&Status) -> bool) {
+    pub async fn until(&self, what: &str, condition: impl FnMut(&Status) -> bool) {
         let mut status = self.raft.status();
-        let waited = tokio::time::timeout(PATIENCE, status.wait_for(is)).await;
-        assert!(waited.is_ok(), "{} waited in vain until {what}: {:?}", self.member.name, self.status());
+        let waited = tokio::time::timeout(TIMEOUT, status.wait_for(condition)).await;
+        assert!(waited.is_ok(), "{} timed out waiting until {what}: {:?}", self.member.name, self.status());
     }
 }
 
 /// Opens a disk, retrying while a stopped host still holds it.
 pub async fn open(file: &Path, name: &MasterName) -> (RedbDisk, Contents) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         match RedbDisk::open(file, name) {
             Ok(opened) => return opened,
@@ -165,8 +173,8 @@ pub async fn open(file: &Path, name: &MasterName) -> (RedbDisk, Contents) {
 }
 
 /// Binds an address, retrying while a stopped host still holds it.
-async fn listen_again(address: SocketAddr) -> TcpListener {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+async fn bind_with_retry(address: SocketAddr) -> TcpListener {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => return listener,
@@ -212,14 +220,14 @@ impl Cluster {
     /// Waits for a leader that can serve reads.
     pub async fn leader(&self) -> &Node {
         let led =
-            self.nodes.iter().map(|node| Box::pin(node.until("somebody leads", |status| status.leader.is_some())));
+            self.nodes.iter().map(|node| Box::pin(node.until("there is a leader", |status| status.leader.is_some())));
         futures_util::future::select_all(led).await;
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             if let Some(leader) = self.nodes.iter().find(|node| node.status().established.is_some()) {
                 return leader;
             }
-            assert!(tokio::time::Instant::now() < deadline, "nobody leads");
+            assert!(tokio::time::Instant::now() < deadline, "no leader was elected");
             tokio::task::yield_now().await;
         }
     }
@@ -239,7 +247,7 @@ impl Cluster {
     }
 
     pub async fn propose(&self, command: String) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let proposed = self.leader().await.raft.propose(command.clone().into()).await;
             match proposed {
@@ -249,13 +257,21 @@ impl Cluster {
         }
     }
 
+    /// Transfers leadership and returns the new leader. Retries, because a transfer can time out on a busy machine.
+    pub async fn transfer(&self, to: RaftId) -> RaftId {
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        loop {
+            match self.leader().await.raft.transfer(Some(to)).await {
+                Ok(leader) => return leader,
+                Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
+            }
+        }
+    }
+
     /// Waits until every node has applied all committed commands, and checks that they agree.
     pub async fn agree(&self) -> Vec<Vec<u8>> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
         for node in &self.nodes {
-            while let Err(error) = node.raft.read_barrier().await {
-                assert!(tokio::time::Instant::now() < deadline, "{error}");
-            }
+            node.read_barrier().await;
         }
         let first = self.nodes[0].journal.all();
         assert!(self.nodes.iter().all(|node| node.journal.all() == first), "the nodes differ");

@@ -138,7 +138,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn no_disk_panics_a_host(contents in stored()) {
+    fn arbitrary_disk_contents_never_panic(contents in stored()) {
         if let Ok(mut host) = start(contents) {
             for _ in 0..40 {
                 if step(&mut host, Input::Tick).is_err() {
@@ -149,7 +149,7 @@ proptest! {
     }
 
     #[test]
-    fn no_messages_panic_a_host(messages in vec((message(), 0_u8..4), 1..25), ticks in 0_u8..40) {
+    fn arbitrary_messages_never_panic(messages in vec((message(), 0_u8..4), 1..25), ticks in 0_u8..40) {
         let batch: Batch = seed(identity(), (1..=3).map(member).collect(), vec![7; 8]);
         let mut host = start(Contents::of(batch)).unwrap();
         for _ in 0..ticks {
@@ -173,7 +173,7 @@ proptest! {
 }
 
 #[test]
-fn a_log_of_large_commands_is_cut_before_it_takes_much_memory() {
+fn large_commands_trigger_compaction_within_the_memory_limit() {
     let contents = Contents::of(seed(identity(), vec![member(1)], vec![7; 8]));
     let keeping = Keeping { bytes: 100_000, ..Keeping::default() };
     let mut host = start_keeping(contents, keeping).unwrap();

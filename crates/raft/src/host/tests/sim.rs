@@ -27,12 +27,12 @@ impl Rng {
 
 /// A state machine that hashes its commands, and records the hash at each index for comparison.
 #[derive(Clone, Default)]
-struct Book {
+struct HashMachine {
     sum: u64,
     steps: Arc<Mutex<Vec<(u64, u64)>>>,
 }
 
-impl StateMachine for Book {
+impl StateMachine for HashMachine {
     type Reply = u64;
 
     fn apply(&mut self, index: Revision, command: &[u8]) -> Result<u64, Fatal> {
@@ -55,8 +55,8 @@ impl StateMachine for Book {
 
     fn members_changed(&mut self, index: Revision, members: &Members) {
         // All hosts must also agree on the voters.
-        let told = format!("{:?}", members.iter().map(|(it, standing)| (it.id, standing)).collect::<Vec<_>>());
-        let sum = xxh3_64_with_seed(told.as_bytes(), 0);
+        let membership = format!("{:?}", members.iter().map(|(it, standing)| (it.id, standing)).collect::<Vec<_>>());
+        let sum = xxh3_64_with_seed(membership.as_bytes(), 0);
         self.steps.lock().unwrap().push((u64::MAX / 2 + index.get(), sum));
     }
 }
@@ -91,8 +91,8 @@ fn apply(contents: &mut Contents, batch: Batch) {
 
 struct Node {
     id: RaftId,
-    host: Option<Host<Book>>,
-    book: Book,
+    host: Option<Host<HashMachine>>,
+    machine: HashMachine,
     seen: usize,
     disk: Contents,
     writes: VecDeque<(u64, u64, Batch)>,
@@ -108,7 +108,7 @@ struct Packet {
 }
 
 #[derive(Default)]
-struct Books {
+struct Observations {
     states: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, RaftId>,
     acked: BTreeMap<u64, u64>,
@@ -126,7 +126,7 @@ struct Sim {
     proposals: Vec<oneshot::Receiver<Result<Applied<u64>, ProposeError>>>,
     reads: Vec<(u64, oneshot::Receiver<Result<Revision, ReadError>>)>,
     snapshots: Vec<(RaftId, RaftId, oneshot::Receiver<bool>)>,
-    books: Books,
+    observed: Observations,
     trace: Vec<String>,
     next_id: u64,
     size: u64,
@@ -148,11 +148,11 @@ fn identity(number: u64) -> Identity {
 }
 
 fn node(number: u64, disk: Contents) -> Node {
-    let book = Book::default();
+    let machine = HashMachine::default();
     Node {
         id: id(number),
         host: None,
-        book,
+        machine,
         seen: 0,
         disk,
         writes: VecDeque::new(),
@@ -182,7 +182,7 @@ impl Sim {
             proposals: Vec::new(),
             reads: Vec::new(),
             snapshots: Vec::new(),
-            books: Books::default(),
+            observed: Observations::default(),
             trace: Vec::new(),
             next_id: size + 1,
             size,
@@ -194,10 +194,10 @@ impl Sim {
         let keeping = Keeping { snapshot_every: 12, tail: 4, ..Keeping::default() };
         let seed = self.rng.below(u64::MAX);
         let node = &mut self.nodes[at];
-        node.book = Book::default();
+        node.machine = HashMachine::default();
         (node.seen, node.applied, node.commit) = (0, 0, 0);
         let cluster = ClusterId::new(7).unwrap();
-        let host = Host::new(node.id, cluster, node.disk.clone(), node.book.clone(), keeping, seed)
+        let host = Host::new(node.id, cluster, node.disk.clone(), node.machine.clone(), keeping, seed)
             .map_err(|reason| format!("{} can't start: {reason:?}", node.id))?;
         node.host = Some(host.with_planted(self.planted));
         Ok(())
@@ -240,7 +240,7 @@ impl Sim {
                 self.net.push(Packet { due, message });
             }
         }
-        self.look()
+        self.check_invariants()
     }
 
     fn deliver(&mut self) {
@@ -293,12 +293,12 @@ impl Sim {
     }
 
     /// Checks the safety invariants.
-    fn look(&mut self) -> Result<(), Violation> {
+    fn check_invariants(&mut self) -> Result<(), Violation> {
         for node in &mut self.nodes {
             let Some(host) = &node.host else { continue };
             let status = host.status();
             if status.role == Role::Leader {
-                let first = *self.books.leaders.entry(status.term.get()).or_insert(node.id);
+                let first = *self.observed.leaders.entry(status.term.get()).or_insert(node.id);
                 if first != node.id {
                     return Err(format!("{first} and {} lead in term {}", node.id, status.term));
                 }
@@ -307,29 +307,29 @@ impl Sim {
                 return Err(format!("{} went back", node.id));
             }
             (node.applied, node.commit) = (status.applied.get(), status.commit.get());
-            let steps = node.book.steps.lock().unwrap();
+            let steps = node.machine.steps.lock().unwrap();
             for &(index, sum) in &steps[node.seen..] {
-                if *self.books.states.entry(index).or_insert(sum) != sum {
+                if *self.observed.states.entry(index).or_insert(sum) != sum {
                     return Err(format!("{} has another state at {index}", node.id));
                 }
             }
             node.seen = steps.len();
         }
-        self.hear_answers()
+        self.check_replies()
     }
 
-    fn hear_answers(&mut self) -> Result<(), Violation> {
-        let books = &mut self.books;
+    fn check_replies(&mut self) -> Result<(), Violation> {
+        let observed = &mut self.observed;
         let mut wrong = None;
         self.proposals.retain_mut(|proposal| match proposal.try_recv() {
             Ok(Ok(applied)) => {
-                books.acked.insert(applied.index.get(), applied.reply);
+                observed.acked.insert(applied.index.get(), applied.reply);
                 false
             }
             Err(oneshot::error::TryRecvError::Empty) => true,
             _ => false,
         });
-        let known = books.acked.keys().next_back().copied().unwrap_or(0);
+        let known = observed.acked.keys().next_back().copied().unwrap_or(0);
         self.reads.retain_mut(|(at_least, read)| match read.try_recv() {
             Ok(Ok(index)) => {
                 if index.get() < *at_least {
@@ -340,16 +340,16 @@ impl Sim {
             Err(oneshot::error::TryRecvError::Empty) => true,
             _ => false,
         });
-        for (index, sum) in books.acked.iter().rev().take(8) {
-            if books.states.get(index) != Some(sum) {
+        for (index, sum) in observed.acked.iter().rev().take(8) {
+            if observed.states.get(index) != Some(sum) {
                 wrong = Some(format!("what was acknowledged at {index} of {known} is lost"));
             }
         }
         wrong.map_or(Ok(()), Err)
     }
 
-    fn ask(&mut self) {
-        let known = self.books.acked.keys().next_back().copied().unwrap_or(0);
+    fn submit_requests(&mut self) {
+        let known = self.observed.acked.keys().next_back().copied().unwrap_or(0);
         for node in &mut self.nodes {
             let Some(host) = &mut node.host else { continue };
             if self.rng.below(6) == 0 && host.is_leader() {
@@ -365,7 +365,7 @@ impl Sim {
         }
     }
 
-    fn disturb(&mut self) {
+    fn inject_fault(&mut self) {
         let at = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
         let down = self.nodes.iter().filter(|node| node.host.is_none()).count();
         let what = match self.rng.below(10) {
@@ -403,7 +403,7 @@ impl Sim {
                 "slow disk"
             }
             7 => {
-                self.leave_the_leader_its_learners();
+                self.isolate_leader_with_learners();
                 "only learners hear the leader"
             }
             _ => {
@@ -412,11 +412,11 @@ impl Sim {
             }
         };
         self.trace.push(format!("{} {what}", self.now));
-        self.books.faults.insert(what);
+        self.observed.faults.insert(what);
     }
 
     /// Cuts the leader off from the other voters, so that only learners acknowledge its entries.
-    fn leave_the_leader_its_learners(&mut self) {
+    fn isolate_leader_with_learners(&mut self) {
         let hosts = || self.nodes.iter().filter_map(|node| node.host.as_ref());
         let Some(leader) = hosts().find(|host| host.is_leader()) else { return };
         let voters = leader.members.iter().filter(|(_, standing)| *standing == Standing::Voter);
@@ -425,7 +425,7 @@ impl Sim {
     }
 
     /// Restarts a voter just before a second candidate of the same term reaches it, to check that its vote was durable.
-    fn disturb_election(&mut self) {
+    fn crash_after_vote(&mut self) {
         let has_voted = |packet: &Packet| {
             let Packet { message, .. } = packet;
             let voter = self.nodes.iter().find(|node| node.id.get() == message.to)?;
@@ -440,7 +440,7 @@ impl Sim {
         self.crash(at, back);
         let to_voter = self.net.iter_mut().filter(|packet| packet.message.to == voter.get());
         to_voter.for_each(|packet| packet.due = packet.due.max(back + 1));
-        self.books.faults.insert("restart in an election");
+        self.observed.faults.insert("restart in an election");
     }
 
     fn crash(&mut self, at: usize, until: u64) {
@@ -486,11 +486,11 @@ impl Sim {
         for node in &mut self.nodes {
             (node.slow, node.up_at) = (1, 0);
         }
-        let before = self.books.acked.len();
+        let before = self.observed.acked.len();
         for _ in 0..3_000 {
-            self.ask();
+            self.submit_requests();
             self.step()?;
-            if self.books.acked.len() > before + 3 && self.agree() {
+            if self.observed.acked.len() > before + 3 && self.agree() {
                 return Ok(());
             }
         }
@@ -501,33 +501,34 @@ impl Sim {
     fn agree(&self) -> bool {
         let hosts = || self.nodes.iter().filter_map(|node| node.host.as_ref());
         let Some(leader) = hosts().find(|host| host.is_leader() && host.established().is_some()) else { return false };
-        let enough = |host: &&Host<Book>| host.applied + 60 >= leader.applied && host.leader() == Some(leader.id);
+        let enough =
+            |host: &&Host<HashMachine>| host.applied + 60 >= leader.applied && host.leader() == Some(leader.id);
         leader.members.iter().all(|(member, _)| hosts().filter(enough).any(|host| host.id == member.id))
     }
 }
 
 fn run(seed: u64, planted: Option<Planted>) -> Result<(Vec<String>, BTreeSet<&'static str>), Violation> {
-    let ran = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         let mut sim = Sim::new(seed, planted);
         for _ in 0..700 {
-            sim.ask();
+            sim.submit_requests();
             if sim.rng.below(30) == 0 {
-                sim.disturb();
+                sim.inject_fault();
             }
-            sim.disturb_election();
+            sim.crash_after_vote();
             sim.step()?;
         }
         sim.converge()?;
-        Ok((sim.trace, sim.books.faults))
+        Ok((sim.trace, sim.observed.faults))
     }));
-    ran.unwrap_or_else(|panic| {
+    result.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(format!("panicked: {text:?} {:?}", panic.downcast_ref::<&str>()))
     })
 }
 
 #[test]
-fn whatever_happens_hosts_agree_and_lose_nothing() {
+fn hosts_agree_and_lose_nothing_under_faults() {
     let mut faults = BTreeSet::new();
     for seed in 0..200 {
         match run(seed, None) {
@@ -539,53 +540,53 @@ fn whatever_happens_hosts_agree_and_lose_nothing() {
 }
 
 #[test]
-fn a_leader_that_is_told_that_it_was_taken_out_leads_no_more() {
+fn a_removed_leader_steps_down() {
     // This seed fails if a removed leader stops ticking but still claims to lead its old term.
     assert_eq!(run(828, None).err(), None);
 }
 
 #[test]
-fn the_same_seed_runs_the_same() {
+fn runs_are_deterministic() {
     for seed in 0..5 {
         assert_eq!(run(seed, None).unwrap().0, run(seed, None).unwrap().0);
     }
 }
 
-fn finds(bug: Planted) {
+fn assert_detected(bug: Planted) {
     assert!((0..200).any(|seed| run(seed, Some(bug)).is_err()), "{bug:?} was not found");
 }
 
 #[test]
 fn a_skipped_fsync_is_found() {
-    finds(Planted::SkippedFsync);
+    assert_detected(Planted::SkippedFsync);
 }
 
 #[test]
 fn a_vote_that_is_not_stored_is_found() {
-    finds(Planted::VoteNotStored);
+    assert_detected(Planted::VoteNotStored);
 }
 
 #[test]
 fn a_read_without_a_quorum_is_found() {
-    finds(Planted::ReadWithoutQuorum);
+    assert_detected(Planted::ReadWithoutQuorum);
 }
 
 #[test]
 fn a_snapshot_without_its_members_is_found() {
-    finds(Planted::SnapshotWithoutConf);
+    assert_detected(Planted::SnapshotWithoutConf);
 }
 
 #[test]
 fn a_log_cut_past_a_follower_is_found() {
-    finds(Planted::LogCutPastFollower);
+    assert_detected(Planted::LogCutPastFollower);
 }
 
 #[test]
 fn a_learner_that_is_counted_is_found() {
-    finds(Planted::LearnerCounted);
+    assert_detected(Planted::LearnerCounted);
 }
 
 #[test]
 fn a_wiped_disk_that_votes_is_found() {
-    finds(Planted::WipedDiskVotes);
+    assert_detected(Planted::WipedDiskVotes);
 }

@@ -37,7 +37,7 @@ impl Drop for RedbDisk {
     fn drop(&mut self) {
         let database = self.database.take();
         // Corruption found while closing loses no data, so ignore it.
-        let _ = caught(|| {
+        let _ = catch_corruption(|| {
             drop(database);
             Ok(())
         });
@@ -45,7 +45,7 @@ impl Drop for RedbDisk {
 }
 
 /// Runs `work`, and reports a panic as a corrupt file.
-fn caught<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
+fn catch_corruption<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
     without_panic(work).unwrap_or(Err(StorageError::Damaged { what: "the log file", flaw: Flaw::Database }))
 }
 
@@ -55,8 +55,8 @@ impl RedbDisk {
     /// # Errors
     /// Fails if the file is corrupt, in use, from another master or from a newer release, or on an I/O error.
     pub fn open(path: &Path, name: &MasterName) -> Result<(Self, Contents), StorageError> {
-        refuse_what_redb_panics_at(path)?;
-        let (disk, contents) = caught(|| Self::open_and_read(path))?;
+        check_magic(path)?;
+        let (disk, contents) = catch_corruption(|| Self::open_and_read(path))?;
         if let Some(found) = contents.identity.as_ref().map(|identity| &identity.name).filter(|found| *found != name) {
             return Err(StorageError::OtherMaster { found: found.clone(), expected: name.clone() });
         }
@@ -70,7 +70,7 @@ impl RedbDisk {
         let mut builder = Database::builder();
         // The log is small and mirrored in memory.
         builder.set_cache_size(4 << 20);
-        let database = builder.create(path).map_err(StorageError::of_redb)?;
+        let database = builder.create(path).map_err(StorageError::from_redb)?;
         let disk = Self { database: Some(database) };
         let contents = disk.read()?;
         Ok((disk, contents))
@@ -81,11 +81,11 @@ impl RedbDisk {
     }
 
     fn read(&self) -> Result<Contents, StorageError> {
-        let transaction = self.database().begin_read().map_err(StorageError::of_redb)?;
+        let transaction = self.database().begin_read().map_err(StorageError::from_redb)?;
         let meta = match transaction.open_table(META) {
             Ok(meta) => meta,
             Err(TableError::TableDoesNotExist(_)) => return Ok(Contents::default()),
-            Err(error) => return Err(StorageError::of_redb(error)),
+            Err(error) => return Err(StorageError::from_redb(error)),
         };
         let identity: Option<Identity> = get(&meta, IDENTITY, "the identity")?;
         let hard: Option<HardState> = get(&meta, HARD, "the vote")?;
@@ -93,7 +93,7 @@ impl RedbDisk {
             Ok(snapshots) => get(&snapshots, SNAPSHOT, "the snapshot")?,
             // Older releases stored the snapshot in the `meta` table.
             Err(TableError::TableDoesNotExist(_)) => get(&meta, SNAPSHOT, "the snapshot")?,
-            Err(error) => return Err(StorageError::of_redb(error)),
+            Err(error) => return Err(StorageError::from_redb(error)),
         };
         let term_before: Option<u64> = get(&meta, TERM_BEFORE, "the Raft log")?;
         let missing = |what| StorageError::Damaged { what, flaw: Flaw::Missing };
@@ -103,9 +103,9 @@ impl RedbDisk {
         let Some(snapshot) = snapshot else {
             return Ok(Contents { identity, log: None, hard: hard.unwrap_or_default() });
         };
-        let entries = transaction.open_table(ENTRIES).map_err(StorageError::of_redb)?;
-        let entries = entries.iter().map_err(StorageError::of_redb)?.map(|row| {
-            let (index, bytes) = row.map_err(StorageError::of_redb)?;
+        let entries = transaction.open_table(ENTRIES).map_err(StorageError::from_redb)?;
+        let entries = entries.iter().map_err(StorageError::from_redb)?.map(|row| {
+            let (index, bytes) = row.map_err(StorageError::from_redb)?;
             let entry: Entry = decode(bytes.value(), "a log entry")?;
             if entry.index == index.value() { Ok(entry) } else { Err(missing("the Raft log")) }
         });
@@ -121,47 +121,47 @@ impl RedbDisk {
 
 impl Disk for RedbDisk {
     fn write(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        caught(|| self.commit(batch))
+        catch_corruption(|| self.commit(batch))
     }
 }
 
 impl RedbDisk {
     fn commit(&self, batch: &Batch) -> Result<(), StorageError> {
         // Quick repair is off. It would cost a second fsync per commit to save milliseconds of recovery after a crash.
-        let transaction = self.database().begin_write().map_err(StorageError::of_redb)?;
+        let transaction = self.database().begin_write().map_err(StorageError::from_redb)?;
         {
-            let mut meta = transaction.open_table(META).map_err(StorageError::of_redb)?;
+            let mut meta = transaction.open_table(META).map_err(StorageError::from_redb)?;
             put(&mut meta, IDENTITY, batch.identity.as_ref())?;
             put(&mut meta, HARD, batch.hard.as_ref())?;
             if let Some(snapshot) = &batch.snapshot {
-                let mut snapshots = transaction.open_table(SNAPSHOTS).map_err(StorageError::of_redb)?;
+                let mut snapshots = transaction.open_table(SNAPSHOTS).map_err(StorageError::from_redb)?;
                 put(&mut snapshots, SNAPSHOT, Some(snapshot))?;
                 // An older release looks for the snapshot here. Make it report a newer format instead of finding no
                 // log.
-                meta.insert(SNAPSHOT, &*codec::of_a_newer_release()).map_err(StorageError::of_redb)?;
+                meta.insert(SNAPSHOT, &*codec::newer_format_marker()).map_err(StorageError::from_redb)?;
             }
             put(&mut meta, TERM_BEFORE, batch.first.map(|(_, term)| term).as_ref())?;
-            let mut entries = transaction.open_table(ENTRIES).map_err(StorageError::of_redb)?;
+            let mut entries = transaction.open_table(ENTRIES).map_err(StorageError::from_redb)?;
             if batch.clear {
-                entries.retain(|_, _| false).map_err(StorageError::of_redb)?;
+                entries.retain(|_, _| false).map_err(StorageError::from_redb)?;
             }
             if let Some(first) = batch.entries.first() {
-                entries.retain_in(first.index.., |_, _| false).map_err(StorageError::of_redb)?;
+                entries.retain_in(first.index.., |_, _| false).map_err(StorageError::from_redb)?;
             }
             for entry in &batch.entries {
-                entries.insert(entry.index, &*codec::encode(entry)).map_err(StorageError::of_redb)?;
+                entries.insert(entry.index, &*codec::encode(entry)).map_err(StorageError::from_redb)?;
             }
             if let Some((first, _)) = batch.first {
-                entries.retain_in(..first, |_, _| false).map_err(StorageError::of_redb)?;
+                entries.retain_in(..first, |_, _| false).map_err(StorageError::from_redb)?;
             }
         }
-        transaction.commit().map_err(StorageError::of_redb)
+        transaction.commit().map_err(StorageError::from_redb)
     }
 }
 
 thread_local! {
     /// Whether panics on this thread are expected, and must not be printed.
-    static EXPECTED: Cell<bool> = const { Cell::new(false) };
+    static PANIC_EXPECTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `work`, and returns `None` if it panics. Panics on other threads are still printed.
@@ -170,28 +170,28 @@ fn without_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
     HOOKED.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            if !EXPECTED.get() {
+            if !PANIC_EXPECTED.get() {
                 before(panic);
             }
         }));
     });
-    EXPECTED.set(true);
+    PANIC_EXPECTED.set(true);
     let done = std::panic::catch_unwind(AssertUnwindSafe(work));
-    EXPECTED.set(false);
+    PANIC_EXPECTED.set(false);
     done.ok()
 }
 
 /// The first bytes of a valid redb file.
 const MAGIC: [u8; 4] = *b"redb";
 
-fn refuse_what_redb_panics_at(path: &Path) -> Result<(), StorageError> {
+fn check_magic(path: &Path) -> Result<(), StorageError> {
     let file = match std::fs::File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(StorageError::of_io(error)),
+        Err(error) => return Err(StorageError::from_io(error)),
     };
     let mut start = Vec::new();
-    std::io::Read::read_to_end(&mut std::io::Read::take(file, 64), &mut start).map_err(StorageError::of_io)?;
+    std::io::Read::read_to_end(&mut std::io::Read::take(file, 64), &mut start).map_err(StorageError::from_io)?;
     if start.is_empty() || start.starts_with(&MAGIC) {
         Ok(())
     } else {
@@ -208,7 +208,7 @@ fn get<T: serde::de::DeserializeOwned>(
     key: &'static str,
     what: &'static str,
 ) -> Result<Option<T>, StorageError> {
-    let found = table.get(key).map_err(StorageError::of_redb)?;
+    let found = table.get(key).map_err(StorageError::from_redb)?;
     found.map(|bytes| decode(bytes.value(), what)).transpose()
 }
 
@@ -218,7 +218,7 @@ fn put<T: serde::Serialize>(
     record: Option<&T>,
 ) -> Result<(), StorageError> {
     if let Some(record) = record {
-        table.insert(key, &*codec::encode(record)).map_err(StorageError::of_redb)?;
+        table.insert(key, &*codec::encode(record)).map_err(StorageError::from_redb)?;
     }
     Ok(())
 }

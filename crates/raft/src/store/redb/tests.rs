@@ -104,14 +104,14 @@ fn recorded() -> (Vec<Op>, Vec<Contents>, Vec<usize>) {
     let recorder = Recorder::default();
     let database = Database::builder().create_with_backend(recorder.clone()).unwrap();
     let mut disk = RedbDisk { database: Some(database) };
-    let (mut held, mut done) = (vec![Contents::default()], vec![recorder.done()]);
+    let (mut states, mut done) = (vec![Contents::default()], vec![recorder.done()]);
     for batch in batches() {
         disk.write(&batch).unwrap();
-        held.push(disk.read().unwrap());
+        states.push(disk.read().unwrap());
         done.push(recorder.done());
     }
     let ops = recorder.0.lock().unwrap().1.clone();
-    (ops, held, done)
+    (ops, states, done)
 }
 
 /// splitmix64 (Steele, Lea, Flood 2014).
@@ -123,7 +123,7 @@ fn next(state: &mut u64) -> u64 {
 }
 
 /// Returns the file after a power cut: all synced writes, some unsynced ones, and part of the write in progress.
-fn after_a_cut(ops: &[Op], cut: usize, random: &mut u64) -> Vec<u8> {
+fn after_power_cut(ops: &[Op], cut: usize, random: &mut u64) -> Vec<u8> {
     let synced = ops[..cut].iter().rposition(|op| matches!(op, Op::Sync)).unwrap_or(0);
     let mut bytes = Vec::new();
     ops[..synced].iter().for_each(|op| apply(&mut bytes, op));
@@ -150,8 +150,8 @@ fn opened(path: &Path, bytes: &[u8]) -> Result<Contents, StorageError> {
 }
 
 #[test]
-fn after_a_power_cut_at_any_moment_all_is_there_that_was_acknowledged() {
-    let (ops, held, done) = recorded();
+fn acknowledged_batches_survive_any_power_cut() {
+    let (ops, states, done) = recorded();
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("log.redb");
     let mut random = 7;
@@ -159,18 +159,18 @@ fn after_a_power_cut_at_any_moment_all_is_there_that_was_acknowledged() {
         let from = done[0];
         let cut = from + usize::try_from(next(&mut random) % (ops.len() - from) as u64).unwrap();
         let acknowledged = done.iter().rposition(|at| *at <= cut).unwrap();
-        let found = opened(&path, &after_a_cut(&ops, cut, &mut random));
+        let found = opened(&path, &after_power_cut(&ops, cut, &mut random));
         let found = found.unwrap_or_else(|error| panic!("cut at {cut} of {}: {error:?}", ops.len()));
         // The batch in progress may have survived too.
-        let may_be = &held[acknowledged..held.len().min(acknowledged + 2)];
-        assert!(may_be.contains(&found), "cut at {cut}, after {acknowledged} batches");
+        let allowed = &states[acknowledged..states.len().min(acknowledged + 2)];
+        assert!(allowed.contains(&found), "cut at {cut}, after {acknowledged} batches");
     }
 }
 
 /// Returns `true` if each part of the log was written at some point, though not necessarily together.
-fn is_made_of(found: &Contents, held: &[Contents]) -> bool {
-    let Some(log) = &found.log else { return held.iter().any(|it| it.identity == found.identity) };
-    let logs = || held.iter().filter_map(|it| it.log.as_ref());
+fn is_made_of(found: &Contents, states: &[Contents]) -> bool {
+    let Some(log) = &found.log else { return states.iter().any(|it| it.identity == found.identity) };
+    let logs = || states.iter().filter_map(|it| it.log.as_ref());
     let written: Vec<_> = logs().flat_map(|it| &it.entries).collect();
     logs().any(|it| it.hard == log.hard)
         && logs().any(|it| it.snapshot == log.snapshot)
@@ -178,8 +178,8 @@ fn is_made_of(found: &Contents, held: &[Contents]) -> bool {
 }
 
 #[test]
-fn a_file_that_lost_what_was_synced_is_refused_or_holds_nothing_that_was_not_written() {
-    let (ops, held, _) = recorded();
+fn lost_synced_writes_never_yield_invented_data() {
+    let (ops, states, _) = recorded();
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("log.redb");
     let mut random = 11;
@@ -194,14 +194,14 @@ fn a_file_that_lost_what_was_synced_is_refused_or_holds_nothing_that_was_not_wri
             }
         }
         match opened(&path, &bytes) {
-            Ok(found) => assert!(is_made_of(&found, &held), "round {round}"),
+            Ok(found) => assert!(is_made_of(&found, &states), "round {round}"),
             Err(error) => assert!(!error.next_step().is_empty() && error.code().number() >= 4_021, "{error:?}"),
         }
     }
 }
 
 #[test]
-fn a_file_that_a_newer_release_wrote_is_refused_as_that_and_not_as_damaged() {
+fn a_file_from_a_newer_release_is_reported_as_newer() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("log.redb");
     let mut disk = RedbDisk::open(&path, &name()).unwrap().0;
@@ -238,7 +238,7 @@ fn a_file_that_a_newer_release_wrote_is_refused_as_that_and_not_as_damaged() {
 }
 
 #[test]
-fn a_change_costs_the_same_whatever_the_snapshot_holds() {
+fn write_size_is_independent_of_snapshot_size() {
     let written = |state: usize| {
         let recorder = Recorder::default();
         let mut disk = RedbDisk { database: Some(Database::builder().create_with_backend(recorder.clone()).unwrap()) };
@@ -259,17 +259,17 @@ fn a_change_costs_the_same_whatever_the_snapshot_holds() {
         ops.iter().map(length).sum::<usize>()
     };
     let (small, large) = (written(100), written(4 << 20));
-    assert!(large < small + small / 2, "{large} bytes beside a large snapshot, {small} beside a small one");
+    assert!(large < small + small / 2, "{large} bytes with a large snapshot, {small} with a small one");
 }
 
 #[test]
-fn a_snapshot_among_the_small_records_is_found_there_and_one_elsewhere_is_refused_by_who_looks_for_it_there() {
+fn the_old_snapshot_location_is_read_and_old_releases_reject_the_new_one() {
     let folder = TempDir::new().unwrap();
     let path = folder.path().join("log.redb");
     let mut disk = RedbDisk::open(&path, &name()).unwrap().0;
     batches().iter().for_each(|batch| disk.write(batch).unwrap());
-    let held = disk.read().unwrap();
-    let snapshot = &held.log.as_ref().unwrap().snapshot;
+    let states = disk.read().unwrap();
+    let snapshot = &states.log.as_ref().unwrap().snapshot;
     let transaction = disk.database().begin_write().unwrap();
     {
         let mut meta = transaction.open_table(META).unwrap();
@@ -280,5 +280,5 @@ fn a_snapshot_among_the_small_records_is_found_there_and_one_elsewhere_is_refuse
     }
     transaction.commit().unwrap();
     drop(disk);
-    assert_eq!(RedbDisk::open(&path, &name()).unwrap().1, held);
+    assert_eq!(RedbDisk::open(&path, &name()).unwrap().1, states);
 }
