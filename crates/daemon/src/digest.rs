@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_the_standard_says_however_it_is_cut() {
+    fn matches_the_fips_vector_for_any_split() {
         // FIPS 180-2, appendix B.2.
         let message = b"abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq";
         let expected = "248d6a61d20638b8e5c026930c3e6039a33ce45964ff2167f6ecedd419db06c1";

@@ -27,12 +27,12 @@ const MAX_PENDING: usize = 256;
 const MAX_PER_ORIGIN: usize = 10_000;
 
 /// Rejected clients retry many times a second, so each origin and error is logged at most once per interval.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of logged rejections to remember.
-const MOST_TOLD: usize = 1_024;
+const MAX_LOGGED: usize = 1_024;
 
 /// The length of the HTTP/2 client preface (RFC 9113, section 3.4). After it, HTTP/2 pings detect dead clients.
-const PREFACE: u8 = 24;
+const PREFACE_BYTES: u8 = 24;
 
 /// Returns a stream of the connections that have completed their handshake and sent data. Calls `refused` for each
 /// rejected one.
@@ -50,15 +50,15 @@ pub fn accept_connections(
         refused,
         pending: PendingHandshakes::new(MAX_PENDING),
         waiting: BTreeMap::new(),
-        greetings: FuturesUnordered::new(),
+        handshakes: FuturesUnordered::new(),
         permits: Permits::default(),
-        told: BTreeMap::new(),
+        logged_at: BTreeMap::new(),
     };
     unfold(acceptor, |mut acceptor| async move { acceptor.next().await.map(|client| (Ok(client), acceptor)) })
 }
 
 type HandshakeResult = Result<Prefixed<Accepted<Connection>>, TlsFault>;
-type Greeting = BoxFuture<(PendingId, SocketAddr, Result<HandshakeResult, Aborted>)>;
+type Handshake = BoxFuture<(PendingId, SocketAddr, Result<HandshakeResult, Aborted>)>;
 
 struct Acceptor<F> {
     server: Server,
@@ -66,10 +66,10 @@ struct Acceptor<F> {
     refused: F,
     pending: PendingHandshakes,
     waiting: BTreeMap<PendingId, AbortHandle>,
-    greetings: FuturesUnordered<Greeting>,
+    handshakes: FuturesUnordered<Handshake>,
     permits: Permits,
     /// The time at which a rejection was last logged, by origin and error code.
-    told: BTreeMap<(Origin, Code), Instant>,
+    logged_at: BTreeMap<(Origin, Code), Instant>,
 }
 
 impl<F: Fn()> Acceptor<F> {
@@ -81,10 +81,10 @@ impl<F: Fn()> Acceptor<F> {
                     Ok((connection, from)) => self.enter(connection, from),
                     Err(error) => tracing::warn!("cannot accept a connection: {error}"),
                 },
-                Some((place, from, greeted)) = self.greetings.next() => {
-                    self.pending.leave(place);
-                    self.waiting.remove(&place);
-                    if let Some(client) = self.permit(from, greeted) {
+                Some((id, from, result)) = self.handshakes.next() => {
+                    self.pending.leave(id);
+                    self.waiting.remove(&id);
+                    if let Some(client) = self.permit(from, result) {
                         return Some(client);
                     }
                 }
@@ -94,30 +94,30 @@ impl<F: Fn()> Acceptor<F> {
     }
 
     fn enter(&mut self, connection: Connection, from: SocketAddr) {
-        let (place, displaced) = self.pending.enter(from.ip().into());
-        if let Some(greeting) = displaced.and_then(|displaced| self.waiting.remove(&displaced)) {
-            greeting.abort();
+        let (id, evicted) = self.pending.enter(from.ip().into());
+        if let Some(attempt) = evicted.and_then(|evicted| self.waiting.remove(&evicted)) {
+            attempt.abort();
         }
         let server = self.server.clone();
-        let (greeting, handle) = abortable(async move { handshake(&server, connection, from).await });
-        self.waiting.insert(place, handle);
-        self.greetings.push(Box::pin(async move { (place, from, greeting.await) }));
+        let (attempt, handle) = abortable(async move { handshake(&server, connection, from).await });
+        self.waiting.insert(id, handle);
+        self.handshakes.push(Box::pin(async move { (id, from, attempt.await) }));
     }
 
     /// Returns `true` if this rejection has not been logged recently, and records it.
-    fn is_news(&mut self, from: Origin, code: Code) -> bool {
-        if self.told.len() >= MOST_TOLD {
-            self.told.retain(|_, at| at.elapsed() < TOLD_EVERY);
+    fn should_log(&mut self, from: Origin, code: Code) -> bool {
+        if self.logged_at.len() >= MAX_LOGGED {
+            self.logged_at.retain(|_, at| at.elapsed() < LOG_INTERVAL);
         }
-        let is_news = self.told.get(&(from, code)).is_none_or(|at| at.elapsed() >= TOLD_EVERY);
-        if is_news && self.told.len() < MOST_TOLD {
-            self.told.insert((from, code), Instant::now());
+        let should_log = self.logged_at.get(&(from, code)).is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if should_log && self.logged_at.len() < MAX_LOGGED {
+            self.logged_at.insert((from, code), Instant::now());
         }
-        is_news
+        should_log
     }
 
-    fn permit(&mut self, from: SocketAddr, greeted: Result<HandshakeResult, Aborted>) -> Option<ClientConnection> {
-        match greeted {
+    fn permit(&mut self, from: SocketAddr, result: Result<HandshakeResult, Aborted>) -> Option<ClientConnection> {
+        match result {
             Ok(Ok(stream)) => {
                 let permit = self.permits.take(from.ip().into());
                 if permit.is_none() {
@@ -132,7 +132,7 @@ impl<F: Fn()> Acceptor<F> {
             }
             Ok(Err(fault)) => {
                 let (code, why) = (fault.code(), chain(&fault));
-                if self.is_news(from.ip().into(), code) {
+                if self.should_log(from.ip().into(), code) {
                     tracing::warn!(%code, "rejected connection from {from}: {why}");
                 } else {
                     tracing::debug!(%code, "rejected connection from {from}: {why}");
@@ -151,8 +151,8 @@ impl<F: Fn()> Acceptor<F> {
 async fn handshake(server: &Server, connection: Connection, from: SocketAddr) -> HandshakeResult {
     let opened = async {
         let accepted = server.accept(connection, Some(from)).await?;
-        let opened = Prefixed::peek(accepted, PREFACE).await.map_err(TlsFault::Broken)?;
-        if opened.ahead().is_empty() { Err(TlsFault::Broken(ErrorKind::UnexpectedEof.into())) } else { Ok(opened) }
+        let opened = Prefixed::peek(accepted, PREFACE_BYTES).await.map_err(TlsFault::Broken)?;
+        if opened.buffered().is_empty() { Err(TlsFault::Broken(ErrorKind::UnexpectedEof.into())) } else { Ok(opened) }
     };
     let opened = tokio::time::timeout(HANDSHAKE_TIMEOUT, opened).await;
     opened.unwrap_or_else(|_| Err(TlsFault::Broken(ErrorKind::TimedOut.into())))
@@ -168,9 +168,9 @@ struct Permit(Permits, Origin);
 impl Permits {
     fn take(&self, origin: Origin) -> Option<Permit> {
         let mut taken = self.taken();
-        let of_one = taken.entry(origin).or_default();
-        (*of_one < MAX_PER_ORIGIN).then(|| {
-            *of_one += 1;
+        let count = taken.entry(origin).or_default();
+        (*count < MAX_PER_ORIGIN).then(|| {
+            *count += 1;
             Permit(self.clone(), origin)
         })
     }
@@ -183,9 +183,9 @@ impl Permits {
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut taken = self.0.taken();
-        if let Some(of_one) = taken.get_mut(&self.1) {
-            *of_one -= 1;
-            if *of_one == 0 {
+        if let Some(count) = taken.get_mut(&self.1) {
+            *count -= 1;
+            if *count == 0 {
                 taken.remove(&self.1);
             }
         }
@@ -231,54 +231,40 @@ mod tests {
     use std::net::IpAddr;
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
+    use tokio::time::timeout;
 
     use super::*;
-    use crate::{Machine, Network as _};
 
-    const SPOKEN: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nand more";
+    const REQUEST: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nand more";
 
-    #[tokio::test]
-    async fn silent_connections_keep_nobody_out() {
-        let (address, incoming) = Machine.bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-        let (refused, mut told) = tokio::sync::mpsc::unbounded_channel();
-        let guests = accept_connections(Server::plain(), incoming, move || refused.send(()).unwrap());
-        tokio::pin!(guests);
-        let connecting = async {
-            let mut silent = Vec::new();
-            for number in 0..2 * MAX_PENDING {
-                let mut connection = TcpStream::connect(address).await.unwrap();
-                // Half of them send one byte and then stall.
-                connection.write_all(&SPOKEN[..number % 2]).await.unwrap();
-                silent.push(connection);
-            }
-            let mut speaking = TcpStream::connect(address).await.unwrap();
-            speaking.write_all(SPOKEN).await.unwrap();
-            speaking.shutdown().await.unwrap();
-            silent
-        };
-        let both = async { tokio::join!(guests.next(), connecting) };
-        let (client, _silent) = tokio::time::timeout(Duration::from_secs(5), both).await.expect("it is heard at once");
-        let mut said = Vec::new();
-        client.unwrap().unwrap().read_to_end(&mut said).await.unwrap();
-        assert_eq!(said, SPOKEN);
-        // The connections beyond the limit were evicted without waiting for their timeout.
-        let displaced = async {
-            for _ in 0..MAX_PENDING {
-                told.recv().await.unwrap();
-            }
-        };
-        let until_then = async {
-            tokio::select! {
-                () = displaced => {}
-                more = guests.next() => panic!("nobody else speaks: {}", more.is_some()),
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(5), until_then).await.expect("they don't wait for their time");
+    #[tokio::test(start_paused = true)]
+    async fn idle_connections_do_not_block_other_clients() {
+        // Half of the idle clients send one byte and then stall. The last client sends a whole request.
+        let payloads = (0..2 * MAX_PENDING).map(|number| &REQUEST[..number % 2]).chain([REQUEST]);
+        let (mut client_ends, mut server_ends) = (Vec::new(), Vec::new());
+        for payload in payloads {
+            let (mut client_end, server_end) = tokio::io::duplex(REQUEST.len());
+            client_end.write_all(payload).await.unwrap();
+            client_ends.push(client_end);
+            server_ends.push(Ok((Box::new(server_end) as Connection, SocketAddr::from(([127, 0, 0, 1], 1)))));
+        }
+        let incoming: Incoming = Box::pin(futures_util::stream::iter(server_ends));
+        let (refused, rejections) = tokio::sync::mpsc::unbounded_channel();
+        let clients = accept_connections(Server::plain(), incoming, move || refused.send(()).unwrap());
+        tokio::pin!(clients);
+
+        // The clock is simulated, and both waits together end before any handshake times out.
+        let wait = HANDSHAKE_TIMEOUT / 4;
+        let mut client = timeout(wait, clients.next()).await.unwrap().unwrap().unwrap();
+        let mut received = vec![0; REQUEST.len()];
+        client.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, REQUEST);
+        assert!(timeout(wait, clients.next()).await.is_err(), "no idle client is admitted");
+        assert_eq!(rejections.len(), client_ends.len() - MAX_PENDING, "each connection over the limit evicts one");
     }
 
     #[test]
-    fn one_origin_has_so_many_connections_and_others_have_theirs() {
+    fn the_connection_limit_is_per_origin() {
         let from = |last| Origin::from(IpAddr::from([10, 0, 0, last]));
         let (permits, one, other) = (Permits::default(), from(1), from(2));
         let mut taken: Vec<_> = (0..MAX_PER_ORIGIN).map(|_| permits.take(one).unwrap()).collect();

@@ -13,7 +13,7 @@ use crate::config::HostPort;
 use crate::{Connector, Network};
 
 /// The time allowed for the TCP and TLS handshakes. Name resolution has its own deadline.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval and the timeout of HTTP/2 keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
@@ -25,7 +25,7 @@ pub struct Peers {
 }
 
 /// The maximum number of cached channels. A full cache is cleared.
-const MOST: usize = 64;
+const MAX_CHANNELS: usize = 64;
 
 impl Peers {
     /// Creates an empty set of channels that are secured by `client`.
@@ -49,7 +49,7 @@ impl Peers {
         if let Some(channel) = channels.get(address) {
             return channel.clone();
         }
-        if channels.len() >= MOST {
+        if channels.len() >= MAX_CHANNELS {
             channels.clear();
         }
         let channel = self.lazy(address);
@@ -63,7 +63,7 @@ impl Peers {
             let (connector, address) = (connector.clone(), address.clone());
             async move {
                 let address = address.map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-                connector.connect(&address, CONNECT).await.map(TokioIo::new)
+                connector.connect(&address, CONNECT_TIMEOUT).await.map(TokioIo::new)
             }
         });
         // The URI is a placeholder. The connector has the address and the name to verify.

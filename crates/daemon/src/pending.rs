@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv6Addr};
 
 /// Connections that have not sent a request yet, in arrival order.
 ///
-/// Holds at most `most` connections and always admits a new one. When full, it evicts the oldest connection of the
+/// Holds at most `capacity` connections and always admits a new one. When full, it evicts the oldest connection of the
 /// origin that has the most, so a client that opens idle connections evicts only its own.
 #[derive(Debug)]
 pub struct PendingHandshakes {
-    most: usize,
+    capacity: usize,
     next: u64,
     waiting: VecDeque<(PendingId, Origin)>,
 }
@@ -33,30 +33,30 @@ impl From<IpAddr> for Origin {
 
 impl PendingHandshakes {
     /// Creates an empty set with the given capacity, which must be at least one.
-    pub const fn new(most: usize) -> Self {
-        Self { most, next: 0, waiting: VecDeque::new() }
+    pub const fn new(capacity: usize) -> Self {
+        Self { capacity, next: 0, waiting: VecDeque::new() }
     }
 
     /// Admits a connection. Returns its id, and the connection to evict if the set was full.
     pub fn enter(&mut self, from: Origin) -> (PendingId, Option<PendingId>) {
-        let place = PendingId(self.next);
+        let id = PendingId(self.next);
         self.next += 1;
-        self.waiting.push_back((place, from));
-        let displaced = if self.waiting.len() > self.most { self.displace() } else { None };
-        (place, displaced)
+        self.waiting.push_back((id, from));
+        let evicted = if self.waiting.len() > self.capacity { self.evict() } else { None };
+        (id, evicted)
     }
 
     /// Removes a connection that has completed its handshake or has closed.
-    pub fn leave(&mut self, place: PendingId) {
-        self.waiting.retain(|(waiting, _)| *waiting != place);
+    pub fn leave(&mut self, id: PendingId) {
+        self.waiting.retain(|(waiting, _)| *waiting != id);
     }
 
-    fn displace(&mut self) -> Option<PendingId> {
+    fn evict(&mut self) -> Option<PendingId> {
         let mut from: BTreeMap<Origin, usize> = BTreeMap::new();
         self.waiting.iter().for_each(|(_, origin)| *from.entry(*origin).or_default() += 1);
-        let most = from.values().copied().max()?;
-        let first = self.waiting.iter().position(|(_, origin)| from.get(origin) == Some(&most))?;
-        self.waiting.remove(first).map(|(place, _)| place)
+        let largest = from.values().copied().max()?;
+        let first = self.waiting.iter().position(|(_, origin)| from.get(origin) == Some(&largest))?;
+        self.waiting.remove(first).map(|(id, _)| id)
     }
 }
 
@@ -71,24 +71,24 @@ mod tests {
     }
 
     #[test]
-    fn who_fills_all_places_displaces_its_own() {
+    fn a_flooding_origin_evicts_only_its_own_connections() {
         let mut pending = PendingHandshakes::new(3);
         let (honest, _) = pending.enter(from(1));
         let silent: Vec<_> = (0..10).map(|_| pending.enter(from(2))).collect();
-        let displaced: Vec<_> = silent.iter().filter_map(|(_, displaced)| *displaced).collect();
-        assert_eq!(displaced, silent[..8].iter().map(|(place, _)| *place).collect::<Vec<_>>());
-        assert!(pending.waiting.iter().any(|(place, _)| *place == honest));
+        let evicted: Vec<_> = silent.iter().filter_map(|(_, evicted)| *evicted).collect();
+        assert_eq!(evicted, silent[..8].iter().map(|(id, _)| *id).collect::<Vec<_>>());
+        assert!(pending.waiting.iter().any(|(id, _)| *id == honest));
     }
 
     #[test]
-    fn where_all_come_from_elsewhere_the_first_goes() {
+    fn the_oldest_is_evicted_if_origins_are_tied() {
         let mut pending = PendingHandshakes::new(2);
-        let places: Vec<_> = (0..3).map(|last| pending.enter(from(last))).collect();
-        assert_eq!(places[2].1, Some(places[0].0));
+        let admitted: Vec<_> = (0..3).map(|last| pending.enter(from(last))).collect();
+        assert_eq!(admitted[2].1, Some(admitted[0].0));
     }
 
     #[test]
-    fn addresses_that_one_owner_chooses_are_one_origin() {
+    fn an_ipv6_prefix_is_one_origin() {
         let origin = |text: &str| Origin::from(text.parse::<IpAddr>().unwrap());
         assert_eq!(origin("2001:db8:1:2::1"), origin("2001:db8:1:2:ffff::2"));
         assert_ne!(origin("2001:db8:1:2::1"), origin("2001:db8:1:3::1"));
@@ -97,25 +97,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_newcomer_gets_in_and_who_comes_alone_waits_as_long_as_another_origin_has_more(
-            most in 1_usize..8,
+        fn always_admits_and_evicts_from_the_largest_origin(
+            capacity in 1_usize..8,
             steps in proptest::collection::vec((0_u8..4, any::<bool>()), 1..100),
         ) {
-            let mut pending = PendingHandshakes::new(most);
+            let mut pending = PendingHandshakes::new(capacity);
             for (last, leaves) in steps {
                 let before = pending.waiting.clone();
-                let (place, displaced) = pending.enter(from(last));
-                prop_assert_eq!(pending.waiting.back(), Some(&(place, from(last))));
-                prop_assert_eq!(displaced.is_some(), before.len() == most);
-                prop_assert!(pending.waiting.len() <= most);
-                if let Some(origin) = before.iter().find(|(place, _)| Some(*place) == displaced).map(|(_, origin)| *origin) {
+                let (id, evicted) = pending.enter(from(last));
+                prop_assert_eq!(pending.waiting.back(), Some(&(id, from(last))));
+                prop_assert_eq!(evicted.is_some(), before.len() == capacity);
+                prop_assert!(pending.waiting.len() <= capacity);
+                if let Some(origin) = before.iter().find(|(id, _)| Some(*id) == evicted).map(|(_, origin)| *origin) {
                     let of = |origin| before.iter().filter(|(_, other)| *other == origin).count();
                     let most_of_one = (0..4).map(|last| of(from(last))).max();
                     prop_assert!(of(origin) + usize::from(origin == from(last)) >= most_of_one.unwrap());
                 }
                 if leaves {
-                    pending.leave(place);
-                    prop_assert!(pending.waiting.iter().all(|(waiting, _)| *waiting != place));
+                    pending.leave(id);
+                    prop_assert!(pending.waiting.iter().all(|(waiting, _)| *waiting != id));
                 }
             }
         }

@@ -29,14 +29,16 @@ impl Prober {
     ///
     /// If `slot` is set, the peer must present the certificate with that fingerprint.
     pub async fn answers(&self, address: &str, slot: Option<Fingerprint>, within: Duration) -> bool {
-        let asked = async {
+        let probe = async {
             match slot {
                 None => answers(&self.daemons, address).await,
                 // Each slot needs its own pinned certificate, so the connection is not cached.
-                Some(known) => answers(&self.daemons.with_client(self.client.to_slot(known)), address).await,
+                Some(fingerprint) => {
+                    answers(&self.daemons.with_client(self.client.to_slot(fingerprint)), address).await
+                }
             }
         };
-        tokio::time::timeout(within, asked).await.unwrap_or(false)
+        tokio::time::timeout(within, probe).await.unwrap_or(false)
     }
 }
 
@@ -56,7 +58,7 @@ mod tests {
     use crate::Machine;
 
     #[tokio::test]
-    async fn a_program_answers_and_a_kernel_alone_does_not() {
+    async fn a_probe_needs_a_grpc_response() {
         let network: Arc<dyn Network> = Arc::new(Machine);
         let prober = Prober::new(&network, Client::plain());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

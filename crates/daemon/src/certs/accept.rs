@@ -25,16 +25,16 @@ use super::prefixed::Prefixed;
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time allowed for sending a rejection to a client that uses the wrong protocol.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first byte of a TLS handshake record. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
 /// The reason in the HTTP/2 `GOAWAY` frame for a plain-text client on a TLS port.
-const SPEAK_TLS: &str = "SQ6107: this port speaks TLS, and the client plain text";
+const TLS_REQUIRED: &str = "SQ6107: this port speaks TLS, and the client plain text";
 
 /// The reply to a TLS client on a plain-text port. It is not a TLS record, so the client can detect the mismatch.
-const SPEAK_PLAIN: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 55\r\n\r\n\
+const PLAIN_TEXT_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 55\r\n\r\n\
 SQ6108: this port speaks plain text, and the client TLS";
 
 /// The remote end of a connection, stored in each request's extensions.
@@ -105,26 +105,26 @@ impl Server {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut stream = Prefixed::peek(stream, 1).await.map_err(TlsFault::Broken)?;
-        match (self.acceptor(), stream.ahead().first().copied()) {
+        match (self.acceptor(), stream.buffered().first().copied()) {
             (_, None) => Err(TlsFault::Broken(io::ErrorKind::UnexpectedEof.into())),
             (None, Some(HANDSHAKE)) => {
-                farewell(&mut stream, SPEAK_PLAIN).await;
+                send_rejection(&mut stream, PLAIN_TEXT_REQUIRED).await;
                 Err(TlsFault::TlsClient)
             }
             (None, Some(_)) => {
                 let peer = Peer { address, identity: Ok(None), expires_at: None };
                 Ok(Accepted { stream: Stream::Plain(stream), peer })
             }
-            (Some(acceptor), Some(HANDSHAKE)) => encrypted(&acceptor, stream, address).await,
+            (Some(acceptor), Some(HANDSHAKE)) => accept_tls(&acceptor, stream, address).await,
             (Some(_), Some(_)) => {
-                farewell(&mut stream, &go_away(SPEAK_TLS)).await;
+                send_rejection(&mut stream, &go_away(TLS_REQUIRED)).await;
                 Err(TlsFault::PlainClient)
             }
         }
     }
 }
 
-async fn encrypted<S>(
+async fn accept_tls<S>(
     acceptor: &TlsAcceptor,
     stream: Prefixed<S>,
     address: Option<SocketAddr>,
@@ -132,7 +132,7 @@ async fn encrypted<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let stream = acceptor.accept(stream).await.map_err(|error| TlsFault::of_handshake(error, End::Server))?;
+    let stream = acceptor.accept(stream).await.map_err(|error| TlsFault::from_handshake(error, End::Server))?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let identity = certificate.map(|certificate| Identity::of(certificate)).transpose();
     let expires_at = certificate.and_then(|certificate| not_after(certificate));
@@ -141,24 +141,24 @@ where
 
 /// Sends a rejection, then drains some input. Closing with unread data would reset the connection and discard the
 /// message.
-async fn farewell<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, words: &[u8]) {
-    let said = async {
-        stream.write_all(words).await?;
+async fn send_rejection<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, message: &[u8]) {
+    let sending = async {
+        stream.write_all(message).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(64 << 10), &mut tokio::io::sink()).await
     };
     // Delivery is best effort.
-    let _ = tokio::time::timeout(FAREWELL_TIMEOUT, said).await;
+    let _ = tokio::time::timeout(REJECTION_TIMEOUT, sending).await;
 }
 
 /// Encodes an empty HTTP/2 `SETTINGS` frame, then a `GOAWAY` with last stream 0, `PROTOCOL_ERROR` and this reason (RFC
 /// 9113).
-fn go_away(words: &str) -> Vec<u8> {
-    let length = u8::try_from(8 + words.len()).expect("the words are short");
+fn go_away(message: &str) -> Vec<u8> {
+    let length = u8::try_from(8 + message.len()).expect("the message is short");
     let mut frames = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     frames.extend([0, 0, length, 7, 0, 0, 0, 0, 0]);
     frames.extend([0, 0, 0, 0, 0, 0, 0, 1]);
-    frames.extend_from_slice(words.as_bytes());
+    frames.extend_from_slice(message.as_bytes());
     frames
 }
 

@@ -19,7 +19,7 @@ use super::signer::Signer;
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Certificates are backdated by this much, to tolerate clock skew.
-const SLACK: Duration = Duration::from_secs(5 * 60);
+const CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
 /// A certificate and its key, both in PEM.
 #[derive(Clone)]
@@ -69,10 +69,10 @@ pub enum CertError {
     CaExpired(UnixMillis),
     /// Signing failed.
     #[error("cannot sign the certificate")]
-    NotSigned(#[source] rcgen::Error),
+    SigningFailed(#[source] rcgen::Error),
     /// A host is neither a valid DNS name nor an IP address.
     #[error("{0:?} is not a host name or an IP address")]
-    NotAHost(String),
+    InvalidHost(String),
     /// The validity period extends beyond the year 9999.
     #[error("the certificate's validity period is too long")]
     TooLong,
@@ -95,8 +95,8 @@ impl CertError {
             Self::CaExpired(_) => {
                 "check this machine's clock, or create a new CA and rotate to it, as `squall explain SQ6112` describes"
             }
-            Self::NotSigned(_) => "this CA's key cannot sign; create a new CA with `squall certs init`",
-            Self::NotAHost(_) => "write --host as master-1.example.org or 10.0.0.1, without a port",
+            Self::SigningFailed(_) => "this CA's key cannot sign; create a new CA with `squall certs init`",
+            Self::InvalidHost(_) => "write --host as master-1.example.org or 10.0.0.1, without a port",
             Self::TooLong => "pass a smaller --days",
         }
     }
@@ -113,12 +113,12 @@ impl Authority {
     /// # Errors
     /// Fails if the period is too long, or the system provides no randomness.
     pub fn generate(name: &str, now: UnixMillis, valid_for: Duration) -> Result<Issued, CertError> {
-        let mut params = dated(now, valid_for)?;
+        let mut params = params_with_validity(now, valid_for)?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(CertError::NotSigned)?;
-        let cert = params.self_signed(&key).map_err(CertError::NotSigned)?;
+        let key = KeyPair::generate().map_err(CertError::SigningFailed)?;
+        let cert = params.self_signed(&key).map_err(CertError::SigningFailed)?;
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
 
@@ -143,7 +143,7 @@ impl Authority {
         if self.expires_at() < request.now {
             return Err(CertError::CaExpired(self.expires_at()));
         }
-        let mut params = dated(request.now, request.valid_for)?;
+        let mut params = params_with_validity(request.now, request.valid_for)?;
         params.distinguished_name.push(DnType::CommonName, request.identity.name());
         params.distinguished_name.push(DnType::OrganizationalUnitName, request.identity.kind());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -151,23 +151,23 @@ impl Authority {
         if !matches!(request.identity, Identity::User { .. }) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let uri = request.identity.to_string().try_into().map_err(CertError::NotSigned)?;
+        let uri = request.identity.to_string().try_into().map_err(CertError::SigningFailed)?;
         params.subject_alt_names.push(SanType::URI(uri));
         for host in &request.hosts {
             params.subject_alt_names.push(san(host)?);
         }
-        let key = KeyPair::generate().map_err(CertError::NotSigned)?;
-        let cert = self.signer.issue(params, &key).map_err(CertError::NotSigned)?;
+        let key = KeyPair::generate().map_err(CertError::SigningFailed)?;
+        let cert = self.signer.issue(params, &key).map_err(CertError::SigningFailed)?;
         Ok(Issued { cert, key: key.serialize_pem() })
     }
 }
 
-fn dated(now: UnixMillis, valid_for: Duration) -> Result<CertificateParams, CertError> {
+fn params_with_validity(now: UnixMillis, valid_for: Duration) -> Result<CertificateParams, CertError> {
     let at = |millis: UnixMillis| {
         let seconds = i64::try_from(millis.get() / 1_000).ok();
         seconds.and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok()).ok_or(CertError::TooLong)
     };
-    let begin = UnixMillis::new(now.get().saturating_sub(u64::try_from(SLACK.as_millis()).unwrap_or(0)));
+    let begin = UnixMillis::new(now.get().saturating_sub(u64::try_from(CLOCK_SKEW.as_millis()).unwrap_or(0)));
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.not_before = at(begin)?;
@@ -181,6 +181,6 @@ fn san(host: &str) -> Result<SanType, CertError> {
     }
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     let name = Some(host).filter(|host| !host.is_empty() && host.bytes().all(legal));
-    let name = name.and_then(|host| host.try_into().ok()).ok_or_else(|| CertError::NotAHost(host.to_owned()))?;
+    let name = name.and_then(|host| host.try_into().ok()).ok_or_else(|| CertError::InvalidHost(host.to_owned()))?;
     Ok(SanType::DnsName(name))
 }

@@ -74,16 +74,16 @@ impl Client {
 
     /// Returns a connector that accepts only the slot certificate with this fingerprint.
     #[must_use]
-    pub fn to_slot(&self, known: Fingerprint) -> Self {
+    pub fn to_slot(&self, pinned: Fingerprint) -> Self {
         let Some(connector) = self.connector() else { return Self::plain() };
         let mut config = ClientConfig::clone(connector.config());
         let provider = config.crypto_provider().clone();
-        config.dangerous().set_certificate_verifier(Arc::new(SlotVerifier { known, provider }));
+        config.dangerous().set_certificate_verifier(Arc::new(SlotVerifier { pinned, provider }));
         Self::of(config)
     }
 
     /// Returns `true` if the connector uses TLS.
-    pub const fn speaks_tls(&self) -> bool {
+    pub const fn uses_tls(&self) -> bool {
         self.0.is_some()
     }
 
@@ -101,7 +101,8 @@ impl Client {
         };
         let name = ServerName::try_from(host.host().to_owned())
             .map_err(|_| TlsFault::WrongHost(rustls::Error::UnsupportedNameType))?;
-        let tls = connector.connect(name, stream).await.map_err(|error| TlsFault::of_handshake(error, End::Client))?;
+        let tls =
+            connector.connect(name, stream).await.map_err(|error| TlsFault::from_handshake(error, End::Client))?;
         Ok(Secured::Tls(Box::new(tls)))
     }
 }

@@ -63,7 +63,7 @@ pub enum TlsFault {
 }
 
 /// The alerts with which a server rejects a client certificate.
-const REFUSALS: [AlertDescription; 4] = [
+const CERTIFICATE_ALERTS: [AlertDescription; 4] = [
     AlertDescription::CertificateExpired,
     AlertDescription::UnknownCA,
     AlertDescription::DecryptError,
@@ -111,11 +111,11 @@ impl TlsFault {
         let mut next = Some(error);
         while let Some(error) = next {
             if end == End::Client
-                && let Some(fault) = Self::in_words(&error.to_string())
+                && let Some(fault) = Self::from_message(&error.to_string())
             {
                 return Some(fault);
             }
-            if let Some(fault) = error.downcast_ref::<Self>().and_then(Self::again) {
+            if let Some(fault) = error.downcast_ref::<Self>().and_then(Self::try_clone) {
                 return Some(fault);
             }
             if let Some(tls) = error.downcast_ref::<rustls::Error>() {
@@ -133,17 +133,17 @@ impl TlsFault {
     ///
     /// The server either requires TLS or rejects the certificate. In TLS 1.3, the latter arrives after the client's
     /// handshake has completed.
-    fn in_words(text: &str) -> Option<Self> {
+    fn from_message(text: &str) -> Option<Self> {
         if text.contains("SQ6107") {
             return Some(Self::TlsServer);
         }
-        let said = |alert: &AlertDescription| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
-        let alert = REFUSALS.into_iter().find(said)?;
-        Some(Self::of_alert(alert, rustls::Error::AlertReceived(alert)))
+        let is_mentioned = |alert: &AlertDescription| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
+        let alert = CERTIFICATE_ALERTS.into_iter().find(is_mentioned)?;
+        Some(Self::from_alert(alert, rustls::Error::AlertReceived(alert)))
     }
 
     /// Clones the variants that have no source error.
-    fn again(&self) -> Option<Self> {
+    fn try_clone(&self) -> Option<Self> {
         match self {
             Self::PlainClient => Some(Self::PlainClient),
             Self::TlsServer => Some(Self::TlsServer),
@@ -162,23 +162,23 @@ impl TlsFault {
     }
 
     /// Classifies a handshake error. Errors unrelated to TLS count as a lost connection.
-    pub(super) fn of_handshake(error: io::Error, end: End) -> Self {
+    pub(super) fn from_handshake(error: io::Error, end: End) -> Self {
         Self::find(&error, end).unwrap_or(Self::Broken(error))
     }
 
     fn of(error: rustls::Error, end: End) -> Self {
         match &error {
-            rustls::Error::InvalidCertificate(certificate) => Self::of_certificate(certificate, error.clone()),
+            rustls::Error::InvalidCertificate(certificate) => Self::from_certificate_error(certificate, error.clone()),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => match end {
                 End::Server => Self::PlainClient,
                 End::Client => Self::PlainServer,
             },
-            rustls::Error::AlertReceived(alert) => Self::of_alert(*alert, error),
+            rustls::Error::AlertReceived(alert) => Self::from_alert(*alert, error),
             _ => Self::Other(error),
         }
     }
 
-    fn of_certificate(certificate: &CertificateError, error: rustls::Error) -> Self {
+    fn from_certificate_error(certificate: &CertificateError, error: rustls::Error) -> Self {
         match certificate {
             CertificateError::Expired
             | CertificateError::ExpiredContext { .. }
@@ -196,7 +196,7 @@ impl TlsFault {
         }
     }
 
-    fn of_alert(alert: AlertDescription, error: rustls::Error) -> Self {
+    fn from_alert(alert: AlertDescription, error: rustls::Error) -> Self {
         match alert {
             AlertDescription::CertificateExpired => Self::OwnExpired(error),
             AlertDescription::UnknownCA | AlertDescription::DecryptError => Self::OwnUnknown(error),

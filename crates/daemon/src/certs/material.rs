@@ -48,7 +48,7 @@ pub enum MaterialError {
     },
     /// The certificate contains no valid identity.
     #[error("certificate {} has no valid Squall identity", path.display())]
-    Nobody {
+    NoIdentity {
         /// The certificate's file.
         path: PathBuf,
         /// The parse error.
@@ -131,7 +131,7 @@ impl MaterialError {
     pub const fn code(&self) -> Code {
         match self {
             Self::Unreadable { .. } => codes::CERT_UNREADABLE,
-            Self::Malformed { .. } | Self::Nobody { .. } | Self::Rejected { .. } => codes::CERT_MALFORMED,
+            Self::Malformed { .. } | Self::NoIdentity { .. } | Self::Rejected { .. } => codes::CERT_MALFORMED,
             Self::KeyMismatch { .. } => codes::CERT_KEY_MISMATCH,
             Self::Expired { .. } => codes::CERT_EXPIRED,
             Self::Stranger { .. } => codes::CERT_UNKNOWN_CA,
@@ -145,7 +145,7 @@ impl MaterialError {
         match self {
             Self::Unreadable { .. } => "check the file's path and permissions",
             Self::Malformed { .. } => "check that the cert, key and ca files are not swapped",
-            Self::Nobody { .. } | Self::Rejected { .. } => "create a certificate with `squall certs issue`",
+            Self::NoIdentity { .. } | Self::Rejected { .. } => "create a certificate with `squall certs issue`",
             Self::MissingUsage { .. } => "reissue the certificate with clientAuth, and for a daemon also serverAuth",
             Self::OtherIdentity { .. } => "install this daemon's own certificate, or restart it to change its identity",
             Self::KeyMismatch { .. } => "use the key that was issued with the certificate",
@@ -172,13 +172,13 @@ impl Material {
         let key = PrivateKeyDer::from_pem_slice(&bytes(&files.key)?)
             .map_err(|_| MaterialError::Malformed { path: files.key.clone(), what: "unencrypted private key" })?;
         let identity =
-            Identity::of(&chain[0]).map_err(|source| MaterialError::Nobody { path: files.cert.clone(), source })?;
+            Identity::of(&chain[0]).map_err(|source| MaterialError::NoIdentity { path: files.cert.clone(), source })?;
         if identity.kind() != wanted {
             return Err(MaterialError::WrongKind { path: files.cert.clone(), found: identity.kind(), wanted });
         }
-        matches(&chain[0], &key, files)?;
-        timely(&chain[0], now, &files.cert)?;
-        usages(&chain[0], &identity, &files.cert)?;
+        check_key(&chain[0], &key, files)?;
+        check_validity(&chain[0], now, &files.cert)?;
+        check_usages(&chain[0], &identity, &files.cert)?;
         let roots = roots(&files.ca)?;
         let authorities = certificates(&files.ca)?;
         verify(&chain, &authorities, now).map_err(|source| match source {
@@ -212,13 +212,13 @@ impl Material {
             .map_err(|_| MaterialError::Malformed { path: path.to_owned(), what: "certificate" })?;
         let names = parsed.subject_alternative_name().ok().flatten();
         let ip: Option<IpAddr> = host.parse().ok();
-        let is_it = |name: &GeneralName<'_>| match (name, ip) {
+        let is_match = |name: &GeneralName<'_>| match (name, ip) {
             (GeneralName::DNSName(name), None) => covers(name, host),
             (GeneralName::IPAddress(bytes), Some(IpAddr::V4(ip))) => **bytes == ip.octets(),
             (GeneralName::IPAddress(bytes), Some(IpAddr::V6(ip))) => **bytes == ip.octets(),
             _ => false,
         };
-        if names.is_some_and(|names| names.value.general_names.iter().any(is_it)) {
+        if names.is_some_and(|names| names.value.general_names.iter().any(is_match)) {
             return Ok(());
         }
         Err(MaterialError::WrongHost { path: path.to_owned(), host: host.to_owned() })
@@ -257,7 +257,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MaterialErr
     if all.is_empty() { Err(malformed()) } else { Ok(all) }
 }
 
-fn matches(cert: &CertificateDer<'_>, key: &PrivateKeyDer<'_>, files: &TlsFiles) -> Result<(), MaterialError> {
+fn check_key(cert: &CertificateDer<'_>, key: &PrivateKeyDer<'_>, files: &TlsFiles) -> Result<(), MaterialError> {
     let what = "private key of a supported type (RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519)";
     let malformed = || MaterialError::Malformed { path: files.key.clone(), what };
     let signing = rustls::crypto::ring::sign::any_supported_type(key).map_err(|_| malformed())?;
@@ -287,7 +287,7 @@ fn verify(
 }
 
 /// Checks the extended key usage. Daemons both call and serve. A certificate without the extension may do either.
-fn usages(cert: &CertificateDer<'_>, identity: &Identity, path: &Path) -> Result<(), MaterialError> {
+fn check_usages(cert: &CertificateDer<'_>, identity: &Identity, path: &Path) -> Result<(), MaterialError> {
     let malformed = || MaterialError::Malformed { path: path.to_owned(), what: "certificate" };
     let (_, parsed) = X509Certificate::from_der(cert).map_err(|_| malformed())?;
     let usage = match parsed.extended_key_usage().map_err(|_| malformed())? {
@@ -298,7 +298,7 @@ fn usages(cert: &CertificateDer<'_>, identity: &Identity, path: &Path) -> Result
     Err(MaterialError::MissingUsage { path: path.to_owned(), usage })
 }
 
-fn timely(cert: &CertificateDer<'_>, now: UnixMillis, path: &Path) -> Result<(), MaterialError> {
+fn check_validity(cert: &CertificateDer<'_>, now: UnixMillis, path: &Path) -> Result<(), MaterialError> {
     let malformed = || MaterialError::Malformed { path: path.to_owned(), what: "certificate" };
     let (_, parsed) = X509Certificate::from_der(cert).map_err(|_| malformed())?;
     let seconds = i64::try_from(now.get() / 1_000).unwrap_or(i64::MAX);

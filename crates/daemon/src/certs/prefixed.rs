@@ -10,21 +10,21 @@ use tonic::transport::server::Connected;
 /// A stream that yields a buffered prefix before reading from the underlying stream.
 #[derive(Debug)]
 pub struct Prefixed<S> {
-    ahead: Vec<u8>,
+    buffered: Vec<u8>,
     inner: S,
 }
 
 impl<S: AsyncRead + Unpin> Prefixed<S> {
     /// Reads and buffers `bytes` bytes, or fewer if the stream ends first.
     pub async fn peek(mut inner: S, bytes: u8) -> io::Result<Self> {
-        let mut ahead = Vec::new();
-        (&mut inner).take(bytes.into()).read_to_end(&mut ahead).await?;
-        Ok(Self { ahead, inner })
+        let mut buffered = Vec::new();
+        (&mut inner).take(bytes.into()).read_to_end(&mut buffered).await?;
+        Ok(Self { buffered, inner })
     }
 
     /// Returns the buffered bytes that have not been consumed yet.
-    pub fn ahead(&self) -> &[u8] {
-        &self.ahead
+    pub fn buffered(&self) -> &[u8] {
+        &self.buffered
     }
 }
 
@@ -38,10 +38,10 @@ impl<S: Connected> Connected for Prefixed<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Prefixed<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let given = self.ahead.len().min(buf.remaining());
+        let given = self.buffered.len().min(buf.remaining());
         if given > 0 {
-            buf.put_slice(&self.ahead[..given]);
-            self.ahead.drain(..given);
+            buf.put_slice(&self.buffered[..given]);
+            self.buffered.drain(..given);
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.inner).poll_read(cx, buf)

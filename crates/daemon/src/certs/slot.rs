@@ -42,9 +42,9 @@ impl SlotCredential {
         params.distinguished_name.push(DnType::CommonName, topology.as_str());
         // The name is informational. Peers verify only the fingerprint.
         let name = format!("squall:slot:{topology}:{}:{}", slot.worker, slot.number);
-        params.subject_alt_names.push(SanType::URI(name.try_into().map_err(CertError::NotSigned)?));
-        let key = KeyPair::generate().map_err(CertError::NotSigned)?;
-        let certificate = params.self_signed(&key).map_err(CertError::NotSigned)?;
+        params.subject_alt_names.push(SanType::URI(name.try_into().map_err(CertError::SigningFailed)?));
+        let key = KeyPair::generate().map_err(CertError::SigningFailed)?;
+        let certificate = params.self_signed(&key).map_err(CertError::SigningFailed)?;
         Ok(Self { certificate: certificate.der().to_vec(), key: key.serialize_der() })
     }
 
@@ -57,12 +57,12 @@ impl SlotCredential {
 /// The peer presented a certificate other than the pinned one.
 #[derive(Debug, thiserror::Error)]
 #[error("the certificate does not match the slot's fingerprint")]
-struct NotThatSlot;
+struct FingerprintMismatch;
 
 /// A verifier that accepts only the pinned certificate.
 #[derive(Debug)]
 pub(super) struct SlotVerifier {
-    pub known: Fingerprint,
+    pub pinned: Fingerprint,
     pub provider: Arc<CryptoProvider>,
 }
 
@@ -75,10 +75,10 @@ impl ServerCertVerifier for SlotVerifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if Fingerprint::from_bytes(Sha256::of(end_entity)) == self.known {
+        if Fingerprint::from_bytes(Sha256::of(end_entity)) == self.pinned {
             return Ok(ServerCertVerified::assertion());
         }
-        Err(CertificateError::Other(rustls::OtherError(Arc::new(NotThatSlot))).into())
+        Err(CertificateError::Other(rustls::OtherError(Arc::new(FingerprintMismatch))).into())
     }
 
     fn verify_tls12_signature(
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_another_and_no_daemon_takes_it_for_anybody_s() {
+    fn credentials_are_unique_and_have_no_daemon_identity() {
         let slot = SlotId { worker: "w".parse().unwrap(), number: 3 };
         let made = [(); 2].map(|()| SlotCredential::generate(&slot, &"words".parse().unwrap()).unwrap());
         assert_ne!(made[0].fingerprint(), made[1].fingerprint());

@@ -24,7 +24,7 @@ pub enum Expected {
 }
 
 impl Expected {
-    const fn takes(self, found: &Identity) -> bool {
+    const fn accepts(self, found: &Identity) -> bool {
         matches!((self, found), (_, Identity::Master(_)) | (Self::Daemon, Identity::Worker(_)))
     }
 }
@@ -44,7 +44,7 @@ impl ServerCertVerifier for KindVerifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let verified = self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
         let found = match Identity::of(end_entity) {
-            Ok(found) if self.1.takes(&found) => return Ok(verified),
+            Ok(found) if self.1.accepts(&found) => return Ok(verified),
             Ok(other) => other.to_string(),
             Err(_) => "an unknown holder".to_owned(),
         };

@@ -84,21 +84,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_are_read_and_written_alike() {
+    fn names_and_addresses_round_trip() {
         for text in ["a:1", "master-1.example.org:7400", "10.0.0.1:7400", "[::1]:7400", "[2001:db8::1]:65535"] {
             assert_eq!(text.parse::<HostPort>().unwrap().to_string(), text);
         }
     }
 
     #[test]
-    fn what_is_no_host_and_port_is_refused() {
+    fn invalid_addresses_are_rejected() {
         for text in ["", "a", "a:", ":7400", "a:65536", "a:+1", "::1:7400", "[a]:1", "a b:1", "http://a:1", "a/b:1"] {
             assert_eq!(text.parse::<HostPort>(), Err(NotAHostPort(text.to_owned())), "{text}");
         }
     }
 
     #[test]
-    fn only_what_is_surely_this_machine_is_loopback() {
+    fn only_localhost_and_loopback_ips_are_loopback() {
         for (text, loopback) in [
             ("127.0.0.1:1", true),
             ("127.9.9.9:1", true),
@@ -113,7 +113,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics_the_reader_and_what_is_read_is_written_alike(text in "\\PC{0,40}|[a-z0-9.:\\[\\]]{1,30}") {
+        fn arbitrary_text_is_rejected_or_round_trips(text in "\\PC{0,40}|[a-z0-9.:\\[\\]]{1,30}") {
             if let Ok(host) = text.parse::<HostPort>() {
                 let again: HostPort = host.to_string().parse().unwrap();
                 prop_assert_eq!(again, host);

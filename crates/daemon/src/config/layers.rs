@@ -20,7 +20,7 @@ const PREFIX: &str = "SQUALL_";
 pub const SECRET_PREFIX: &str = "SQUALL_SECRET_";
 
 /// Variables for clients and slots, which daemons ignore.
-const ELSEWHERE: [&str; 8] = ["CONNECT", "TOKEN", "CA", "CERT", "KEY", "TIMEOUT", "OUTPUT", "SLOT"];
+const NON_DAEMON_VARIABLES: [&str; 8] = ["CONNECT", "TOKEN", "CA", "CERT", "KEY", "TIMEOUT", "OUTPUT", "SLOT"];
 
 /// All sources of a daemon's configuration, lowest precedence first.
 #[derive(Clone, Debug, Default)]
@@ -114,7 +114,7 @@ pub fn default_data_dir(kind: &str, root: bool, lookup: impl Fn(&str) -> Option<
 /// # Errors
 /// Returns all unknown settings and malformed values, or else all rule violations.
 pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result<Effective<C>, ConfigErrors> {
-    let homeless = data_dir.is_none();
+    let lacks_default_dir = data_dir.is_none();
     let mut loading = Loading {
         effective: Effective { config: C::defaults(data_dir.unwrap_or_default()), origins: BTreeMap::new() },
         errors: Vec::new(),
@@ -131,7 +131,7 @@ pub fn load<C: Configured>(layers: &Layers, data_dir: Option<PathBuf>) -> Result
     }
     // Check the rules only if every value was parsed, because a typo would also cause spurious violations.
     if loading.errors.is_empty() {
-        if homeless && !loading.effective.origins.contains_key("data_dir") {
+        if lacks_default_dir && !loading.effective.origins.contains_key("data_dir") {
             loading.errors.push(ConfigError::NoDataDir);
         }
         loading.errors.extend(loading.effective.config.broken().into_iter().map(ConfigError::Violation));
@@ -208,7 +208,7 @@ impl<C: Configured> Loading<C> {
         let origin = Origin::Variable(name.to_owned());
         if let Some(setting) = C::settings().iter().find(|setting| setting.variable() == name) {
             self.set(origin, setting.key, &Raw::Word(value.to_owned()));
-        } else if !ELSEWHERE.contains(&rest) && !name.starts_with(SECRET_PREFIX) {
+        } else if !NON_DAEMON_VARIABLES.contains(&rest) && !name.starts_with(SECRET_PREFIX) {
             let variables: Vec<_> = C::settings().iter().map(Setting::<C>::variable).collect();
             let known = variables.iter().filter_map(|variable| variable.strip_prefix(PREFIX));
             if let Some(nearest) = nearest(rest, known) {

@@ -26,6 +26,6 @@ pub use parts::{Http, Log, LogFormat, LogLevel, Tls, TlsFiles, name_of};
 pub use raw::Raw;
 pub use render::{sample, section};
 pub use rules::{Exposure, Violation, Warning, partial};
-pub use settings::{Configured, Setting, kind_of};
-pub use size::{NotASize, Size};
+pub use settings::{Configured, Setting, type_description};
+pub use size::{InvalidSize, Size};
 pub use value::{InvalidValue, SettingValue};

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_daemon_is_called_after_where_it_is_reached() {
+    fn the_default_name_derives_from_the_address() {
         for (address, name) in [
             ("a:7400", "a"),
             ("master-1.example.org:7400", "master-1.example.org"),

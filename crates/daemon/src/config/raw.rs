@@ -5,8 +5,8 @@ use std::fmt;
 use toml::de::DeValue;
 
 /// The maximum number of characters and list items shown in an error message.
-const LONGEST: usize = 60;
-const SEVERAL: usize = 8;
+const MAX_SHOWN_CHARS: usize = 60;
+const MAX_SHOWN_ITEMS: usize = 8;
 
 /// A value before it is parsed as a setting's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Raw {
     pub fn of(value: &DeValue<'_>) -> Self {
         match value {
             DeValue::String(text) => Self::Text(text.to_string()),
-            DeValue::Boolean(truth) => Self::Bool(*truth),
+            DeValue::Boolean(flag) => Self::Bool(*flag),
             DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
                 .map_or(Self::Other("an out-of-range number"), Self::Number),
             DeValue::Array(items) => Self::List(items.iter().map(|item| Self::of(item.get_ref())).collect()),
@@ -53,19 +53,19 @@ impl Raw {
 impl fmt::Display for Raw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Text(text) | Self::Word(text) => match text.char_indices().nth(LONGEST) {
+            Self::Text(text) | Self::Word(text) => match text.char_indices().nth(MAX_SHOWN_CHARS) {
                 None => write!(f, "{text:?}"),
                 Some((end, _)) => write!(f, "{:?}…", &text[..end]),
             },
             Self::Number(number) => number.fmt(f),
-            Self::Bool(truth) => truth.fmt(f),
+            Self::Bool(flag) => flag.fmt(f),
             Self::List(items) => {
                 f.write_str("[")?;
-                for (at, item) in items.iter().take(SEVERAL).enumerate() {
+                for (at, item) in items.iter().take(MAX_SHOWN_ITEMS).enumerate() {
                     f.write_str(if at == 0 { "" } else { ", " })?;
                     item.fmt(f)?;
                 }
-                f.write_str(if items.len() > SEVERAL { ", …]" } else { "]" })
+                f.write_str(if items.len() > MAX_SHOWN_ITEMS { ", …]" } else { "]" })
             }
             Self::Other(what) => f.write_str(what),
         }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_shows_what_was_written_and_cuts_what_is_long() {
+    fn display_quotes_values_and_truncates_long_ones() {
         let text = |text: &str| Raw::Text(text.to_owned());
         assert_eq!(text("8 \"MB\"\n").to_string(), r#""8 \"MB\"\n""#);
         assert_eq!(Raw::Word("ä".repeat(61)).to_string(), format!("\"{}\"…", "ä".repeat(60)));

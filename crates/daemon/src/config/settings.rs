@@ -58,7 +58,7 @@ impl<C: Configured> Setting<C> {
 }
 
 /// Returns the description of a field's type, given its accessor.
-pub fn kind_of<C, T: SettingValue>(_: fn(&C) -> &T) -> &'static str {
+pub fn type_description<C, T: SettingValue>(_: fn(&C) -> &T) -> &'static str {
     T::KIND
 }
 
@@ -70,7 +70,7 @@ macro_rules! settings {
         static SETTINGS: ::std::sync::LazyLock<Vec<$crate::config::Setting<$config>>> =
             ::std::sync::LazyLock::new(|| vec![$($crate::config::Setting {
                 key: $key,
-                kind: $crate::config::kind_of(|config: &$config| &config.$($field).+),
+                kind: $crate::config::type_description(|config: &$config| &config.$($field).+),
                 help: $help,
                 example: $example,
                 set: |config, raw| {

@@ -27,11 +27,6 @@ impl Size {
     pub const fn get(self) -> u64 {
         self.0
     }
-
-    /// Returns the number of bytes, saturating at `usize::MAX`.
-    pub fn in_memory(self) -> usize {
-        usize::try_from(self.0).unwrap_or(usize::MAX)
-    }
 }
 
 /// Formats the size in the largest unit that represents it exactly.
@@ -45,7 +40,7 @@ impl fmt::Display for Size {
 
 /// The text is not a size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotASize {
+pub enum InvalidSize {
     /// The text is not a number with a unit.
     #[error("invalid size {0:?}; expected a number and a unit, such as 64MiB, 512Mi or 1GB")]
     Malformed(String),
@@ -55,15 +50,15 @@ pub enum NotASize {
 }
 
 impl FromStr for Size {
-    type Err = NotASize;
+    type Err = InvalidSize;
 
-    fn from_str(text: &str) -> Result<Self, NotASize> {
+    fn from_str(text: &str) -> Result<Self, InvalidSize> {
         // The unit is required, because a bare `512` is more often meant as mebibytes than as bytes.
         let size = text.parse::<ByteSize>().ok().filter(|_| text.ends_with(char::is_alphabetic));
-        let size = Self(size.ok_or_else(|| NotASize::Malformed(text.to_owned()))?.as_u64());
+        let size = Self(size.ok_or_else(|| InvalidSize::Malformed(text.to_owned()))?.as_u64());
         // `ByteSize` saturates.
         if size.0 == u64::MAX && size.to_string() != text {
-            return Err(NotASize::TooLarge(text.to_owned()));
+            return Err(InvalidSize::TooLarge(text.to_owned()));
         }
         Ok(size)
     }
@@ -76,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_coarsest_unit_that_loses_nothing_is_written() {
+    fn formats_in_the_largest_exact_unit() {
         for (bytes, text) in
             [(0, "0B"), (1, "1B"), (1_024, "1KiB"), (1_536, "1536B"), (64 << 20, "64MiB"), (1 << 30, "1GiB")]
         {
@@ -94,23 +89,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused_with_the_text() {
+    fn invalid_sizes_are_rejected_with_their_text() {
         for text in ["", "64", "MiB", "64MiBs", "-1B", "1,5GiB", "1.2.3GB"] {
-            assert_eq!(text.parse::<Size>(), Err(NotASize::Malformed(text.to_owned())));
+            assert_eq!(text.parse::<Size>(), Err(InvalidSize::Malformed(text.to_owned())));
         }
         for text in ["18446744073709551616B", "16777216TiB"] {
-            assert_eq!(text.parse::<Size>(), Err(NotASize::TooLarge(text.to_owned())));
+            assert_eq!(text.parse::<Size>(), Err(InvalidSize::TooLarge(text.to_owned())));
         }
     }
 
     proptest! {
         #[test]
-        fn every_size_is_read_back_from_its_text(bytes: u64) {
+        fn sizes_round_trip(bytes: u64) {
             prop_assert_eq!(Size(bytes).to_string().parse(), Ok(Size(bytes)));
         }
 
         #[test]
-        fn no_text_panics_the_reader(text: String) {
+        fn parsing_arbitrary_text_never_panics(text: String) {
             let _ = text.parse::<Size>();
         }
     }

@@ -11,7 +11,7 @@ use super::home::NoHome;
 use super::host::{HostPort, NotAHostPort};
 use super::parts::{LogFormat, LogLevel};
 use super::raw::Raw;
-use super::size::{NotASize, Size};
+use super::size::{InvalidSize, Size};
 
 /// An error parsing a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum InvalidValue {
     Duration(#[from] NotADuration),
     /// The value is not a size.
     #[error(transparent)]
-    Size(#[from] NotASize),
+    Size(#[from] InvalidSize),
     /// The value is not a valid name.
     #[error(transparent)]
     Name(#[from] IllegalName),
@@ -70,7 +70,7 @@ impl SettingValue for bool {
 
     fn take(raw: &Raw) -> Result<Self, InvalidValue> {
         match raw {
-            Raw::Bool(truth) => Ok(*truth),
+            Raw::Bool(flag) => Ok(*flag),
             Raw::Word(word) => word.to_ascii_lowercase().parse().map_err(|_| InvalidValue::Type(Self::KIND)),
             Raw::Text(_) | Raw::Number(_) | Raw::List(_) | Raw::Other(_) => Err(InvalidValue::Type(Self::KIND)),
         }

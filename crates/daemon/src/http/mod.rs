@@ -33,10 +33,10 @@ use crate::certs::{Peer, Server};
 use crate::pending::{PendingHandshakes, PendingId};
 
 /// The maximum number of concurrent connections. Monitoring needs few.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 
 /// The lifetime of a connection without a [`Hold`]. A scrape takes milliseconds.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_CONNECTION_TIME: Duration = Duration::from_secs(30);
 
 /// A node's self-reported readiness.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ pub async fn bind(address: SocketAddr) -> Result<TcpListener, NotServed> {
 
 /// Serves requests until `stop` completes, then aborts the open connections.
 pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring, stop: impl Future<Output = ()>) {
-    let mut pending = PendingHandshakes::new(CONNECTIONS);
+    let mut pending = PendingHandshakes::new(MAX_CONNECTIONS);
     let mut connections = JoinSet::new();
     let mut served: BTreeMap<PendingId, (AbortHandle, Holds)> = BTreeMap::new();
     tokio::pin!(stop);
@@ -127,9 +127,9 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
             () = &mut stop => break,
             accepted = listener.accept() => accepted,
             Some(ended) = connections.join_next() => {
-                if let Ok(place) = ended {
-                    pending.leave(place);
-                    served.remove(&place);
+                if let Ok(id) = ended {
+                    pending.leave(id);
+                    served.remove(&id);
                 }
                 continue;
             }
@@ -139,8 +139,8 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let (place, displaced) = pending.enter(from.ip().into());
-        if let Some((task, _)) = displaced.and_then(|it| served.remove(&it)).filter(|(_, holds)| !holds.is_held()) {
+        let (id, evicted) = pending.enter(from.ip().into());
+        if let Some((task, _)) = evicted.and_then(|it| served.remove(&it)).filter(|(_, holds)| !holds.is_held()) {
             task.abort();
         }
         let (server, monitoring) = (server.clone(), monitoring.clone());
@@ -151,11 +151,11 @@ pub async fn serve(listener: TcpListener, server: Server, monitoring: Monitoring
         let task = connections.spawn(async move {
             tokio::select! {
                 () = connection(stream, from, &server, monitoring, own.clone()) => {}
-                () = own.unheld_for(LONGEST) => {}
+                () = own.unheld_for(MAX_CONNECTION_TIME) => {}
             }
-            place
+            id
         });
-        served.insert(place, (task, holds));
+        served.insert(id, (task, holds));
     }
 }
 
@@ -235,8 +235,8 @@ fn refusal(denied: &Denied) -> Response<Body> {
     response
 }
 
-fn text(status: StatusCode, words: &str) -> Response<Body> {
-    let mut response = Response::new(Body::from(words.to_owned()));
+fn text(status: StatusCode, body: &str) -> Response<Body> {
+    let mut response = Response::new(Body::from(body.to_owned()));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response

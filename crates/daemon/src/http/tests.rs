@@ -34,7 +34,7 @@ async fn get(served: &Served, request: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn health_says_whether_it_lives_and_readiness_whether_it_answers() {
+async fn healthz_reports_liveness_and_readyz_readiness() {
     let served = served(|_, _| Ok(())).await;
     assert_eq!(get(&served, "GET /healthz HTTP/1.1").await.0, 200);
     let (status, answer) = get(&served, "GET /readyz HTTP/1.1").await;
@@ -49,7 +49,7 @@ async fn health_says_whether_it_lives_and_readiness_whether_it_answers() {
 }
 
 #[tokio::test]
-async fn metrics_are_given_to_those_who_may_read_them() {
+async fn metrics_require_authorization() {
     let served = served(|header, _| match header {
         Some("Bearer good") => Ok(()),
         Some(_) => Err(Denied { unknown: false, text: "SQ6203: no\n".to_owned() }),
@@ -65,24 +65,24 @@ async fn metrics_are_given_to_those_who_may_read_them() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_said_and_nothing_can_be_changed() {
+async fn unknown_paths_and_methods_are_rejected() {
     let served = served(|_, _| Ok(())).await;
     assert_eq!(get(&served, "GET / HTTP/1.1").await.0, 404);
     assert_eq!(get(&served, "POST /metrics HTTP/1.1").await.0, 405);
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_said_with_its_code() {
+async fn a_port_in_use_has_an_error_code() {
     let taken = bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
     let error = bind(taken.local_addr().unwrap()).await.unwrap_err();
     assert_eq!(error.code().number(), 6401);
 }
 
 #[tokio::test]
-async fn connections_that_ask_nothing_keep_nobody_out() {
+async fn idle_connections_do_not_block_other_clients() {
     let served = served(|_, _| Ok(())).await;
     let mut silent = Vec::new();
-    for _ in 0..2 * CONNECTIONS {
+    for _ in 0..2 * MAX_CONNECTIONS {
         silent.push(TcpStream::connect(served.address).await.unwrap());
     }
     assert_eq!(get(&served, "GET /healthz HTTP/1.1").await.0, 200);

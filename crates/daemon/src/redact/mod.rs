@@ -9,11 +9,11 @@ use names::is_secret;
 pub use settings::Redaction;
 
 /// The text that replaces a secret.
-const GONE: &str = "REDACTED";
+const REDACTED: &str = "REDACTED";
 
 /// Returns `text` without the secrets that it can recognize.
 pub fn text(text: &str) -> String {
-    values(&map_words(&after(&after(&pem(text), "sqt_"), "Bearer "), credentials))
+    values(&map_words(&after_prefix(&after_prefix(&pem(text), "sqt_"), "Bearer "), credentials))
 }
 
 /// Redacts PEM private keys.
@@ -24,28 +24,28 @@ fn pem(text: &str) -> String {
         let after = &rest[at + "PRIVATE KEY-----".len()..];
         let ends = after.find("PRIVATE KEY-----").map_or(after.len(), |end| end + "PRIVATE KEY-----".len());
         kept.push_str(&rest[..begins]);
-        kept.push_str(GONE);
+        kept.push_str(REDACTED);
         rest = &after[ends..];
     }
     kept + rest
 }
 
 /// Redacts the token that follows each occurrence of a prefix.
-fn after(text: &str, word: &str) -> String {
+fn after_prefix(text: &str, word: &str) -> String {
     let (mut kept, mut rest) = (String::new(), text);
     while let Some(at) = rest.find(word) {
         kept.push_str(&rest[..at + word.len()]);
         rest = &rest[at + word.len()..];
-        let length = rest.find(|it: char| !is_of_a_secret(it)).unwrap_or(rest.len());
+        let length = rest.find(|it: char| !is_token_char(it)).unwrap_or(rest.len());
         if length > 0 {
-            kept.push_str(GONE);
+            kept.push_str(REDACTED);
         }
         rest = &rest[length..];
     }
     kept + rest
 }
 
-const fn is_of_a_secret(letter: char) -> bool {
+const fn is_token_char(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.' | '~' | '+' | '/' | '=')
 }
 
@@ -65,8 +65,8 @@ fn credentials(word: &str) -> String {
         // Passwords are often not escaped, so everything up to the last `@` counts.
         let Some((login, host)) = part.rsplit_once('@') else { return part.to_owned() };
         match login.split_once(':') {
-            Some((user, password)) if !password.is_empty() => format!("{user}:{GONE}@{host}"),
-            _ if index > 0 => format!("{GONE}@{host}"),
+            Some((user, password)) if !password.is_empty() => format!("{user}:{REDACTED}@{host}"),
+            _ if index > 0 => format!("{REDACTED}@{host}"),
             _ => part.to_owned(),
         }
     };
@@ -97,7 +97,7 @@ fn values(text: &str) -> String {
         }
         kept.push_str(&after[..after.len() - value.len()]);
         let quotes = opening(value);
-        kept.push_str(&format!("{quotes}{GONE}{quotes}"));
+        kept.push_str(&format!("{quotes}{REDACTED}{quotes}"));
         rest = &value[given..];
     }
     kept + rest
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_secret_stays_as_it_is() {
+    fn text_without_secrets_is_unchanged() {
         for text in [
             "",
             "listen = \"127.0.0.1:1\"\n[tls]\nkey = \"/etc/squall/key.pem\"\ncert = \"/etc/squall/cert.pem\"\n",
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_beside_a_secret_is_kept() {
+    fn text_around_a_secret_is_kept() {
         assert_eq!(super::text("a = 1\npassword = \"x y\"\nb = 2"), "a = 1\npassword = \"REDACTED\"\nb = 2");
         assert_eq!(super::text("{\"token\":7,\"b\":2}"), "{\"token\":REDACTED,\"b\":2}");
         assert_eq!(
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_known_by_their_names_and_by_what_they_hold() {
+    fn settings_are_redacted_by_name_and_by_content() {
         let setting = |name, value| Redaction::LikelySecrets.setting(name, value);
         assert_eq!(setting("db.password", "hunter2"), "REDACTED");
         assert_eq!(setting("sink.url", "amqp://me:x@host/q"), "amqp://me:REDACTED@host/q");
@@ -203,7 +203,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_secret_comes_through_in_whatever_form(secret in "[A-Z0-9]{12,40}", form in 0_usize..12) {
+        fn secrets_are_redacted_in_every_form(secret in "[A-Z0-9]{12,40}", form in 0_usize..12) {
             let text = [
                 format!("password = \"{secret}\""),
                 format!("SQUALL_TOKEN={secret} squall status"),
@@ -219,11 +219,11 @@ mod tests {
                 format!("aws_secret_access_key={secret}&x=1"),
             ];
             let kept = super::text(&text[form]);
-            prop_assert!(!kept.contains(&secret) && kept.contains(GONE), "{kept}");
+            prop_assert!(!kept.contains(&secret) && kept.contains(REDACTED), "{kept}");
         }
 
         #[test]
-        fn any_text_can_be_looked_through(text in "\\PC{0,80}") {
+        fn redacting_arbitrary_text_never_panics(text in "\\PC{0,80}") {
             let _ = super::text(&text);
             let _ = super::text(&format!("token{text}"));
             let _ = Redaction::LikelySecrets.setting("url", &format!("a://{text}@b?pwd={text}"));

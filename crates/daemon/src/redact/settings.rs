@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::{GONE, is_secret, map_words, text};
+use super::{REDACTED, is_secret, map_words, text};
 
 /// The amount to remove from settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,13 +31,13 @@ impl Redaction {
     /// Redacts the settings of a topology and of its components in a description.
     pub fn description(self, description: &mut Value) {
         if !description.is_object() {
-            *description = GONE.into();
+            *description = REDACTED.into();
             return;
         }
         description.get_mut("config").into_iter().for_each(|config| self.config(config));
         for key in ["secret_access_key", "session_token"] {
             let secret = description.pointer_mut(&format!("/checkpoints/store/s3/{key}"));
-            secret.filter(|it| it.is_string()).into_iter().for_each(|literal| *literal = GONE.into());
+            secret.filter(|it| it.is_string()).into_iter().for_each(|literal| *literal = REDACTED.into());
         }
         let components = description.get_mut("components").and_then(Value::as_array_mut).into_iter().flatten();
         components.filter_map(|component| component.get_mut("config")).for_each(|config| self.config(config));
@@ -58,11 +58,13 @@ impl Redaction {
         }
         let is_named_secret = is_secret(name) || name.eq_ignore_ascii_case("key");
         if self == Self::AllValues || is_named_secret && !is_reference(value) {
-            *value = GONE.into();
+            *value = REDACTED.into();
             return;
         }
         match value {
-            Value::String(it) => *it = map_words(&text(it), |word| if is_random(word) { GONE } else { word }.into()),
+            Value::String(it) => {
+                *it = map_words(&text(it), |word| if is_random(word) { REDACTED } else { word }.into());
+            }
             // In `["--password", "x"]` and `["Authorization", "x"]`, an item names the next one.
             Value::Array(items) => {
                 let mut name = String::new();
@@ -144,7 +146,7 @@ mod tests {
     fn common_forms_of_secrets_are_redacted() {
         for (name, value) in SECRETS {
             let shown = Redaction::LikelySecrets.setting(name, value);
-            assert!(!shown.contains("hunter") && shown.contains(GONE), "{name} = {value} is shown as {shown}");
+            assert!(!shown.contains("hunter") && shown.contains(REDACTED), "{name} = {value} is shown as {shown}");
         }
     }
 
@@ -162,7 +164,7 @@ mod tests {
             ("db.password", r#"{"file":"/run/secrets/db"}"#),
         ] {
             assert_eq!(Redaction::LikelySecrets.setting(name, value), value);
-            assert_eq!(Redaction::AllValues.setting(name, value), GONE);
+            assert_eq!(Redaction::AllValues.setting(name, value), REDACTED);
         }
     }
 
@@ -177,7 +179,7 @@ mod tests {
         let store = |secret: &str| json!({ "checkpoints": { "store": { "s3": { "url": "s3://b/a", "session_token": secret } } } });
         let mut description = store("hunter2");
         Redaction::AllValues.description(&mut description);
-        assert_eq!(description, store(GONE));
+        assert_eq!(description, store(REDACTED));
     }
 
     #[test]
@@ -190,8 +192,8 @@ mod tests {
         };
         let db = |password: &str| json!({"password": password, "hosts": [format!("http://a:{password}@c")]});
         for (redaction, expected) in [
-            (Redaction::LikelySecrets, described(json!(5), db(GONE), GONE)),
-            (Redaction::AllValues, described(json!(GONE), json!(GONE), GONE)),
+            (Redaction::LikelySecrets, described(json!(5), db(REDACTED), REDACTED)),
+            (Redaction::AllValues, described(json!(REDACTED), json!(REDACTED), REDACTED)),
         ] {
             let mut description = described(json!(5), db("hunter2"), "hunter2");
             redaction.description(&mut description);

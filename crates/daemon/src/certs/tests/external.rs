@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use super::meet;
+use super::handshake;
 use crate::certs::{Authority, Client, DAY, DefaultTimeProvider, Material, Request, Server};
 use crate::config::TlsFiles;
 use crate::{Clock as _, Machine};
@@ -67,7 +67,8 @@ async fn any_common_key_form_and_subject_issues_certificates_that_peers_accept()
         openssl.run("verify -purpose sslserver -CAfile ca.crt leaf.crt");
         let material = Material::read(&files, Machine.now(), "master").unwrap();
         let server = Server::with_certificate(&material, Arc::new(DefaultTimeProvider));
-        let (client, server) = meet(&server, &Client::with_certificate(&material, Arc::new(DefaultTimeProvider))).await;
+        let (client, server) =
+            handshake(&server, &Client::with_certificate(&material, Arc::new(DefaultTimeProvider))).await;
         client.unwrap();
         assert_eq!(server.unwrap(), Some(request().identity));
     }

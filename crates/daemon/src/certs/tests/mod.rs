@@ -71,11 +71,11 @@ impl Pki {
 }
 
 /// Connects a client to a server, and returns the result on each side.
-async fn meet(server: &Server, client: &Client) -> (Result<(), TlsFault>, Result<Option<Identity>, TlsFault>) {
-    meet_at(server, client, "localhost:1").await
+async fn handshake(server: &Server, client: &Client) -> (Result<(), TlsFault>, Result<Option<Identity>, TlsFault>) {
+    handshake_at(server, client, "localhost:1").await
 }
 
-async fn meet_at(
+async fn handshake_at(
     server: &Server,
     client: &Client,
     host: &str,
@@ -95,9 +95,9 @@ async fn meet_at(
     };
     let taken = async {
         let mut stream = server.accept(far, None).await?;
-        let mut words = [0; 4];
-        stream.read_exact(&mut words).await.map_err(TlsFault::Broken)?;
-        stream.write_all(&words).await.map_err(TlsFault::Broken)?;
+        let mut payload = [0; 4];
+        stream.read_exact(&mut payload).await.map_err(TlsFault::Broken)?;
+        stream.write_all(&payload).await.map_err(TlsFault::Broken)?;
         Ok(stream.peer().identity.clone().unwrap())
     };
     tokio::join!(called, taken)
@@ -132,43 +132,43 @@ fn an_identity_is_read_back_from_its_certificate() {
 }
 
 #[tokio::test]
-async fn a_server_knows_by_the_certificate_who_calls() {
+async fn a_server_identifies_clients_by_certificate() {
     let pki = Pki::new();
     for text in ["squall:master:m-2", "squall:worker:node-7", "squall:user:operate:ann"] {
         let client = Client::with_certificate(&pki.material(text), Arc::new(At(NOW)));
-        let (client, server) = meet(&pki.master(), &client).await;
+        let (client, server) = handshake(&pki.master(), &client).await;
         client.unwrap();
         assert_eq!(server.unwrap(), Some(text.parse().unwrap()));
     }
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_is_let_in_as_nobody() {
+async fn a_client_without_a_certificate_is_anonymous() {
     let pki = Pki::new();
     let client = Client::with_authority(&pki.files("x").ca, Arc::new(At(NOW))).unwrap();
-    let (client, server) = meet(&pki.master(), &client).await;
+    let (client, server) = handshake(&pki.master(), &client).await;
     client.unwrap();
     assert_eq!(server.unwrap(), None);
 }
 
 #[tokio::test]
-async fn plain_text_on_both_ends_is_handed_on_whole() {
-    let (client, server) = meet(&Server::plain(), &Client::plain()).await;
+async fn plain_text_passes_through_unchanged() {
+    let (client, server) = handshake(&Server::plain(), &Client::plain()).await;
     client.unwrap();
     assert_eq!(server.unwrap(), None);
 }
 
 #[tokio::test]
-async fn tls_on_a_plain_port_is_said_at_both_ends() {
+async fn both_sides_report_tls_on_a_plain_port() {
     let pki = Pki::new();
-    assert_eq!(codes(meet(&Server::plain(), &pki.ann()).await), (6108, 6108));
+    assert_eq!(codes(handshake(&Server::plain(), &pki.ann()).await), (6108, 6108));
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_authority_is_said_at_both_ends() {
+async fn both_sides_report_an_unknown_ca() {
     let (ours, theirs) = (Pki::new(), Pki::new());
     // Neither trusts the other, but the client verifies first.
-    let (client, server) = meet(&ours.master(), &theirs.ann()).await;
+    let (client, server) = handshake(&ours.master(), &theirs.ann()).await;
     assert!(matches!(client, Err(TlsFault::PeerUnknown(_))), "{client:?}");
     assert!(matches!(server, Err(TlsFault::OwnUnknown(_))), "{server:?}");
 
@@ -176,47 +176,47 @@ async fn a_certificate_of_another_authority_is_said_at_both_ends() {
     let mut mixed = theirs.material("squall:user:admin:ann");
     mixed.roots = ours.material("squall:user:admin:ann").roots;
     let client = Client::with_certificate(&mixed, Arc::new(At(NOW)));
-    let (client, server) = meet(&ours.master(), &client).await;
+    let (client, server) = handshake(&ours.master(), &client).await;
     assert!(matches!(server, Err(TlsFault::PeerUnknown(_))), "{server:?}");
     assert_eq!(client.unwrap_err().code().number(), 6106);
 }
 
 #[tokio::test]
-async fn a_certificate_whose_time_is_over_is_said_at_both_ends() {
+async fn both_sides_report_an_expired_certificate() {
     let pki = Pki::new();
     let later = UnixMillis::new(NOW.get()).plus(2 * DAY);
     let late = |identity| Client::with_certificate(&pki.material(identity), Arc::new(At(later)));
-    let (client, server) = meet(&pki.master(), &late("squall:user:admin:ann")).await;
+    let (client, server) = handshake(&pki.master(), &late("squall:user:admin:ann")).await;
     assert!(matches!(client, Err(TlsFault::PeerExpired(_))), "{client:?}");
     assert!(matches!(server, Err(TlsFault::OwnExpired(_))), "{server:?}");
 
     let server = Server::with_certificate(&pki.material("squall:master:m-1"), Arc::new(At(later)));
-    let (client, server) = meet(&server, &pki.ann()).await;
+    let (client, server) = handshake(&server, &pki.ann()).await;
     assert!(matches!(server, Err(TlsFault::PeerExpired(_))), "{server:?}");
     assert!(matches!(client, Err(TlsFault::OwnExpired(_))), "{client:?}");
 }
 
 #[tokio::test]
-async fn a_worker_cannot_pass_for_a_master_nor_one_host_for_another() {
+async fn a_server_of_the_wrong_kind_or_host_is_rejected() {
     let pki = Pki::new();
     let worker = Server::with_certificate(&pki.material("squall:worker:node-7"), Arc::new(At(NOW)));
-    let (client, _) = meet(&worker, &pki.ann()).await;
+    let (client, _) = handshake(&worker, &pki.ann()).await;
     let fault = client.unwrap_err();
     assert_eq!(fault.code().number(), 6105);
     assert!(fault.to_string().contains("squall:worker:node-7"), "{fault}");
-    let (client, _) = meet_at(&pki.master(), &pki.ann(), "elsewhere.example:1").await;
+    let (client, _) = handshake_at(&pki.master(), &pki.ann(), "elsewhere.example:1").await;
     assert_eq!(client.unwrap_err().code().number(), 6109);
 }
 
 #[tokio::test]
-async fn a_person_cannot_serve_at_all() {
+async fn a_user_certificate_cannot_serve() {
     let pki = Pki::new();
     let person = Server::with_certificate(&pki.material("squall:user:admin:eve"), Arc::new(At(NOW)));
-    assert!(meet(&person, &pki.ann()).await.0.is_err());
+    assert!(handshake(&person, &pki.ann()).await.0.is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_says_nothing_is_let_go_after_a_while() {
+async fn a_silent_client_times_out() {
     let pki = Pki::new();
     for server in [Server::plain(), pki.master()] {
         let (_near, far): (DuplexStream, _) = duplex(1_024);
@@ -226,7 +226,7 @@ async fn a_client_that_says_nothing_is_let_go_after_a_while() {
 }
 
 #[tokio::test]
-async fn a_plain_grpc_client_is_told_that_the_port_speaks_tls() {
+async fn a_plain_grpc_client_learns_that_tls_is_required() {
     let pki = Pki::new();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -244,11 +244,11 @@ async fn a_plain_grpc_client_is_told_that_the_port_speaks_tls() {
         let status = client.status(squall_proto::v1::StatusRequest {}).await.unwrap_err();
         Ok::<_, tonic::transport::Error>(status)
     };
-    let said = match called.await {
+    let message = match called.await {
         Ok(status) => chain(&status),
         Err(error) => chain(&error),
     };
-    assert!(said.contains("SQ6107: this port speaks TLS"), "{said}");
+    assert!(message.contains("SQ6107: this port speaks TLS"), "{message}");
     assert!(!serving.is_finished(), "the server saw something else");
     serving.abort();
 }
@@ -264,7 +264,7 @@ fn chain(error: &dyn std::error::Error) -> String {
 }
 
 #[test]
-fn files_that_are_not_what_they_should_be_are_refused_with_their_names() {
+fn invalid_files_are_rejected_and_named() {
     let pki = Pki::new();
     let good = pki.issue("squall:master:m-1", NOW);
     let other = pki.issue("squall:master:m-2", NOW);
@@ -289,8 +289,8 @@ fn files_that_are_not_what_they_should_be_are_refused_with_their_names() {
     assert_eq!(refused(&TlsFiles { ca: garbage.clone(), ..good.clone() }).0, 6102);
     assert_eq!(refused(&TlsFiles { cert: garbage, ..good.clone() }).0, 6102);
 
-    let stranger = Pki::new();
-    assert_eq!(refused(&TlsFiles { ca: stranger.files("x").ca, ..good.clone() }).0, 6106);
+    let other_ca = Pki::new();
+    assert_eq!(refused(&TlsFiles { ca: other_ca.files("x").ca, ..good.clone() }).0, 6106);
     let material = read(&good).unwrap();
     for (host, is_for) in
         [("localhost", true), ("LOCALHOST", true), ("127.0.0.1", true), ("m-1", false), ("::1", false)]
@@ -305,7 +305,7 @@ fn files_that_are_not_what_they_should_be_are_refused_with_their_names() {
 }
 
 #[test]
-fn an_authority_refuses_what_it_cannot_sign() {
+fn a_ca_rejects_invalid_requests() {
     let pki = Pki::new();
     let identity = Identity::User { name: "ann".parse().unwrap(), role: Role::Read };
     let request = |hosts: &[&str], valid_for| {
@@ -316,7 +316,7 @@ fn an_authority_refuses_what_it_cannot_sign() {
             .unwrap_err()
     };
     for host in ["", "a:7400", "a b", "ä", "http://a"] {
-        assert!(matches!(request(&[host], DAY), CertError::NotAHost(_)), "{host}");
+        assert!(matches!(request(&[host], DAY), CertError::InvalidHost(_)), "{host}");
     }
     assert!(matches!(request(&[], Duration::MAX), CertError::TooLong));
     assert!(Authority::from_pem("no", "no").is_err_and(|error| error.source().is_some()));
@@ -328,7 +328,7 @@ proptest::proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(200))]
 
     #[test]
-    fn no_bytes_panic_what_reads_certificates_and_their_files(bytes: Vec<u8>, at: usize, changed: u8) {
+    fn parsing_arbitrary_certificates_never_panics(bytes: Vec<u8>, at: usize, changed: u8) {
         let _ = Identity::of(&bytes);
         let ca = Authority::generate("test", NOW, DAY).unwrap();
         let mut pem = ca.cert.into_bytes();

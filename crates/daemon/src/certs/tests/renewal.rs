@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use squall_types::cluster::UnixMillis;
 
-use super::meet;
+use super::handshake;
 use crate::certs::{Authority, Client, DAY, DaemonCertificate, DefaultTimeProvider, Issued, Request};
 use crate::config::TlsFiles;
 use crate::{Clock as _, Machine};
@@ -74,8 +74,8 @@ async fn a_ca_is_rotated_without_a_restart() {
     // These handles were taken before the reloads, as a running daemon's are.
     let (server, client) = (daemon.certificate.server(), daemon.certificate.client());
     let works_with = async |peer: &Daemon| {
-        let inbound = meet(&server, &peer.certificate.client()).await.1.is_ok();
-        (inbound, meet(&peer.certificate.server(), &client).await.1.is_ok())
+        let inbound = handshake(&server, &peer.certificate.client()).await.1.is_ok();
+        (inbound, handshake(&peer.certificate.server(), &client).await.1.is_ok())
     };
     assert_eq!((works_with(&old_peer).await, works_with(&new_peer).await), ((true, true), (false, false)));
 
@@ -105,7 +105,7 @@ async fn invalid_files_are_reported_and_leave_the_previous_certificate_in_use() 
         install(&daemon.files, &bad);
         daemon.reports(0, &["SQ6113 amber"]);
         daemon.reports(0, &[cause]);
-        meet(&daemon.certificate.server(), &client).await.0.unwrap();
+        handshake(&daemon.certificate.server(), &client).await.0.unwrap();
     }
     install(&daemon.files, &good);
     daemon.reports(0, &[]);
