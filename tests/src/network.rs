@@ -330,18 +330,18 @@ mod tests {
         Pair { network, caller: caller.unwrap(), called: accepted.unwrap().0, listener }
     }
 
-    async fn arrives(from: &mut TcpStream, to: &mut TcpStream, byte: u8) -> bool {
+    async fn arrives_within(limit: Duration, from: &mut TcpStream, to: &mut TcpStream, byte: u8) -> bool {
         from.write_all(&[byte]).await.unwrap();
         let mut got = [0];
-        let read = tokio::time::timeout(SHORT, to.read_exact(&mut got)).await;
+        let read = tokio::time::timeout(limit, to.read_exact(&mut got)).await;
         read.is_ok_and(|read| read.is_ok()) && got == [byte]
     }
 
     #[tokio::test]
     async fn an_open_line_carries_bytes_both_ways_and_their_end() {
         let mut pair = pair().await;
-        assert!(arrives(&mut pair.caller, &mut pair.called, 1).await);
-        assert!(arrives(&mut pair.called, &mut pair.caller, 2).await);
+        assert!(arrives_within(LONG, &mut pair.caller, &mut pair.called, 1).await);
+        assert!(arrives_within(LONG, &mut pair.called, &mut pair.caller, 2).await);
         drop(pair.called);
         assert_eq!(tokio::time::timeout(LONG, pair.caller.read(&mut [0])).await.unwrap().unwrap(), 0);
     }
@@ -350,7 +350,7 @@ mod tests {
     async fn a_cut_line_carries_nothing_until_it_is_healed() {
         let mut pair = pair().await;
         pair.network.between(&[0], Line::Cut);
-        assert!(!arrives(&mut pair.caller, &mut pair.called, 1).await);
+        assert!(!arrives_within(SHORT, &mut pair.caller, &mut pair.called, 1).await);
         pair.network.heal();
         let mut got = [0];
         tokio::time::timeout(LONG, pair.called.read_exact(&mut got)).await.unwrap().unwrap();
@@ -361,10 +361,10 @@ mod tests {
     async fn a_line_can_be_cut_one_way() {
         let mut pair = pair().await;
         pair.network.set(0, 1, Line::CutForth);
-        assert!(!arrives(&mut pair.caller, &mut pair.called, 1).await);
-        assert!(arrives(&mut pair.called, &mut pair.caller, 2).await);
+        assert!(!arrives_within(SHORT, &mut pair.caller, &mut pair.called, 1).await);
+        assert!(arrives_within(LONG, &mut pair.called, &mut pair.caller, 2).await);
         pair.network.set(0, 1, Line::CutBack);
-        assert!(!arrives(&mut pair.called, &mut pair.caller, 3).await);
+        assert!(!arrives_within(SHORT, &mut pair.called, &mut pair.caller, 3).await);
     }
 
     #[tokio::test]

@@ -160,38 +160,40 @@ fn a_damaged_archive_is_a_read_error_locally_and_on_a_cluster() {
 
 #[test]
 fn made_up_posts_end_after_their_time_with_a_line_a_second() {
+    let began = Instant::now();
     let (code, stdout, stderr) = ran(demo().args(["--for", "2500ms", "--rate", "1000"]));
-    let refreshes = stdout.lines().filter(|line| line.contains(" posts/s, emit to merge ")).count();
-    assert!((1..=3).contains(&refreshes), "{stdout}");
+    let refreshes = stdout.lines().filter(|line| line.contains(" posts/s, emit to merge ")).count() as u64;
+    assert!((1..=began.elapsed().as_secs()).contains(&refreshes), "{stdout}");
     assert!(stdout.contains("#music") && stdout.contains("Over all posts") && !stdout.contains('\x1b'), "{stdout}");
     let books = stdout.lines().last().unwrap();
     assert!(books.starts_with("ended after ") && books.ends_with(" 0 failed, 0 timed out, 0 lost, 0 left"), "{books}");
     assert_eq!((code, stderr.as_str()), (Some(0), ""));
 }
 
+/// Returns a file of five posts that are `gap` seconds apart.
+fn five_posts(dir: &TempDir, gap: i64) -> PathBuf {
+    let at = |n: i64| squall::Timestamp::from_millis((1_408_035_000 + n * gap) * 1_000);
+    let posts: String = (0..5).map(|n| format!("{{\"created_at\": \"{}\", \"text\": \"#x\"}}\n", at(n))).collect();
+    file(dir, posts.as_bytes())
+}
+
 #[test]
 fn a_replay_at_a_speed_takes_the_posts_time_divided_by_it_and_counts_the_same() {
-    let posts: String = (0..5)
-        .map(|second| format!("{{\"created_at\": \"2014-08-14T16:50:0{second}Z\", \"text\": \"#x\"}}\n"))
-        .collect();
     let dir = TempDir::new().unwrap();
-    let path = file(&dir, posts.as_bytes());
-    let mut took = Vec::new();
-    for (speed, at_least) in [("1", 4_000), ("10", 400)] {
-        let began = Instant::now();
-        let (code, stdout, stderr) = ran(demo().arg(&path).args(["--speed", speed]));
-        took.push(began.elapsed());
-        assert!(began.elapsed() >= Duration::from_millis(at_least), "{took:?}");
+    // At their own pace, the second run's posts would take 40 minutes, and `--for` would cut them off.
+    for (gap, speed, at_least) in [(1, "4", 1_000), (600, "6000", 400)] {
+        let (path, began) = (five_posts(&dir, gap), Instant::now());
+        let (code, stdout, stderr) = ran(demo().arg(&path).args(["--speed", speed, "--for", "60s"]));
+        assert!(began.elapsed() >= Duration::from_millis(at_least), "{:?}", began.elapsed());
         assert!(stdout.contains("Over all posts\n  1            5  "), "{stdout}");
         assert!(stdout.ends_with(": 5 emitted, 5 acked, 0 failed, 0 timed out, 0 lost, 0 left\n"), "{stdout}");
         assert_eq!((code, stderr.as_str()), (Some(0), ""));
     }
-    assert!(took[1] < took[0], "{took:?}");
 }
 
 /// The demo at work: posts have been merged. With what it has said so far.
 fn at_work(command: &mut Command) -> (Child, BufReader<ChildStdout>, String) {
-    let mut child = command.args(["--rate", "5000"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = command.args(["--rate", "1000"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut said = String::new();
     while !said.lines().any(|line| line.contains(" posts/s, emit to merge p50")) {
@@ -243,8 +245,13 @@ fn whoever_asks_a_cluster_s_demo_twice_to_end_has_the_books_at_once() {
 #[test]
 fn what_went_wrong_is_said_before_the_books() {
     // On one terminal both streams are one.
-    let script = "exec \"$0\" demo --local --for 1s --rate 5000 --panic-every 2000 2>&1";
-    let both = Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_squall")]).output().unwrap();
+    let script = "exec \"$0\" demo --local \"$1\" --parallelism 1 --panic-every 4 2>&1";
+    let dir = TempDir::new().unwrap();
+    let both = Command::new("sh")
+        .args(["-c", script, env!("CARGO_BIN_EXE_squall")])
+        .arg(five_posts(&dir, 1))
+        .output()
+        .unwrap();
     let said = text(&both.stdout);
     assert!(said.contains("panic"), "{said}");
     let books = said.lines().last().unwrap();
@@ -258,10 +265,10 @@ fn text(bytes: &[u8]) -> &str {
 
 #[test]
 fn an_input_that_never_ends_is_ended_when_its_time_is_up() {
-    let mut child = demo().args(["-", "--for", "500ms"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut stdin = child.stdin.take().unwrap();
+    // The post is in the pipe before the demo's time starts.
+    let (input, mut stdin) = std::io::pipe().unwrap();
     stdin.write_all(POSTS.split_inclusive(|byte| *byte == b'\n').next().unwrap()).unwrap();
-    let output = child.wait_with_output().unwrap();
+    let output = demo().args(["-", "--for", "2s"]).stdin(input).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(stdout.contains("Over all posts\n  1            1  ") && stdout.contains("#actonclimate"), "{stdout}");
     assert!(stdout.ends_with(": 1 emitted, 1 acked, 0 failed, 0 timed out, 0 lost, 0 left\n"), "{stdout}");

@@ -1,10 +1,10 @@
 //! Tests request validation, idempotency and error details.
 
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_proto::{Failure, v1};
 use squall_types::{Retry, codes};
 use tonic::{Code, Status};
-use tower::Service as _;
 
 use crate::support::{
     Master, Worker, alone, alone_with, header, hello, mutation, now, request_id, submission, submit, within,
@@ -192,7 +192,7 @@ async fn from(address: [u8; 4], master: &Master) -> tonic::transport::Channel {
     let connector = tower::service_fn(move |_| async move {
         let socket = tokio::net::TcpSocket::new_v4()?;
         socket.bind((std::net::Ipv4Addr::from(address), 0).into())?;
-        Ok::<_, std::io::Error>(hyper_util::rt::TokioIo::new(socket.connect(to).await?))
+        Ok::<_, std::io::Error>(TokioIo::new(socket.connect(to).await?))
     });
     let endpoint = tonic::transport::Endpoint::from_static("http://master");
     within(endpoint.connect_with_connector(connector)).await.unwrap()
@@ -229,13 +229,17 @@ async fn who_has_too_much_under_way_is_refused_and_the_others_are_not() {
 #[tokio::test]
 async fn a_message_that_never_ends_is_given_up() {
     let master = alone().await;
-    let mut channel = from([127, 0, 0, 1], &master).await;
+    // A gRPC client would enforce the deadline itself, and race with the master's answer.
+    let socket = TokioIo::new(tokio::net::TcpStream::connect(master.node.address()).await.unwrap());
+    let (mut client, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket).await.unwrap();
+    tokio::spawn(connection);
     for path in ["/squall.v1.Topologies/List", "/squall.v1.Cluster/Watch"] {
         let endless = axum::body::Body::from_stream(tokio_stream::pending::<Result<bytes::Bytes, std::io::Error>>());
-        let request = http::Request::post(path).header("content-type", "application/grpc").header("te", "trailers");
+        let request = http::Request::post(format!("http://master{path}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
         let request = request.header("grpc-timeout", "300m").body(tonic::body::Body::new(endless)).unwrap();
-        within(std::future::poll_fn(|context| channel.poll_ready(context))).await.unwrap();
-        let response = within(channel.call(request)).await.unwrap();
+        let response = within(client.send_request(request)).await.unwrap();
         let failure = Failure::from_status(&Status::from_header_map(response.headers()).unwrap()).unwrap();
         assert_eq!((failure.code, failure.retry), (codes::BAD_REQUEST, Retry::Later), "{path}: {failure:?}");
         assert_eq!(failure.cause, "message: timed out before the whole message arrived");

@@ -62,6 +62,8 @@ pub fn config(disk: &TempDir) -> MasterConfig {
     let mut config = MasterConfig::new(disk.path());
     config.listen = "127.0.0.1:0".parse().unwrap();
     config.http.listen = None;
+    // Most stub workers send no heartbeats, and must stay alive however long a test takes.
+    config.workers.dead_after = Duration::from_secs(600);
     config
 }
 

@@ -179,7 +179,7 @@ async fn a_leader_that_is_told_to_stop_hands_over_first() {
     let mut three = Three::formed().await;
     let leader = three.leader().await;
     let Master { node } = three.nodes[leader].take().unwrap();
-    tokio::time::timeout(std::time::Duration::from_secs(2), node.shutdown()).await.unwrap().unwrap();
+    within(node.shutdown()).await.unwrap();
     submit(three.get(three.follower()), "words", 1).await.unwrap();
 }
 

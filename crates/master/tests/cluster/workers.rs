@@ -167,8 +167,8 @@ async fn settles(worker: &mut Worker) {
 async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
     let master =
         crate::support::alone_with(|config| config.workers.dead_after = std::time::Duration::from_millis(600)).await;
-    let silent = Worker::attach(&master, hello("w1")).await.unwrap();
-    submit(&master, "words", 1).await.unwrap();
+    let mut silent = Worker::attach(&master, hello("w1")).await.unwrap();
+    place_on(&master, &mut silent).await;
     let mut alive = Worker::attach(&master, hello("w2")).await.unwrap();
     let beating = async {
         let mut beats = tokio::time::interval(std::time::Duration::from_millis(50));
@@ -222,6 +222,18 @@ async fn lives_on(worker: &mut Worker) {
     }
 }
 
+/// Submits a topology, and keeps the only worker alive until all executors are placed on it.
+async fn place_on(master: &Master, worker: &mut Worker) {
+    let placed = async {
+        submit(master, "words", 1).await.unwrap();
+        crate::support::until(async || workers(master).await[0].executors == 2).await;
+    };
+    tokio::select! {
+        () = lives_on(worker) => {}
+        () = placed => {}
+    }
+}
+
 async fn stands(master: &Master, name: &str, wanted: v1::WorkerState) {
     let stands = async {
         loop {
@@ -237,10 +249,9 @@ async fn stands(master: &Master, name: &str, wanted: v1::WorkerState) {
 #[tokio::test]
 async fn a_worker_that_died_before_an_election_is_found_by_the_silence_that_others_have_witnessed() {
     let disk = tempfile::tempdir().unwrap();
-    let patience = std::time::Duration::from_secs(12);
     let configured = || {
         let mut config = config(&disk);
-        config.workers.dead_after = patience;
+        config.workers.dead_after = std::time::Duration::from_secs(12);
         config.name = Some("m1".parse().unwrap());
         config
     };
@@ -252,7 +263,6 @@ async fn a_worker_that_died_before_an_election_is_found_by_the_silence_that_othe
 
     let node = start(configured()).await;
     within(node.ready()).await;
-    let led_since = std::time::Instant::now();
     let master = Master { node };
     let witnessed = vec![v1::Witnessed { worker: "w1".to_owned(), silent_ms: 60_000 }];
     let mut two = Worker::attach(&master, v1::Hello { witnessed, ..hello("w2") }).await.unwrap();
@@ -260,7 +270,8 @@ async fn a_worker_that_died_before_an_election_is_found_by_the_silence_that_othe
         () = lives_on(&mut two) => {}
         () = stands(&master, "w1", v1::WorkerState::Dead) => {}
     }
-    assert!(led_since.elapsed() < patience, "the lease was the whole time: {:?}", led_since.elapsed());
+    let dead = workers(&master).await.into_iter().find(|worker| worker.name == "w1").unwrap();
+    assert!(dead.silent_ms >= 60_000, "the witnessed silence did not count: {dead:?}");
 }
 
 #[tokio::test]
@@ -275,8 +286,8 @@ async fn a_worker_speaks_of_others_by_names_that_are_names_or_is_turned_away() {
 async fn the_last_worker_is_cut_off_and_keeps_its_work_until_another_finds_it_dead() {
     let master =
         crate::support::alone_with(|config| config.workers.dead_after = std::time::Duration::from_millis(600)).await;
-    let last = Worker::attach(&master, hello("w1")).await.unwrap();
-    submit(&master, "words", 1).await.unwrap();
+    let mut last = Worker::attach(&master, hello("w1")).await.unwrap();
+    place_on(&master, &mut last).await;
     drop(last);
     stands(&master, "w1", v1::WorkerState::CutOff).await;
     assert_eq!(workers(&master).await[0].executors, 2, "nothing is moved, for there is nowhere to move it");

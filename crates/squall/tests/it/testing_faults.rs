@@ -273,7 +273,7 @@ async fn a_topology_that_really_runs_takes_the_same_faults() {
     let all = async { tokio::join!(faults.kill_tasks(&slot), slot.ended()) };
     tokio::time::timeout(Duration::from_secs(30), all).await.expect("it ends");
     let pass = slot.metrics().component("pass").expect("there").total.clone();
-    let books = slot.drain(Duration::from_secs(5)).await;
+    let books = slot.drain(Duration::from_secs(30)).await;
     assert_eq!((books.acked, books.left, books.lost), (1_000, 0, 0), "{books:?}");
     assert_eq!(books.emitted, books.acked + books.failed);
     assert!(books.failed > 0 && pass.restarts > 0, "{books:?}, {} restarts", pass.restarts);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use squall_tests::until;
 use squall_tests::whole::{SOON, SlotProcess, Whole, kill};
+use squall_types::Timestamp;
 
 use squall_tests::books::Oracle;
 
@@ -124,15 +125,17 @@ async fn a_node_that_dies_with_the_leader_on_it_is_made_good() {
     oracle.is_whole().await;
 }
 
-/// For how long the worker had been silent, as is on record.
-async fn silent_for(cluster: &Whole, worker: &str) -> Duration {
+/// Returns the time of a worker's `worker-dead` event, and the silence that the event reports.
+async fn recorded_death(cluster: &Whole, worker: &str) -> (Timestamp, Duration) {
     let about = format!("worker {worker}");
     let recorded = || async {
         let events = cluster.squall(&["events", "--about", &about]);
         let lines = String::from_utf8_lossy(&events.stdout).into_owned();
         let dead = lines.lines().find(|line| line.contains("worker-dead")).ok_or_else(|| lines.clone())?;
         let millis = dead.split(" or slots for ").nth(1).and_then(|rest| rest.split(" ms").next());
-        millis.and_then(|millis| millis.parse().ok()).map(Duration::from_millis).ok_or_else(|| dead.to_owned())
+        let silent = millis.and_then(|millis| millis.parse().ok()).map(Duration::from_millis);
+        let at = dead.split_whitespace().next().and_then(|at| at.parse().ok());
+        at.zip(silent).ok_or_else(|| dead.to_owned())
     };
     until("a worker's death on record", SOON, recorded).await
 }
@@ -145,10 +148,10 @@ async fn silence_from_before_the_election_counts_where_live_workers_have_witness
     kill_both(&cluster, &masters[0], "worker-2");
     cluster.pause(&masters[1]);
     tokio::time::sleep(OUTAGE).await;
-    let nobody_led_before = Instant::now();
+    let nobody_led_before = Timestamp::from_millis(squall_tests::cluster::now().get().cast_signed());
     cluster.resume(&masters[1]);
-    let silent = silent_for(&cluster, "worker-2").await;
-    let led_for_at_most = nobody_led_before.elapsed();
+    let (died, silent) = recorded_death(&cluster, "worker-2").await;
+    let led_for_at_most = died.since(nobody_led_before);
     assert!(silent > led_for_at_most, "{silent:?} of silence, and the leader has led for at most {led_for_at_most:?}");
     is_made_good(&cluster, "worker-2").await;
     oracle.makes_progress().await;

@@ -335,8 +335,8 @@ async fn a_migration_waits_for_a_slow_prepare_and_status_names_the_component() {
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
     let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
-    // Longer than the leader's own limit on the step.
-    tokio::time::sleep(std::time::Duration::from_secs(35)).await;
+    // The leader's own limit on the step is 30 s, and started before the hold was reached.
+    tokio::time::sleep(std::time::Duration::from_secs(32)).await;
     let status = String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
     assert!(status.contains("component sink is still preparing") && !status.contains("SQ8021"), "{status}");
     drop(hold);

@@ -50,7 +50,7 @@ fn an_upload_that_was_given_up_is_gone_on_with_by_the_next() {
     let dir = up.dir.path();
     std::fs::write(dir.join("package"), bytes()).unwrap();
     let broken = breaking(&up.address, Breaks::UpForGood(2_500_000));
-    let (code, _, stderr) = at(&broken, dir, "--timeout 500ms blobs put package");
+    let (code, _, stderr) = at(&broken, dir, "--timeout 3s blobs put package");
     assert!(code == 3 && stderr.contains("again to resume the upload"), "{code} {stderr}");
     let (code, _, stderr) = up.run("blobs put package");
     assert!(code == 0 && stderr.contains("resuming upload at "), "{code} {stderr}");

@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use squall::testing::SpoutHarness;
+use squall::testing::{SpoutHarness, simulate};
 use squall::{Delivery, FailureKind, Replay, ReplayPolicy, Undelivered};
 
-use crate::replay::kit::{Numbers, Run, Shared, Source, lock, policy};
+use crate::common::{run_on, simulated, start, until};
+use crate::replay::kit::{Log, Numbers, Run, Shared, Source, lock, policy};
 
 fn numbers(limit: i64) -> Vec<i64> {
     (0..limit).collect()
@@ -52,8 +53,8 @@ fn a_row_that_always_fails_goes_to_the_dead_letters_after_its_last_failure() {
     }
 }
 
-#[test]
-fn a_row_that_times_out_is_emitted_again() {
+#[tokio::test(start_paused = true)]
+async fn a_row_that_times_out_is_emitted_again() {
     let held = Arc::new(Mutex::new(Vec::new()));
     let hold = move |_, times, out: &mut squall::Collector<'_>| {
         if times == 1 {
@@ -63,9 +64,9 @@ fn a_row_that_times_out_is_emitted_again() {
     };
     let mut run = Run::new(Source::new(20, policy(5)), hold);
     run.topology.message_timeout(Duration::from_millis(50));
-    let (outcome, log) = run.ends();
-    assert_eq!((outcome.books.timed_out, outcome.books.acked), (20, 20));
-    assert_eq!(lock(&log).acked.len(), 20);
+    let (stats, _) = run_on(run.topology, &simulated()).await;
+    assert_eq!((stats.timed_out, stats.acked), (20, 20));
+    assert_eq!(lock(&run.log).acked.len(), 20);
 }
 
 /// Rows that fail wait for an hour.
@@ -93,18 +94,25 @@ fn a_drain_emits_rows_again_that_wait_for_it() {
 
 #[test]
 fn a_drain_accounts_for_rows_that_still_wait_when_its_time_is_over() {
+    const DRAIN: Duration = Duration::from_millis(500);
     let work = |number, _, _: &mut squall::Collector<'_>| if number % 2 == 0 { Err("no".into()) } else { Ok(()) };
-    for blocking in [false, true] {
-        let source = Source { blocking, ..Source::new(100, patient()) };
-        let run = Run { drain: Duration::from_millis(500), ..Run::new(source, work) };
-        let (outcome, log) = run.until(|log| log.seen.len() == 100);
-        assert!(outcome.books.cut_short && !outcome.is_success(), "{outcome}");
-        assert_eq!(outcome.books.left, 0);
-        assert_eq!(outcome.books.given_up, 50);
+    let run = |blocking| Run { drain: DRAIN, ..Run::new(Source { blocking, ..Source::new(100, patient()) }, work) };
+    let is_ready = |log: &Log| log.seen.len() == 100 && log.acked.len() == 50;
+    let (stats, log) = simulate(|| async {
+        let Run { topology, log, .. } = run(false);
+        let slot = start(topology, &simulated()).await;
+        until("every row was tried", || is_ready(&lock(&log))).await;
+        (slot.drain(DRAIN).await, log)
+    });
+    assert_eq!(stats.left, 0);
+    // A blocking spout needs the real clock, so its last attempts may still be in flight when the drain ends.
+    let (outcome, blocking_log) = run(true).until(is_ready);
+    assert!(!outcome.is_success(), "{outcome}");
+    for (stats, log) in [(stats, log), (outcome.books, blocking_log)] {
+        assert!(stats.cut_short && stats.given_up == 50, "{stats:?}");
         let log = lock(&log);
         assert_eq!(log.acked.len(), 50);
         assert!(log.letters.iter().map(|(number, ..)| *number).eq((0..100).step_by(2)), "{:?}", log.letters);
-        // How often each was emitted is the machine's to say.
         assert!(log.letters.iter().all(|(_, times, why)| *times <= 2 && *why == Undelivered::Ended));
         assert!(log.failed.iter().all(|(_, kind)| *kind == FailureKind::Lost) && log.failed.len() == 50);
     }

@@ -125,7 +125,7 @@ async fn errors_and_panics_fail_their_tuple_alone() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_row_leaves_while_another_call_is_under_way() {
     for limit in [1, 100] {
         let (fates, told, log) = (Fates::new(), Arc::new(Told::default()), Log::new());
@@ -134,7 +134,7 @@ async fn a_row_leaves_while_another_call_is_under_way() {
         let behave: Behave = |n| (ms(if n == 1 { 3_600_000 } else { 1 }), None);
         topology.async_bolt("a", awaits(&told, behave)).in_flight(limit).ordered().shuffle("s");
         topology.bolt("b", sink(&log)).global("a");
-        let slot = start(topology, &two_cores()).await;
+        let slot = start(topology, &simulated()).await;
         until("the first row is done", || log.len() == 2 && fates.acked.all() == [0]).await;
         let books = slot.kill().await;
         assert_eq!((books.acked, books.left, &*books.hung), (1, 1, &[][..]));

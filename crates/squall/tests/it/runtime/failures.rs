@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use squall::{
     Bolt, BoltContext, Collector, Delivery, FailureKind, Next, Result, Spout, SpoutCollector, SpoutContext,
     StateHandle, Token, TopologyBuilder, Tuple,
 };
+use tokio::time::Instant;
 
 use crate::common::*;
 
@@ -262,7 +263,7 @@ impl Bolt for Brittle {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_panic_waits_and_a_third_waits_longer() {
     for chained in [true, false] {
         let (fates, prepared) = (Fates::new(), Log::new());
@@ -272,7 +273,7 @@ async fn a_second_panic_waits_and_a_third_waits_longer() {
         if !chained {
             bolt.unchained();
         }
-        let (books, metrics) = run(topology).await;
+        let (books, metrics) = run_on(topology, &simulated()).await;
         assert_books(&books, 97, 3);
         let at = prepared.all();
         let gaps: Vec<Duration> = at.windows(2).map(|pair| pair[1] - pair[0]).collect();
@@ -282,7 +283,7 @@ async fn a_second_panic_waits_and_a_third_waits_longer() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_known_of_a_batch_is_told_while_its_task_waits_to_start_again() {
     let (fates, prepared) = (Fates::new(), Log::new());
     let mut topology = TopologyBuilder::new("t");
@@ -290,7 +291,7 @@ async fn what_is_known_of_a_batch_is_told_while_its_task_waits_to_start_again() 
     topology.spout("s", count(&fates, 10));
     // Ten panics, with pauses from 10 ms that double: the last of the batch times out before its task gets to it.
     topology.bolt("b", brittle(10, &prepared)).global("s");
-    let slot = start(topology, &two_cores()).await;
+    let slot = start(topology, &simulated()).await;
     until("the first have been told", || fates.failed.len() >= 6).await;
     let told = fates.failed.all();
     assert!(told.iter().take(6).all(|(_, kind)| *kind == FailureKind::Failed), "{told:?}");
@@ -484,12 +485,14 @@ async fn a_spouts_error_withdraws_and_calls_it_again_after_a_pause() {
             spout.blocking();
         }
         topology.bolt("b", sink(&log)).global("s");
+        let began = Instant::now();
         let (books, metrics) = run(topology).await;
         assert_books(&books, 20, 0);
         assert_eq!(numbers(&log), (40..60).collect::<Vec<_>>());
         assert_eq!(fates.acked.sorted(), (40..60).collect::<Vec<_>>());
         let at = calls.all();
-        assert!(at.windows(2).take(3).all(|pair| pair[1] - pair[0] >= Duration::from_millis(9)), "{blocking} {at:?}");
+        // A pause may start before the spout reads the clock, so only the sum of the pauses has a lower bound.
+        assert!((1..=3).all(|call| at[call] - began >= Duration::from_millis(10 * call as u64)), "{blocking} {at:?}");
         let errors = &metrics.component("s").expect("declared").total.errors;
         assert_eq!((errors.failures, errors.last.as_deref()), (3, Some("the source is away")));
     }

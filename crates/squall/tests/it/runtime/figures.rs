@@ -123,7 +123,7 @@ async fn users_figures_are_shared_by_a_components_tasks_and_outlive_a_panic() {
     assert_eq!((user.histograms["numbers"].count, user.histograms["numbers"].max / 100), (1_000, 9));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_busy_bolt_has_capacity_near_one_and_its_sender_is_blocked() {
     let fates = Fates::new();
     let mut topology = TopologyBuilder::new("t");
@@ -137,11 +137,11 @@ async fn a_busy_bolt_has_capacity_near_one_and_its_sender_is_blocked() {
     };
     topology.spout("s", from(&fates, ONE, next));
     let slow = each(&Arc::new(()), NONE, |_: &Here<'_, ()>, _: Event<'_>, _: &mut Collector<'_>| {
-        std::thread::sleep(Duration::from_micros(200));
+        block_for(Duration::from_micros(200));
         Ok(())
     });
     topology.bolt("b", slow).blocking().shuffle("s");
-    let slot = start(topology, &two_cores()).await;
+    let slot = start(topology, &simulated()).await;
     let rows = || slot.metrics().component("b").expect("declared").total.executed;
     until("it works", || rows() > 20).await;
     let (before, from) = (slot.metrics(), rows());
@@ -149,7 +149,7 @@ async fn a_busy_bolt_has_capacity_near_one_and_its_sender_is_blocked() {
     let after = slot.metrics();
     let of = |snapshot: &squall::metrics::Snapshot, id: &str| snapshot.component(id).expect("declared").clone();
     let capacity = of(&after, "b").capacity_since(&of(&before, "b"), after.at_ns - before.at_ns);
-    assert!((0.8..=1.2).contains(&capacity), "{capacity}");
+    assert!((0.99..=1.01).contains(&capacity), "{capacity}");
     let lane = &of(&after, "b").lanes[0];
     assert!(lane.queued_rows > 0 && lane.bound_rows >= 64, "{lane:?}");
     until("blocked time grows", || {

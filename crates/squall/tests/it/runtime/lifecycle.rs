@@ -8,6 +8,7 @@ use squall::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Collector, Declarer, Delivery, Next, OwnedTuple, Result, Slot, Spout,
     SpoutCollector, SpoutContext, TopologyBuilder, Tuple,
 };
+use tokio::time::Instant;
 
 use crate::common::*;
 
@@ -166,7 +167,10 @@ async fn a_deadline_passes_by_a_bolt_that_hangs_and_names_it() {
     topology.spout("s", from(&fates, ONE, endless()));
     let fine = cleaned.clone();
     topology.bolt("fine", move || Cleaned(fine.clone())).shuffle("s").unchained();
-    let hang = each(&hangs, NONE, |here: &Here<'_, AtomicBool>, _: Event<'_>, _: &mut Collector<'_>| {
+    let entered = Arc::new(AtomicBool::new(false));
+    let enter = entered.clone();
+    let hang = each(&hangs, NONE, move |here: &Here<'_, AtomicBool>, _: Event<'_>, _: &mut Collector<'_>| {
+        enter.store(true, SeqCst);
         while here.log.load(SeqCst) {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -174,7 +178,7 @@ async fn a_deadline_passes_by_a_bolt_that_hangs_and_names_it() {
     });
     topology.bolt("hangs", hang).blocking().shuffle("s");
     let slot = start(topology, &two_cores()).await;
-    until("rows wait", || slot.delivery_stats().left > 0).await;
+    until("the bolt hangs", || entered.load(SeqCst) && slot.delivery_stats().left > 0).await;
     let books = tokio::time::timeout(LONG, slot.drain(Duration::from_millis(100)))
         .await
         .expect("the drain returns while the bolt hangs");
@@ -208,27 +212,29 @@ async fn a_blocking_spout_that_hangs_is_named() {
     until("it ends in the end", || fates.closed.len() == 1).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_kill_acks_nothing_that_isnt_done() {
     let (fates, log) = (Fates::new(), Log::new());
     let mut topology = TopologyBuilder::new("t");
     topology.spout("s", from(&fates, ONE, endless()));
     let slow = each(&log, NONE, |here: &Here<'_, Log<i64>>, event: Event<'_>, _: &mut Collector<'_>| {
-        std::thread::sleep(Duration::from_millis(5));
+        block_for(Duration::from_millis(5));
         here.log.push(event.n().unwrap_or_default());
         Ok(())
     });
     topology.bolt("b", slow).blocking().shuffle("s");
-    let slot = start(topology, &two_cores()).await;
+    let slot = start(topology, &simulated()).await;
     until("rows flow", || log.len() > 3).await;
+    let began = Instant::now();
     let books = slot.kill().await;
+    assert!(began.elapsed() <= Duration::from_millis(10), "the kill waited for the batch: {:?}", began.elapsed());
     assert_eq!(&*books.hung, &[][..], "a slow row is no hang");
     let done = log.all();
     assert!(fates.acked.all().iter().all(|id| done.contains(id)));
     assert!(books.left > 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restarting_task_holds_up_no_end() {
     let fates = Fates::new();
     let mut topology = TopologyBuilder::new("t");
@@ -237,10 +243,12 @@ async fn a_restarting_task_holds_up_no_end() {
         panic!("always");
     });
     topology.bolt("chained", panics).local_or_shuffle("s");
-    let slot = start(topology, &two_cores()).await;
+    let slot = start(topology, &simulated()).await;
     let restarts = || slot.metrics().component("chained").expect("declared").total.restarts;
     until("it waits for long", || restarts() >= 6).await;
+    let began = Instant::now();
     let books = slot.kill().await;
+    assert_eq!(began.elapsed(), Duration::ZERO);
     assert_eq!(&*books.hung, &[][..]);
 }
 

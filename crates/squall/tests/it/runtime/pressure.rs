@@ -217,42 +217,64 @@ fn endless() -> impl FnMut(&mut SpoutCollector<'_, i64>) -> Result<Next> + Clone
     }
 }
 
-/// Which share of the time each of four blocking tasks is at work, while the last one takes so long for a row. On a machine that is busy all
-/// sleeps are longer, and so are rows: a rate would tell the machine's mood, this share only whether a task waits for rows.
-async fn at_work(spouts: u32, last: Duration) -> [f64; 4] {
-    let fates = Fates::new();
-    let worked: Arc<[(AtomicU64, AtomicU64); 4]> = Arc::default();
-    let mut topology = TopologyBuilder::new("t");
-    topology.spout("s", from(&fates, ONE, endless())).parallelism(spouts);
-    let work = each(&worked, NONE, move |here: &Here<'_, [(AtomicU64, AtomicU64); 4]>, _: Event<'_>, _| {
-        let began = Instant::now();
-        std::thread::sleep(if here.index == 3 { last } else { Duration::from_millis(1) });
-        let (rows, ns) = &here.log[here.index];
-        ns.fetch_add(u64::try_from(began.elapsed().as_nanos())?, SeqCst);
-        rows.fetch_add(1, SeqCst);
-        Ok(())
-    });
-    topology.bolt("b", work).parallelism(4).blocking().shuffle("s");
-    let slot = start(topology, &two_cores()).await;
-    let rows = || [0, 1, 2, 3].map(|task| worked[task].0.load(SeqCst));
-    let spent = || [0, 1, 2, 3].map(|task| worked[task].1.load(SeqCst));
-    // What a row costs must be known first.
-    until("all have worked", || rows().iter().all(|rows| *rows > 20)).await;
-    let (began, before, then) = (Instant::now(), rows(), spent());
-    until("the others have done some hundred", || (0..3).all(|task| rows()[task] >= before[task] + 400)).await;
-    let (now, elapsed) = (spent(), began.elapsed().as_nanos() as f64);
-    slot.kill().await;
-    [0, 1, 2, 3].map(|task| (now[task] - then[task]) as f64 / elapsed)
+/// A simulated clock for four threads. It advances only while all of them sleep on it, so it stands still while one
+/// waits for a row.
+#[derive(Default)]
+struct ThreadClock {
+    /// The time at which each thread's latest sleep ends. The earliest is the current time.
+    wake_at: Mutex<[u64; 4]>,
+    advanced: Condvar,
+    stopped: AtomicBool,
+}
+
+impl ThreadClock {
+    fn now(&self) -> u64 {
+        self.wake_at.lock().expect("not poisoned").iter().copied().min().expect("four threads")
+    }
+
+    fn sleep(&self, thread: usize, ticks: u64) {
+        let mut wake_at = self.wake_at.lock().expect("not poisoned");
+        wake_at[thread] += ticks;
+        if wake_at.iter().all(|at| *at > wake_at[thread] - ticks) {
+            self.advanced.notify_all();
+        }
+        let is_early = |all: &mut [u64; 4]| all.iter().any(|at| *at < all[thread]) && !self.stopped.load(SeqCst);
+        drop(self.advanced.wait_while(wake_at, is_early).expect("not poisoned"));
+    }
+
+    /// Ends all current and future sleeps.
+    fn stop(&self) {
+        let _sleepers = self.wake_at.lock().expect("not poisoned");
+        self.stopped.store(true, SeqCst);
+        self.advanced.notify_all();
+    }
 }
 
 #[tokio::test]
-async fn one_of_four_blocking_tasks_that_is_ten_times_slower_leaves_the_others_nine_tenths_of_their_rates() {
+async fn one_of_four_blocking_tasks_that_is_ten_times_slower_leaves_the_others_their_full_rates() {
+    /// If all tasks got the same number of rows, the slow task's queue would block the spouts before this time.
+    const TICKS: u64 = 2_000;
     for spouts in [1, 3] {
-        let equal = at_work(spouts, Duration::from_millis(1)).await;
-        let beside_a_slow_one = at_work(spouts, Duration::from_millis(10)).await;
-        let usual = equal.iter().sum::<f64>() / 4.0;
-        let keep = beside_a_slow_one[..3].iter().all(|share| *share >= 0.9 * usual);
-        assert!(keep, "{spouts} spouts: {beside_a_slow_one:.2?} of the time, and {equal:.2?} where all are equal");
+        let (clock, rows) = (Arc::new(ThreadClock::default()), Log::new());
+        let mut topology = TopologyBuilder::new("t");
+        topology.spout("s", from(&Fates::new(), ONE, endless())).parallelism(spouts);
+        let shared = clock.clone();
+        let work = each(&rows, NONE, move |here: &Here<'_, Log<usize>>, _: Event<'_>, _| {
+            shared.sleep(here.index, if here.index == 3 { 10 } else { 1 });
+            here.log.push(here.index);
+            Ok(())
+        });
+        topology.bolt("b", work).parallelism(4).blocking().shuffle("s");
+        let mut options = two_cores();
+        options.bound.rows = 64;
+        let slot = start(topology, &options).await;
+        for tick in (100..=TICKS).step_by(100) {
+            until("every task gets its next row", || clock.now() > tick).await;
+        }
+        let done = counted(rows.all());
+        clock.stop();
+        slot.kill().await;
+        assert!(done[..3].iter().all(|(_, rows)| *rows as u64 >= TICKS), "{spouts} spouts: {done:?}");
     }
 }
 

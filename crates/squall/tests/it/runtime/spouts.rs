@@ -38,18 +38,18 @@ async fn no_wake_is_lost() {
         // Each row waits for the one before, so a single lost wake stops it for ever.
         let (told, waker) = (log.clone(), fates.clone());
         let hammer = std::thread::spawn(move || {
-            let deadline = Instant::now() + LONG;
             for n in 1..=10_000 {
                 ready.store(n, SeqCst);
                 waker.wake();
+                let deadline = Instant::now() + LONG;
                 while n % 4 == 0 && told.len() < usize::try_from(n).expect("small") {
                     assert!(Instant::now() < deadline, "row {n} never came");
                     std::thread::yield_now();
                 }
             }
         });
-        let (books, _) = finish(slot).await;
         hammer.join().expect("no wake was lost");
+        let (books, _) = finish(slot).await;
         assert_books(&books, 10_000, 0);
     }
 }
@@ -106,14 +106,16 @@ async fn wait_for_ends_at_its_time_or_at_a_wake() {
             spout.blocking();
         }
         topology.bolt("b", || Pass).shuffle("s");
+        // The pause may start before the spout reads the clock, so it is measured from here.
+        let began = Instant::now();
         let slot = start(topology, &two_cores()).await;
         until("it is called again", || calls.len() == 2).await;
         fates.wake();
         finish(slot).await;
         let at = calls.all();
         assert_eq!(at.len(), 3);
-        let pause = at[1] - at[0];
-        assert!(pause >= Duration::from_millis(49), "{pause:?}");
+        let pause = at[1] - began;
+        assert!(pause >= Duration::from_millis(50), "{pause:?}");
     }
 }
 
@@ -147,39 +149,42 @@ async fn acks_dont_put_off_a_blocking_spouts_time() {
 
 #[tokio::test]
 async fn acks_are_taken_and_timeouts_fire_while_a_spout_blocks() {
-    let fates = Fates::new();
-    let (go, gate) = mpsc::channel::<()>();
-    let gate = Arc::new(Mutex::new(gate));
-    let mut topology = TopologyBuilder::new("t");
-    topology.message_timeout(Duration::from_millis(200));
-    let mut call = 0;
-    let next = move |out: &mut SpoutCollector<'_, i64>| {
-        call += 1;
-        if call == 1 {
-            (0..10).for_each(|n| out.emit_with(n, (n,)));
-            return Ok(Next::More);
-        }
-        let _ = gate.lock().expect("no panic under it").recv_timeout(LONG);
-        Ok(Next::Done)
-    };
-    topology.spout("s", from(&fates, ONE, next)).blocking();
-    let kept: Arc<Mutex<Vec<squall::Token>>> = Arc::default();
-    let half = each(&kept, NONE, |here: &Here<'_, Mutex<Vec<_>>>, event: Event<'_>, out: &mut Collector<'_>| {
-        if event.n().unwrap_or_default() % 2 == 1 {
-            here.log.lock().expect("no panic under it").push(out.keep());
-        }
-        Ok(())
-    });
-    topology.bolt("b", half).global("s");
-    let slot = start(topology, &two_cores()).await;
-    until("half are acked and half time out", || {
-        let books = slot.delivery_stats();
-        (books.acked, books.timed_out, books.left) == (5, 5, 0)
-    })
-    .await;
-    go.send(()).expect("the spout waits");
-    until("the spout is told", || fates.acked.len() == 5 && fates.failed.len() == 5).await;
-    finish(slot).await;
+    // Acks and timeouts have separate runs, so that no ack has to beat a timeout.
+    for (keeps, timeout, expected) in [(false, 10 * LONG, (10, 0)), (true, Duration::from_millis(50), (0, 10))] {
+        let fates = Fates::new();
+        let (go, gate) = mpsc::channel::<()>();
+        let gate = Arc::new(Mutex::new(gate));
+        let mut topology = TopologyBuilder::new("t");
+        topology.message_timeout(timeout);
+        let mut call = 0;
+        let next = move |out: &mut SpoutCollector<'_, i64>| {
+            call += 1;
+            if call == 1 {
+                (0..10).for_each(|n| out.emit_with(n, (n,)));
+                return Ok(Next::More);
+            }
+            let _ = gate.lock().expect("no panic under it").recv();
+            Ok(Next::Done)
+        };
+        topology.spout("s", from(&fates, ONE, next)).blocking();
+        let kept: Arc<Mutex<Vec<squall::Token>>> = Arc::default();
+        let bolt = each(&kept, NONE, move |here: &Here<'_, Mutex<Vec<_>>>, _: Event<'_>, out: &mut Collector<'_>| {
+            if keeps {
+                here.log.lock().expect("no panic under it").push(out.keep());
+            }
+            Ok(())
+        });
+        topology.bolt("b", bolt).global("s");
+        let slot = start(topology, &two_cores()).await;
+        until("all roots are settled", || {
+            let stats = slot.delivery_stats();
+            (stats.acked, stats.timed_out) == expected && stats.left == 0
+        })
+        .await;
+        go.send(()).expect("the spout waits");
+        until("the spout is notified", || (fates.acked.len() as u64, fates.failed.len() as u64) == expected).await;
+        finish(slot).await;
+    }
 }
 
 #[tokio::test]

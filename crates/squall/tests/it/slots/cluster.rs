@@ -276,11 +276,11 @@ impl Cluster {
     pub async fn finish_in_doubt(self) -> (DeliveryStats, Vec<Snapshot>) {
         self.slots.values().for_each(Slot::end_spouts);
         let still = || self.looks().iter().map(|look| (look.rests, look.pending, look.moved)).collect::<Vec<_>>();
-        let mut before = (still(), std::time::Instant::now());
+        let mut before = (still(), tokio::time::Instant::now());
         until("it comes to rest", || {
             let now = still();
             if now != before.0 {
-                before = (now, std::time::Instant::now());
+                before = (now, tokio::time::Instant::now());
             }
             let rests = before.0.iter().all(|(rests, pending, _)| *rests && *pending == 0);
             rests && before.1.elapsed() > Duration::from_millis(100)

@@ -183,7 +183,7 @@ async fn an_older_placement_is_not_taken_and_one_that_takes_executors_away_asks_
     assert_eq!(slot.apply(cluster.placement.clone()).await.expect("nothing to prepare"), Applied::StartAnew);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn watermarks_go_on_once_a_lost_tasks_next_life_has_spoken() {
     let (fates, log) = (Fates::new(), Log::<i64>::new());
     let mut topology = TopologyBuilder::new("t");
@@ -192,9 +192,7 @@ async fn watermarks_go_on_once_a_lost_tasks_next_life_has_spoken() {
     let says = said.clone();
     let endless = move |out: &mut SpoutCollector<'_, i64>| {
         says.fetch_add(1, SeqCst);
-        let now =
-            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_micros());
-        out.watermark(squall::Timestamp::from_micros(now as i64));
+        out.watermark(out.now());
         Ok(Next::WaitFor(Duration::from_millis(1)))
     };
     topology.spout("s", from(&fates, ONE, endless)).parallelism(3);
@@ -214,7 +212,8 @@ async fn watermarks_go_on_once_a_lost_tasks_next_life_has_spoken() {
             })
         })
     };
-    let mut cluster = Cluster::start(topology, &two_cores(), 3, &heir(2)).await;
+    let options = Options { epoch: Some(squall::testing::EPOCH), ..simulated() };
+    let mut cluster = Cluster::start(topology, &options, 3, &heir(2)).await;
     until("it rises", || log.len() > 20).await;
     cluster.kill(2).await;
     // What the spouts that are left say from here on, each once a millisecond, is all behind the loss.

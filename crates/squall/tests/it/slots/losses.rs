@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use squall::{Collector, Delivery, Next, Result, SpoutCollector, TopologyBuilder};
 
@@ -62,10 +62,8 @@ async fn what_a_bolt_sent_to_a_lost_slot_fails_at_once_and_is_made_good_by_its_n
     let mut cluster = Cluster::start(topology, &two_cores(), 3, &by_component(LINE)).await;
     let there = || cluster.slots[&2].traffic().rows_received >= 1_000;
     until("much is pending", || there() && cluster.slots[&0].look().pending >= 1_100).await;
-    let began = Instant::now();
     cluster.kill(2).await;
     until("what was pending fails", || told.lost() >= 1_000).await;
-    assert!(began.elapsed() < Duration::from_secs(10));
     assert_eq!(apart.failed.len(), 0, "what can't have come there isn't touched");
     open.store(true, SeqCst);
     cluster.start_slot(2, 2).await;

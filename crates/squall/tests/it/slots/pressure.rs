@@ -91,22 +91,20 @@ async fn a_shut_bolt_elsewhere_stops_its_spout_at_the_bound_in_bytes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shuffle_gives_a_slow_task_elsewhere_less_than_a_fast_one() {
     let (fates, log) = (Fates::new(), Log::new());
     let mut topology = TopologyBuilder::new("t");
     topology.max_spout_pending(400);
     topology.spout("s", count(&fates, 8_000));
     let uneven = each(&log, NONE, |here: &Here<'_, Log<usize>>, _: Event<'_>, _: &mut Collector<'_>| {
-        if here.index == 0 {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        block_for(Duration::from_micros(if here.index == 0 { 1_000 } else { 1 }));
         here.log.push(here.index);
         Ok(())
     });
     topology.bolt("b", uneven).parallelism(2).blocking().shuffle("s");
     let place: Place = Arc::new(|component, executor| Some(if component == "s" { 0 } else { 1 + executor as usize }));
-    let (books, _) = Cluster::start(topology, &one_core(), 3, &place).await.finish().await;
+    let (books, _) = Cluster::start(topology, &simulated(), 3, &place).await.finish().await;
     assert_books(&books, 8_000, 0);
     let taken = counted(log.all());
     assert!(taken[0].1 < 2_000, "{taken:?}");

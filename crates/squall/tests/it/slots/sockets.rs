@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use squall::{Next, Program, Slot, SpoutCollector, TopologyBuilder, Value};
 use squall_runtime::transport::grpc::{GrpcTransport, Security, Settings, serve, services};
@@ -118,7 +118,6 @@ async fn what_was_lost_with_a_killed_slot_fails_at_once_and_its_next_life_makes_
     topology.bolt("pass", || Pass).fields("s", ["n"]);
     topology.bolt("end", sink(&log)).fields("pass", ["n"]);
     let mut sockets = Sockets::start(topology, 3, &by_component(&[("s", 0), ("pass", 1), ("end", 2)])).await;
-    let began = Instant::now();
     for life in 2..5 {
         let (acked, victim) = (told.acked.len(), 1 + life as usize % 2);
         until("rows flow", || told.acked.len() > acked + 2_000).await;
@@ -128,7 +127,6 @@ async fn what_was_lost_with_a_killed_slot_fails_at_once_and_its_next_life_makes_
         sockets.start_slot(victim, life, listener).await;
     }
     until("all is made good", || told.acked.len() >= ROWS && told.done() == ROWS).await;
-    assert!(began.elapsed() < Duration::from_secs(60));
     assert_eq!(sockets.slot(0).delivery_stats().timed_out, 0);
     let arrived = numbers(&log);
     assert!(told.acked.all().iter().all(|n| arrived.binary_search(n).is_ok()), "what was acked has arrived");

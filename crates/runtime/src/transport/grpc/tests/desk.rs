@@ -156,12 +156,6 @@ pub struct Slot {
     serving: tokio::task::JoinHandle<()>,
 }
 
-pub const QUICK: Settings = Settings {
-    silence: std::time::Duration::from_millis(100),
-    patience: std::time::Duration::from_millis(300),
-    ..Settings::DEFAULT
-};
-
 impl Slot {
     /// Takes whatever comes at once.
     pub async fn start() -> Self {

@@ -1,30 +1,35 @@
 //! Tests that both ends of a channel detect its loss.
 
-use std::time::Instant;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
-use super::desk::{LANES, QUICK, Slot, open, rows, send, try_connect};
+use super::desk::{LANES, Slot, open, rows, send, try_connect};
 use super::line::Line;
 use super::soon;
-use crate::transport::grpc::{GrpcTransport, Security};
+use crate::transport::grpc::{GrpcTransport, Security, Settings};
 use crate::transport::{Channel, Lost, Outgoing};
 
 #[tokio::test]
 async fn a_line_gone_silent_is_lost_at_both_ends_within_the_keepalive() {
-    let mut peer = Slot::with(Security::Plain, QUICK).await;
+    // The keepalive is too slow to expire on the real clock while the sockets connect.
+    let settings = Settings { silence: Duration::from_secs(5), patience: Duration::from_secs(10), ..Settings::DEFAULT };
+    let mut peer = Slot::with(Security::Plain, settings).await;
     let line = Line::to(peer.address).await;
-    let transport = GrpcTransport::new(QUICK, Security::Plain, Handle::current());
+    let transport = GrpcTransport::new(settings, Security::Plain, Handle::current());
     let (connection, _) = try_connect(&transport, line.address).await.unwrap();
     let mut lane = open(&connection, LANES[0]).await;
     let _acks = open(&connection, Channel::Acks).await;
     send(&mut lane, &rows(1, 1)).await;
     peer.comes(LANES[0]).await;
     line.silence();
+    tokio::time::pause();
     let silent = Instant::now();
     soon(connection.lost()).await;
-    // A question may have been under way already.
-    assert!(silent.elapsed() >= QUICK.patience / 2, "nobody is given up without being asked");
+    // A ping may already have been in flight, and timers round up.
+    let expected = settings.patience / 2..settings.silence + settings.patience + Duration::from_millis(10);
+    assert!(expected.contains(&silent.elapsed()), "{:?}", silent.elapsed());
     assert_eq!(soon(lane.send(Outgoing::Rows(&rows(1, 1)))).await, Err(Lost));
     assert!(soon(connection.open(LANES[1])).await.is_err());
     // In any order.

@@ -33,6 +33,11 @@ impl Own {
 }
 
 fn transport_of(security: Security) -> GrpcTransport {
+    GrpcTransport::new(Settings { reach: super::PATIENCE, ..Settings::DEFAULT }, security, Handle::current())
+}
+
+/// Returns a transport for connections that must fail. A failed TLS handshake is retried until the timeout.
+fn impatient(security: Security) -> GrpcTransport {
     let settings = Settings { reach: std::time::Duration::from_millis(500), ..Settings::DEFAULT };
     GrpcTransport::new(settings, security, Handle::current())
 }
@@ -49,7 +54,7 @@ async fn slots_that_are_known_talk_and_nobody_else() {
         peer.comes(LANES[0]).await;
     }
     // It knows the peer, and isn't known there.
-    for stranger in [transport(), transport_of(stranger.among(&known, vec![]).0)] {
+    for stranger in [transport(), impatient(stranger.among(&known, vec![]).0)] {
         assert!(matches!(try_connect(&stranger, peer.address).await, Err(ConnectError::Unreachable(_))));
     }
 }
@@ -60,12 +65,12 @@ async fn a_slot_becomes_known_and_is_known_no_more() {
     let known = [(slot(0), &ours), (slot(1), &theirs)];
     let (security, names) = theirs.among(&[(slot(1), &theirs)], vec![]);
     let peer = Slot::with(security, Settings::DEFAULT).await;
-    let calling = transport_of(ours.among(&known, vec![]).0);
-    assert!(try_connect(&calling, peer.address).await.is_err());
+    let caller = || ours.among(&known, vec![]).0;
+    assert!(try_connect(&impatient(caller()), peer.address).await.is_err());
     names.are(known.iter().map(|(slot, own)| (slot.clone(), fingerprint(&own.certificate))).collect());
-    assert!(try_connect(&calling, peer.address).await.is_ok());
+    assert!(try_connect(&transport_of(caller()), peer.address).await.is_ok());
     names.are([(slot(1), fingerprint(&theirs.certificate))].into());
-    assert!(try_connect(&calling, peer.address).await.is_err());
+    assert!(try_connect(&impatient(caller()), peer.address).await.is_err());
 }
 
 #[tokio::test]
@@ -74,11 +79,11 @@ async fn a_slot_is_not_taken_for_another() {
     // It says that it is slot 0, and is known as slot 3.
     let known = [(slot(3), &ours), (slot(1), &theirs), (slot(0), &third)];
     let peer = Slot::with(theirs.among(&known, vec![]).0, Settings::DEFAULT).await;
-    assert!(try_connect(&transport_of(ours.among(&known, vec![]).0), peer.address).await.is_err());
+    assert!(try_connect(&impatient(ours.among(&known, vec![]).0), peer.address).await.is_err());
     // Slot 1 is called, and slot 2 answers.
     let known = [(slot(0), &ours), (slot(2), &theirs)];
     let other = Slot::with(theirs.among(&known, vec![]).0, Settings::DEFAULT).await;
-    assert!(try_connect(&transport_of(ours.among(&known, vec![]).0), other.address).await.is_err());
+    assert!(try_connect(&impatient(ours.among(&known, vec![]).0), other.address).await.is_err());
     assert_eq!(slot(1), super::desk::hello().to);
 }
 
