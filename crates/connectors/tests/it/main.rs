@@ -13,6 +13,8 @@ mod job;
 mod kafka;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(any(feature = "kafka", feature = "postgres"))]
+mod released;
 #[cfg(feature = "s3")]
 mod s3;
 #[cfg(all(feature = "bluesky", feature = "http-ingest", feature = "sse"))]

@@ -8,6 +8,7 @@ mod deploy;
 mod docs;
 mod fixtures;
 mod onnx;
+mod released;
 
 use squall_pipeline::{InvalidFile, Pipeline};
 

@@ -1,0 +1,114 @@
+//! Restores a checkpoint of release 0.2.0 whose staged rows may or may not have been committed.
+//!
+//! `crates/pipeline/tests/released/freeze.py` wrote the checkpoint with a PostgreSQL sink. That release's Kafka sink
+//! stages the same bytes and names its marker in the same way, so the checkpoint serves for both.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::job::Job;
+
+/// The number of input rows. The checkpoint has staged the first half.
+const ROWS: i64 = 96;
+
+fn released(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../pipeline/tests/released/0.2.0").join(name)
+}
+
+fn copy(from: &Path, to: &Path) {
+    if from.is_dir() {
+        fs::create_dir(to).unwrap();
+        fs::read_dir(from).unwrap().flatten().for_each(|entry| copy(&entry.path(), &to.join(entry.file_name())));
+    } else {
+        fs::copy(from, to).unwrap();
+    }
+}
+
+/// Returns a job that writes the whole input to `sink`.
+fn fresh(sink: Value) -> Job {
+    let fields = json!({
+        "id": "int", "device": "text", "temp": "float", "ok": "bool", "raw": "bytes", "doc": "json", "at": "timestamp",
+    });
+    let job = Job::writing(fields, sink);
+    job.feed(&fs::read_to_string(released("input/events.jsonl")).unwrap());
+    job
+}
+
+/// Resumes the checkpoint, and writes the rest of the input to `sink`.
+fn resume(sink: Value) {
+    let mut job = fresh(sink);
+    (job.spec.durable, job.spec.checkpoints) = (true, true);
+    copy(&released("postgres/state"), &job.path("state"));
+    job.run().unwrap();
+    assert_eq!(job.metric("source.records"), Some(ROWS / 2), "the first half must come from the checkpoint");
+}
+
+/// Returns the writer, the checkpoint and the rejected rows that the release recorded with its commit.
+fn marker() -> [String; 3] {
+    let text = fs::read_to_string(released("postgres/marker.txt")).unwrap();
+    Vec::from_iter(text.trim_end().split('|').map(str::to_owned)).try_into().unwrap()
+}
+
+#[test]
+#[cfg(feature = "postgres")]
+fn postgres_writes_staged_rows_unless_the_marker_covers_them() {
+    let server = squall_test_servers::Postgres::start();
+    let sink = |schema: &str| {
+        server.psql(&format!(
+            "CREATE SCHEMA {schema}; CREATE TABLE {schema}.events \
+             (id bigint, device text, temp float8, ok bool, raw bytea, doc jsonb, at timestamptz)"
+        ));
+        json!({ "type": "postgres", "url": server.url(), "table": format!("{schema}.events") })
+    };
+    let rows = |schema: &str, first: i64| {
+        server.psql(&format!("SELECT * FROM {schema}.events WHERE id >= {first} ORDER BY id"))
+    };
+    fresh(sink("uninterrupted")).run().unwrap();
+
+    resume(sink("uncommitted"));
+    assert_eq!(rows("uncommitted", 0), rows("uninterrupted", 0));
+
+    let (committed, [writer, checkpoint, rejected]) = (sink("committed"), marker());
+    server.psql(&format!(
+        "CREATE TABLE committed.squall_commits (writer text PRIMARY KEY, checkpoint bigint NOT NULL, \
+         rejected text NOT NULL, committed_at timestamptz NOT NULL); \
+         INSERT INTO committed.squall_commits VALUES ('{writer}', {checkpoint}, '{rejected}', now())"
+    ));
+    resume(committed);
+    assert_eq!(rows("committed", 0), rows("uninterrupted", ROWS / 2));
+}
+
+#[test]
+#[cfg(feature = "kafka")]
+fn kafka_writes_staged_rows_unless_the_marker_covers_them() {
+    use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+
+    let [writer, checkpoint, _] = marker();
+    for (is_committed, first) in [(false, 0), (true, ROWS / 2)] {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("events", 1, 1).unwrap();
+        let brokers = cluster.bootstrap_servers();
+        let mut config = ClientConfig::new();
+        let consumer: BaseConsumer =
+            config.set("bootstrap.servers", &brokers).set("group.id", &writer).create().unwrap();
+        if is_committed {
+            let mut offsets = TopicPartitionList::new();
+            offsets.add_partition_offset("events", 0, Offset::Offset(checkpoint.parse().unwrap())).unwrap();
+            consumer.commit(&offsets, CommitMode::Sync).unwrap();
+        }
+        resume(json!({ "type": "kafka", "brokers": brokers, "topic": "events" }));
+
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition_offset("events", 0, Offset::Beginning).unwrap();
+        consumer.assign(&partitions).unwrap();
+        for id in first..ROWS {
+            let message = consumer.poll(std::time::Duration::from_secs(60)).expect("a row is missing").unwrap();
+            let row: Value = serde_json::from_slice(message.payload().unwrap()).unwrap();
+            assert_eq!(row["id"], id);
+        }
+    }
+}
