@@ -1,0 +1,1 @@
+"""Code shared by the benchmarks that run whole jobs on Squall and on other engines."""

@@ -1,0 +1,62 @@
+"""Installs Flink and runs SQL scripts on it."""
+
+import shutil
+from collections.abc import Mapping
+from pathlib import Path
+
+from harness.cache import Cache
+from harness.options import Options
+from harness.process import Command, prepare
+
+POM = Path(__file__).with_name("pom.xml")
+RUNNER = Path(__file__).with_name("RunScript.java")
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+
+# `flink` has one reader. `flink-split` has one for each core, and its input is partitioned beforehand.
+ENGINES = ["flink", "flink-split"]
+
+SETTINGS = {
+    "execution.runtime-mode": "streaming",
+    "pipeline.object-reuse": "true",
+    "table.optimizer.agg-phase-strategy": "TWO_PHASE",
+    "table.local-time-zone": "UTC",
+    "rest.address": "127.0.0.1",
+    "rest.bind-address": "127.0.0.1",
+    "rest.bind-port": "20100-20199",
+    "blob.server.port": "20200-20299",
+    "jobmanager.rpc.address": "127.0.0.1",
+    "jobmanager.bind-host": "127.0.0.1",
+    "taskmanager.host": "127.0.0.1",
+    "taskmanager.bind-host": "127.0.0.1",
+}
+
+
+def install(cache: Cache) -> Path:
+    """Returns a folder with the compiled runner, and with Flink's jars in `lib`."""
+
+    def build(folder: Path) -> None:
+        shutil.copy(POM, folder)
+        repository = f"-Dmaven.repo.local={cache.root / 'maven'}"
+        prepare(["mvn", "--batch-mode", "--quiet", repository, COPY_DEPENDENCIES, "-DoutputDirectory=lib"], folder)
+        prepare(["javac", "-Xlint:all", "-Werror", "-proc:none", "-cp", "lib/*", "-d", ".", RUNNER], folder)
+
+    return cache.entry("flink", [POM, RUNNER], build)
+
+
+def file_table(path: Path, encoding: str = "json") -> str:
+    """Returns the `WITH` clause of a table that is stored at `path`."""
+    uri = f"file://{path}".replace("'", "''")
+    return (
+        f"WITH ('connector' = 'filesystem', 'path' = '{uri}', 'format' = '{encoding}', "
+        f"'{encoding}.timestamp-format.standard' = 'ISO-8601')"
+    )
+
+
+def command(options: Options, folder: Path, script: str, parallelism: int, settings: Mapping[str, str]) -> Command:
+    """Writes `script` to `folder`, and returns the command that runs it there with these additional settings."""
+    (folder / "job.sql").write_text(script.strip() + "\n")
+    classes = install(options.cache)
+    jvm = [f"-Xms{options.heap}", f"-Xmx{options.heap}", "-XX:+UseParallelGC", "-Djava.io.tmpdir=."]
+    merged = {**SETTINGS, **settings, "parallelism.default": str(parallelism)}
+    pairs = [f"{key}={value}" for key, value in merged.items()]
+    return ["java", *jvm, "-cp", f"{classes}:{classes}/lib/*", "RunScript", "job.sql", *pairs]

@@ -1,0 +1,111 @@
+"""Summarises timed rounds as Markdown tables."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from operator import attrgetter
+from statistics import median
+
+from harness.options import SQUALL, STARTUP_EVENTS, Options
+from harness.process import Cost
+
+Measure = Callable[[Cost], float]
+WALL: Measure = attrgetter("wall_seconds")
+CPU: Measure = attrgetter("cpu_seconds")
+PEAK: Measure = attrgetter("peak_mib")
+
+
+@dataclass
+class Result:
+    """The runs of one job on one engine. Each list has one entry for each round."""
+
+    # One of "correct", "refused", "failed", "wrong" and "not run".
+    status: str = "correct"
+    full: list[Cost] = field(default_factory=list)
+    startup: list[Cost] = field(default_factory=list)
+
+    def gross(self, measure: Measure) -> list[float]:
+        """Returns the seconds of each round, including start-up."""
+        return [measure(cost) for cost in self.full]
+
+    def net(self, measure: Measure) -> list[float]:
+        """Returns the seconds of each round without start-up, or nothing if that is over two thirds of a run."""
+        startup, gross = median(map(measure, self.startup)), self.gross(measure)
+        return [seconds - startup for seconds in gross] if min(gross) >= 1.5 * startup else []
+
+
+# Results by job and engine.
+Results = Mapping[tuple[str, str], Result]
+
+
+def spread(values: Sequence[float]) -> str:
+    """Formats the median and the range."""
+    return f"{median(values):.3f} ({min(values):.3f}–{max(values):.3f})" if values else "too short"
+
+
+def ratios(numerators: Sequence[float], denominators: Sequence[float]) -> str:
+    """Formats the ratios within each round, which cancel slow changes in the machine's speed."""
+    return spread([a / b for a, b in zip(numerators, denominators, strict=True)] if numerators and denominators else [])
+
+
+def print_table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    print()
+    for row in [headings, ["---"] * len(headings), *rows]:
+        print("|", " | ".join([*row, *[""] * (len(headings) - len(row))]), "|")
+
+
+def cost_cells(result: Result, events: int) -> list[str]:
+    if result.status != "correct":
+        return [result.status]
+    millions, net_millions = events / 1e6, (events - STARTUP_EVENTS) / 1e6
+    wall, cpu, peak = (median(result.gross(measure)) for measure in (WALL, CPU, PEAK))
+    startup_wall, startup_cpu, startup_peak = (median(map(measure, result.startup)) for measure in (WALL, CPU, PEAK))
+    return [
+        spread([net_millions / seconds for seconds in result.net(WALL)]),
+        spread([seconds / net_millions for seconds in result.net(CPU)]),
+        f"{millions / wall:.3f}",
+        f"{cpu / millions:.2f}",
+        f"{cpu / wall:.1f}",
+        f"{peak:.0f}",
+        f"{startup_wall:.2f} / {startup_cpu:.2f} / {startup_peak:.0f}",
+    ]
+
+
+def ratio_cells(squall: Result, other: Result) -> list[str]:
+    # A rate is the inverse of a duration, so Squall's duration is the denominator.
+    return [
+        ratios(other.net(WALL), squall.net(WALL)),
+        ratios(squall.net(CPU), other.net(CPU)),
+        ratios(other.gross(WALL), squall.gross(WALL)),
+        ratios(squall.gross(CPU), other.gross(CPU)),
+    ]
+
+
+def print_timings(results: Results, options: Options) -> None:
+    """Prints the cost of each job on each engine, and Squall's ratios to the other engines."""
+    state = ", with --state" if options.state else ""
+    print(f"\n{options.events:,} events, {options.cores} cores{state}; median (min–max) of {options.rounds} rounds.")
+    print("Net figures exclude start-up.")
+    costs = ["net M events/s", "net CPU-s per M", "gross M events/s", "gross CPU-s per M", "cores used", "peak MiB"]
+    print_table(
+        ["job", "engine", *costs, "start-up s / CPU-s / MiB"],
+        ([*names, *cost_cells(result, options.events)] for names, result in results.items()),
+    )
+    rows = [
+        [job, engine, *ratio_cells(results[job, SQUALL], other)]
+        for (job, engine), other in results.items()
+        if engine != SQUALL and other.status == results[job, SQUALL].status == "correct"
+    ]
+    if rows:
+        print("\nSquall's figure divided by the other engine's, in the same round:")
+        print_table(["job", "compared with", "net rate", "net CPU time", "gross rate", "gross CPU time"], rows)
+
+
+def print_statuses(results: Results, options: Options) -> None:
+    """Prints how many jobs each engine got right, and names all the others."""
+    print()
+    for engine in options.engines():
+        jobs: dict[str, list[str]] = {"correct": []}
+        for job in options.jobs:
+            jobs.setdefault(results[job, engine].status, []).append(job)
+        correct = f"{len(jobs.pop('correct'))} of {len(options.jobs)} correct"
+        print(f"{engine}:", "; ".join([correct, *(f"{status}: {' '.join(names)}" for status, names in jobs.items())]))

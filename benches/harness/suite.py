@@ -1,0 +1,126 @@
+"""Runs jobs on several engines in alternating rounds, and checks every output."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from abc import ABC, abstractmethod
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from harness import process, report
+from harness.options import BASELINE, NO_STATE, SQUALL, STARTUP_EVENTS, Options
+from harness.process import Command, Cost, RunError
+from harness.report import Result
+
+SQUALL_ENGINES = (SQUALL, BASELINE, NO_STATE)
+# `squall run` exits with this code if it does not accept a topology.
+EXIT_INVALID = 2
+
+
+class JobError(Exception):
+    """A job has no valid result on an engine."""
+
+    def __init__(self, status: str, detail: str) -> None:
+        super().__init__(f"{status}: {detail}")
+        self.status = status
+
+
+@dataclass
+class Suite(ABC):
+    """A set of jobs with their input and expected output. `data` is always a folder returned by `dataset`."""
+
+    options: Options
+    # The folder with a topology file for each job.
+    topologies: Path
+
+    @abstractmethod
+    def dataset(self, events: int) -> Path:
+        """Returns a folder with an input of this size."""
+
+    @abstractmethod
+    def input_param(self, data: Path) -> str:
+        """Returns the `NAME=VALUE` parameter that gives a topology its input."""
+
+    @abstractmethod
+    def peer_command(self, engine: str, job: str, data: Path, output: Path) -> Command:
+        """Returns the command that runs a job on an engine other than Squall, in the folder of `output`."""
+
+    @abstractmethod
+    def check_command(self, job: str, data: Path, output: Path) -> Command:
+        """Returns a command that fails, with the reason on stderr, unless `output` is correct."""
+
+    def peer_supports(self, engine: str, job: str) -> bool:
+        """Returns whether a job has a version for an engine other than Squall."""
+        return True
+
+    def run(self) -> None:
+        """Runs all rounds and prints the results. Exits with 1 if any job is refused, fails or is wrong."""
+        options = self.options
+        options.jobs = list(dict.fromkeys(options.jobs))
+        results = {(job, engine): Result() for job in options.jobs for engine in options.engines()}
+        for (job, engine), result in results.items():
+            if engine not in SQUALL_ENGINES and not self.peer_supports(engine, job):
+                result.status = "not run"
+        for number in range(1, max(options.rounds, 1) + 1):
+            # Reverse every second round, so that no engine always runs first.
+            for job, engine in results if number % 2 else reversed(results):
+                if results[job, engine].status == "correct":
+                    self._run_round(number, job, engine, results[job, engine])
+        if options.rounds:
+            report.print_timings(results, options)
+        report.print_statuses(results, options)
+        if any(result.status not in ("correct", "not run") for result in results.values()):
+            sys.exit(1)
+
+    def _run_round(self, number: int, job: str, engine: str, result: Result) -> None:
+        options, label = self.options, f"round {number}: {job} on {engine}"
+        try:
+            if options.rounds:
+                result.startup.append(self._measure(engine, job, self.dataset(STARTUP_EVENTS)))
+            result.full.append(self._measure(engine, job, self.dataset(options.events)))
+        except JobError as error:
+            result.status = error.status
+            print(f"{label}: {error}", file=sys.stderr)
+            return
+        print(f"{label}: correct, {result.full[-1].wall_seconds:.2f} s", file=sys.stderr)
+        if options.json and options.rounds:
+            run = {"round": number, "job": job, "engine": engine, "events": options.events, "cores": options.cores}
+            costs = {"startup": asdict(result.startup[-1]), "full": asdict(result.full[-1])}
+            with options.json.open("a") as file:
+                print(json.dumps({**run, "state": self._uses_state(engine), **costs}), file=file)
+
+    def _uses_state(self, engine: str) -> bool:
+        return self.options.state and engine in (SQUALL, BASELINE)
+
+    def _command(self, engine: str, job: str, data: Path, output: Path) -> Command:
+        if engine not in SQUALL_ENGINES:
+            return self.peer_command(engine, job, data, output)
+        options = self.options
+        binary = options.baseline if engine == BASELINE and options.baseline else options.squall
+        candidates = (folder / f"{job}.toml" for folder in (options.topologies, self.topologies) if folder)
+        topology = next(path for path in candidates if path.exists())
+        state = ["--state", "state"] if self._uses_state(engine) else []
+        return [binary, "run", topology, "--param", self.input_param(data), "--param", f"output={output}", *state]
+
+    def _measure(self, engine: str, job: str, data: Path) -> Cost:
+        """Runs a job once in a new folder, which is kept if the run fails or its output is wrong."""
+        folder = self.options.cache.run_folder(f"{engine}-{job}")
+        output = folder / "output.jsonl"
+        try:
+            with process.start(self._command(engine, job, data, output), folder, self.options.timeout) as running:
+                cost = running.wait()
+        except RunError as error:
+            log = (folder / "log").read_text(errors="replace")
+            messages = re.findall(r"^(?:error|Caused by|org\.apache).*", log, re.MULTILINE)
+            if engine in SQUALL_ENGINES and error.exit_code == EXIT_INVALID:
+                shutil.rmtree(folder)
+                raise JobError("refused", "; ".join(messages)) from None
+            raise JobError("failed", f"{': '.join([str(error), *messages[-1:]])[:300]} (see {folder})") from None
+        check_command = self.check_command(job, data, output)
+        check = subprocess.run(check_command, cwd=folder, capture_output=True, text=True, check=False)
+        if check.returncode:
+            raise JobError("wrong", f"{' '.join(check.stderr.split())[-300:]} (see {folder})")
+        shutil.rmtree(folder)
+        return cost

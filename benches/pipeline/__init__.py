@@ -1,0 +1,1 @@
+"""The pipeline benchmark: filters and windows JSON ad events."""
