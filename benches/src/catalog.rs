@@ -15,7 +15,7 @@ use crate::{
 pub struct Bench {
     /// Its name.
     pub name: String,
-    /// The probe's variant that runs beside it.
+    /// The variant of `squall-bench-probe` to compare with.
     pub probe: Option<&'static str>,
     /// How long it measures, unless it is told.
     pub seconds: f64,
@@ -125,15 +125,15 @@ fn word_counts() -> Vec<Bench> {
         |bench: Bench| bench.higher("mwords_s", "M words/s", json!({ "ratio_min": 0.6 }), json!({ "ratio_min": 0.8 }));
     let unchained = |bench: Bench| bench.told("mwords_s", "M words/s");
     vec![
-        chained(count("word-count-at-most-once", AtMostOnce, true, "chain-percore")),
-        chained(count("word-count-at-least-once", AtLeastOnce, true, "chain-percore-acked")).lower(
+        chained(count("word-count-at-most-once", AtMostOnce, true, "chained")),
+        chained(count("word-count-at-least-once", AtLeastOnce, true, "chained-acked")).lower(
             "complete_ms",
             "ms, mean",
             json!({ "max": 2.0 }),
             json!({ "max": 0.3 }),
         ),
-        unchained(count("word-count-unchained-at-most-once", AtMostOnce, false, "queue")),
-        unchained(count("word-count-unchained-at-least-once", AtLeastOnce, false, "queue-acked"))
+        unchained(count("word-count-unchained-at-most-once", AtMostOnce, false, "queued")),
+        unchained(count("word-count-unchained-at-least-once", AtLeastOnce, false, "queued-acked"))
             .told("complete_ms", "ms, mean"),
         Bench::new("word-count-one-spout", 6.0, words::run_one_spout)
             .told("mwords_s", "M words/s")

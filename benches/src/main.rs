@@ -13,7 +13,6 @@ mod checkpoints;
 mod cluster;
 mod connectors;
 mod derive;
-mod error;
 mod frames;
 mod harness;
 mod idle;
@@ -21,7 +20,6 @@ mod latency;
 mod line;
 mod masters;
 mod memory;
-mod meter;
 mod null;
 mod pace;
 mod pair;
@@ -38,6 +36,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use serde_json::json;
+use squall_benches::{error, meter};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

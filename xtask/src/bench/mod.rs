@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::error::Error;
 
+mod jobs;
 mod judge;
 mod markdown;
 mod probe;
@@ -19,7 +20,7 @@ mod spec;
 mod stats;
 mod table;
 
-use probe::Probes;
+use jobs::Suite;
 use product::Product;
 use record::Record;
 use rounds::Round;
@@ -27,10 +28,10 @@ use spec::Bench;
 
 /// What to measure, and how.
 #[derive(clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct Options {
-    /// Folder of the probe programs; without it, targets relative to a probe are not checked.
-    #[arg(long, value_name = "DIR")]
-    probes: Option<PathBuf>,
+    #[command(subcommand)]
+    suite: Option<Suite>,
     /// Print JSON lines instead of a table.
     #[arg(long)]
     json: bool,
@@ -38,7 +39,7 @@ pub struct Options {
     #[arg(long, conflicts_with = "json")]
     markdown: bool,
     /// Tabulate the saved `--json` output in this file instead of measuring; if repeated, the last result wins.
-    #[arg(long, value_name = "FILE", requires = "markdown", conflicts_with_all = ["probes", "only", "rounds", "seconds"])]
+    #[arg(long, value_name = "FILE", requires = "markdown", conflicts_with_all = ["only", "rounds", "seconds"])]
     from: Vec<PathBuf>,
     /// Run only this benchmark, or all with this prefix if it ends in `-`; may be repeated. By default all run except
     /// the slow `cluster-` (needs root), `connector-` and `masters-` groups.
@@ -54,15 +55,17 @@ pub struct Options {
 
 /// Builds, measures, prints, and fails if a figure that must be met is not.
 pub fn run(options: &Options) -> Result<(), Error> {
+    if let Some(suite) = &options.suite {
+        return suite.run();
+    }
     if !options.from.is_empty() {
         print!("{}", markdown::render(&record::read(&options.from)?));
         return Ok(());
     }
     let product = Product::build()?;
-    let probes = options.probes.as_deref().map(|folder| Probes::build(folder, product.target())).transpose()?;
     let mut judged = Vec::new();
     for bench in chosen(product.list()?, &options.only)? {
-        let rounds = measure(&bench, &product, probes.as_ref(), options);
+        let rounds = measure(&bench, &product, options);
         let rows: Vec<_> = bench.rows.iter().map(|row| rounds::judge(&bench, row, &rounds)).collect();
         if options.json {
             rows.iter().for_each(|row| println!("{}", json!(Record::of(row))));
@@ -101,10 +104,10 @@ fn chosen(benches: Vec<Bench>, only: &[String]) -> Result<Vec<Bench>, Error> {
 }
 
 /// Runs the bench and its probe in every round, taking turns at going first.
-fn measure(bench: &Bench, product: &Product, probes: Option<&Probes>, options: &Options) -> Vec<Round> {
-    let probed = probes.zip(bench.probe.as_deref());
+fn measure(bench: &Bench, product: &Product, options: &Options) -> Vec<Round> {
     let run_product = || product.run(&bench.name, options.seconds);
-    let run_probe = || probed.map(|(probes, variant)| probes.run(variant, options.seconds.unwrap_or(3.0)));
+    let run_probe =
+        || bench.probe.as_deref().map(|variant| probe::run(product.probe(), variant, options.seconds.unwrap_or(3.0)));
     let round = |number: u32| {
         eprintln!("{}: round {} of {}", bench.name, number + 1, options.rounds);
         if number.is_multiple_of(2) {

@@ -1,4 +1,4 @@
-//! Builds and runs the `squall-bench` program.
+//! Builds the benchmark programs, and runs `squall-bench`.
 
 use std::path::{Path, PathBuf};
 
@@ -7,24 +7,25 @@ use crate::error::Error;
 use crate::shell::Cmd;
 use crate::workspace::Metadata;
 
-/// The program, built.
+/// The paths of the built programs.
 pub struct Product {
-    target: PathBuf,
     program: PathBuf,
+    probe: PathBuf,
 }
 
 impl Product {
-    /// Builds it as it is shipped, and beside it the daemon that it measures.
+    /// Builds the benchmark programs, and the `squall` binary that some of them start.
+    ///
+    /// This uses `dist`, because `release` does not fully optimise the daemons and the planner.
     pub fn build() -> Result<Self, Error> {
-        Cmd::cargo(&["build", "--release", "--locked", "-p", "squall-benches", "-p", "squall-cli"]).run()?;
+        Cmd::cargo(&["build", "--profile=dist", "--locked", "-p", "squall-benches", "-p", "squall-cli"]).run()?;
         let target = Metadata::read()?.target_directory;
-        let program = target.join("release/squall-bench");
-        Ok(Self { target, program })
+        Ok(Self { program: target.join("dist/squall-bench"), probe: target.join("dist/squall-bench-probe") })
     }
 
-    /// Where cargo builds.
-    pub fn target(&self) -> &Path {
-        &self.target
+    /// Returns the path of the word count probe.
+    pub fn probe(&self) -> &Path {
+        &self.probe
     }
 
     /// The benches there are.

@@ -8,7 +8,7 @@ use super::stats::Stats;
 pub struct Round {
     /// What the bench came to.
     pub product: Outcome,
-    /// The probe's figures, or why there are none; `None` when it wasn't to be run.
+    /// The probe's metrics or its error. `None` if the benchmark has no probe.
     pub probe: Option<Result<Metrics, String>>,
 }
 
