@@ -111,6 +111,24 @@ impl Encoder {
     }
 
     fn csv(&self, row: &[Value], typed: bool, out: &mut Vec<u8>) {
+        let start = out.len();
+        let has_quotes = self.cells(row, typed, false, out);
+        // In TSV, values with line breaks and tabs can look like several rows with stray quotes. Quoting every value
+        // of the row tells the two apart.
+        if has_quotes
+            && self.delimiter == b'\t'
+            && memchr::memchr2(b'\n', b'\r', &out[start..]).is_some()
+            && memchr::memchr_iter(b'\t', &out[start..]).count() >= row.len()
+        {
+            out.truncate(start);
+            self.cells(row, typed, true, out);
+        }
+    }
+
+    /// Writes the cells of a row. Returns `true` if any is quoted.
+    #[inline]
+    fn cells(&self, row: &[Value], typed: bool, quote_all: bool, out: &mut Vec<u8>) -> bool {
+        let mut has_quotes = false;
         for (index, (value, column)) in row.iter().zip(&self.columns).enumerate() {
             if index > 0 {
                 out.push(self.delimiter);
@@ -125,10 +143,13 @@ impl Encoder {
             let is_empty = cell.is_empty() && (!value.is_null() || row.len() == 1);
             // A spreadsheet may split at a delimiter other than ours, and find a formula after it.
             let splits = self.escape_formulas && any(cell, |byte| matches!(byte, b',' | b';' | b'\t'));
-            if is_empty || splits || any(cell, |byte| matches!(byte, b'"' | b'\n' | b'\r') || byte == self.delimiter) {
+            let is_special = any(cell, |byte| matches!(byte, b'"' | b'\n' | b'\r') || byte == self.delimiter);
+            if is_empty || splits || is_special || (quote_all && !cell.is_empty()) {
                 quote_in_place(out, start);
+                has_quotes = true;
             }
         }
+        has_quotes
     }
 }
 

@@ -82,8 +82,8 @@ pub struct Field {
     /// The unit of a timestamp that is written as a number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<TimeUnit>,
-    /// With `true`, a record in which the field is absent or null is rejected. With `false`, there is no warning if no
-    /// record has the field.
+    /// With `true`, a record in which the field is absent or null is rejected. With `false`, there is no warning if
+    /// the input lacks the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
 }
@@ -123,7 +123,7 @@ impl Field {
         self
     }
 
-    /// Turns off the warning that no record has the field.
+    /// Turns off the warnings that the input lacks the field.
     #[must_use]
     pub fn optional(mut self) -> Self {
         self.required = Some(false);

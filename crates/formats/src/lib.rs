@@ -7,6 +7,7 @@
 mod avro;
 mod convert;
 mod decode;
+mod dialect;
 mod encode;
 mod error;
 mod fields;
@@ -22,7 +23,7 @@ pub use decode::{Decoder, Filter, Output, Pushdown};
 pub use encode::{Encoder, write_json};
 pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};
-pub use infer::{Sample, infer};
+pub use infer::{Sample, infer, infer_stream};
 pub use options::{DecodeOptions, EncodeOptions, Format};
 pub use read::{Chunk, Cursor, Reader, Step, read_all};
 pub use size::Size;

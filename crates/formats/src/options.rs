@@ -47,6 +47,10 @@ fn extension(path: &Path) -> Option<String> {
     name.rsplit_once('.').map(|(_, extension)| extension.to_owned())
 }
 
+pub(crate) fn is_tsv(path: &Path) -> bool {
+    extension(path).is_some_and(|it| it == "tsv")
+}
+
 /// Options for decoding records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -61,9 +65,18 @@ pub struct DecodeOptions {
     /// The time zone of timestamps that have none, such as `Europe/Paris` or `+02:00`. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timezone: Option<String>,
-    /// The CSV delimiter. By default, a file's header decides between comma, semicolon, tab and `|`.
+    /// The CSV delimiter. By default, a file's header or first row decides between comma, semicolon, tab and `|`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delimiter: Option<char>,
+    /// The CSV quote character, or `""` for none. The default is `"`; in TSV, quotes that are not well formed are text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quote: Option<String>,
+    /// The CSV escape character, such as a backslash. By default, only doubling escapes a quote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub escape: Option<char>,
+    /// The path of a JSON array whose elements are the records, such as `data`. Messages are never split.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub records: Option<String>,
     /// The names of the CSV columns in order, for input that has no header.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
@@ -87,6 +100,9 @@ impl Default for DecodeOptions {
             fields: Fields::new(),
             timezone: None,
             delimiter: None,
+            quote: None,
+            escape: None,
+            records: None,
             columns: Vec::new(),
             decimal_separator: None,
             null_values: Vec::new(),
@@ -170,7 +186,7 @@ impl EncodeOptions {
     #[must_use]
     pub fn for_path(&self, path: &Path) -> Self {
         let format = self.format.or_else(|| Format::of_path(path));
-        let tabs = format == Some(Format::Csv) && extension(path).is_some_and(|it| it == "tsv");
+        let tabs = format == Some(Format::Csv) && is_tsv(path);
         Self { format, delimiter: self.delimiter.or(tabs.then_some('\t')), ..self.clone() }
     }
 }

@@ -1,28 +1,36 @@
 //! Writes a first topology file for a sample of data.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 
 use serde::Serialize;
 use squall::DataType;
-use squall_formats::{Field, Fields, infer};
+use squall_connectors::file;
+use squall_formats::{Field, Fields, Sample, infer_stream};
 
 use crate::document::write::{key, string};
 use crate::model::Pipeline;
 use crate::problem::printable;
 
-/// Returns a topology file that reads `sample` and prints its rows. Guesses about the data become comments.
+/// Returns a topology file that reads `sample` and prints its rows. Guesses about the data become comments that
+/// start with `# Check: `.
+///
+/// `sample` is a file, a folder or a pattern. For `-` or a pipe, the topology reads standard input.
 ///
 /// # Errors
 /// Returns the cause if the sample cannot be read or its fields cannot be inferred.
 pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     let path = sample.to_str().ok_or("the path is not UTF-8")?;
-    let mut inferred = infer(sample).map_err(|error| error.to_string())?;
+    let (path, mut inferred) = infer(path)?;
     let fields = std::mem::replace(&mut inferred.options.fields, Fields::new());
-    let mut file = format!(
-        "name = {}\n\n[params]\ninput = {}\n\n[spout.events]\ntype = \"file\"\npath = \"${{input}}\"\n",
-        string(name),
-        string(path),
-    );
+    let mut file = format!("name = {}\n\n", string(name));
+    file += &match path {
+        Some(path) => {
+            format!("[params]\ninput = {}\n\n[spout.events]\ntype = \"file\"\npath = \"${{input}}\"\n", string(&path))
+        }
+        None => "[spout.events]\ntype = \"stdin\"\n".to_owned(),
+    };
     for (option, value) in table(&inferred.options)?.iter().filter(|(option, _)| *option != "max_record_size") {
         file += &format!("{option} = {}\n", value.to_string().replace("${", "$${"));
     }
@@ -40,6 +48,18 @@ pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     file += "\n[sink.out]\ntype = \"stdout\"\ninput = \"selected\"\nformat = \"json\"\n";
     let checked = Pipeline::parse(name, file.as_bytes(), &[]);
     checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
+}
+
+/// Returns the `path` of a file source, or `None` for standard input, and the options that read the sample.
+fn infer(path: &str) -> Result<(Option<String>, Sample), String> {
+    let sample = if matches!(path, "-" | "/dev/stdin") {
+        infer_stream(io::stdin(), "stdin")
+    } else if fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
+        infer_stream(File::open(path).map_err(|error| format!("cannot read {path}: {error}"))?, path)
+    } else {
+        return file::sample(path).map(|(path, sample)| (Some(path), sample));
+    };
+    sample.map(|sample| (None, sample)).map_err(|error| error.to_string())
 }
 
 fn table(value: &impl Serialize) -> Result<toml::Table, String> {

@@ -24,7 +24,7 @@ pub struct NewArgs {
     /// Name of the topology, and of the folder or file to create
     #[arg(value_parser = project)]
     project: Project,
-    /// Write the topology file PROJECT.toml, with the fields of this JSON, CSV or text file
+    /// Write the topology file PROJECT.toml, with the fields of this file or folder, or of standard input for -
     #[arg(long, value_name = "SAMPLE", conflicts_with_all = ["path", "git"])]
     from: Option<PathBuf>,
     /// Use the SDK in this clone of Squall [default: the clone that contains this binary, or a copy in vendor/squall]
@@ -78,16 +78,26 @@ impl View for Created {
 struct CreatedFile<'a> {
     file: &'a Path,
     name: &'a str,
+    content: &'a str,
+}
+
+impl CreatedFile<'_> {
+    /// Returns the guesses about the sample, which the file holds as comments.
+    fn notes(&self) -> Vec<&str> {
+        self.content.lines().filter_map(|line| line.strip_prefix("# Check: ")).collect()
+    }
 }
 
 impl View for CreatedFile<'_> {
     fn text(&self, _: bool) -> String {
         let file = self.file.display();
-        format!("created {file}\nnext:\n  squall check {file}\n  squall run {file}\n")
+        let notes: String = self.notes().iter().map(|note| format!("check: {note}\n")).collect();
+        let input = if self.content.lines().any(|line| line == "type = \"stdin\"") { " < FILE" } else { "" };
+        format!("created {file}\n{notes}next:\n  squall check {file}\n  squall run {file}{input}\n")
     }
 
     fn json(&self) -> Value {
-        json!({ "file": self.file, "name": self.name })
+        json!({ "file": self.file, "name": self.name, "notes": self.notes() })
     }
 }
 
@@ -100,7 +110,7 @@ fn create_file(project: &Project, sample: &Path, output: Output) -> Result<ExitC
     let text = squall_pipeline::scaffold(&project.name, sample);
     let text = text.map_err(|cause| PipelineError::Sample { sample: sample.to_owned(), cause })?;
     write(file.clone(), text.as_bytes())?;
-    show(&CreatedFile { file: &file, name: &project.name }, output)?;
+    show(&CreatedFile { file: &file, name: &project.name, content: &text }, output)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -75,7 +75,7 @@ impl PipelineError {
                 components[0]
             ),
             Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
-            Self::Sample { .. } => "pass a file of JSON records, CSV with a header, or lines of text".to_owned(),
+            Self::Sample { .. } => "pass a file or a folder of JSON, CSV, Parquet or lines of text".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
             Self::WrongOption(_) => "remove the option; the name of a topology file ends in .toml".to_owned(),
         }

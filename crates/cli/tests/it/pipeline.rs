@@ -163,7 +163,7 @@ fn backtest_warns_of_a_field_that_the_history_lacks() {
     let folder = Folder::with(&[("t.toml", &example), ("history.csv", history)]);
     let (stdout, stderr) = folder.run("backtest t.toml --input readings=history.csv", 0);
     assert!(stdout.starts_with("no episodes"), "{stdout}");
-    assert!(stderr.contains("no record so far has the field `temp`"), "{stderr}");
+    assert!(stderr.contains("history.csv has no column for the field `temp`"), "{stderr}");
 }
 
 #[test]
@@ -309,6 +309,31 @@ fn new_reads_awkward_names_and_refuses_an_empty_sample() {
     folder.run("new orders --from a[1]${x}.csv", 0);
     assert_eq!(column(&folder.run("run orders.toml", 0).0, "order_id"), [1, 2]);
     assert!(folder.run("new none --from empty.json", 1).1.starts_with("error[SQ9006]"));
+}
+
+#[test]
+fn new_reads_a_folder_and_a_run_names_the_file_that_lacks_a_field() {
+    let folder = Folder::with(&[]);
+    std::fs::create_dir(folder.0.path().join("in")).unwrap();
+    for (name, text) in [("a.csv", "n,old\n1,5\n"), ("b.csv", "n,new\n2,6\n"), ("_SUCCESS", "x"), ("notes.md", "x")] {
+        folder.write(&format!("in/{name}"), text);
+    }
+    let created = folder.run("new all --from in", 0).0;
+    assert!(created.contains("check: `new` is in in/b.csv") && created.contains("2 of the 3 files"), "{created}");
+    let (stdout, stderr) = folder.run("run all.toml --cores 1", 0);
+    assert_eq!(["n", "old", "new"].map(|name| column(&stdout, name)), [vec![1, 2], vec![5], vec![6]]);
+    assert!(stderr.contains("in/b.csv has no column for the field `old`"), "{stderr}");
+}
+
+#[test]
+fn new_reads_standard_input() {
+    let folder = Folder::with(&[("sample", "n;t\n1;a\n2;b\n")]);
+    let run = |line| {
+        let sample = std::fs::File::open(folder.0.path().join("sample")).unwrap();
+        String::from_utf8(folder.command(line).stdin(sample).output().unwrap().stdout).unwrap()
+    };
+    assert!(run("new piped --from -").contains("squall run piped.toml < FILE"));
+    assert_eq!(column(&run("run piped.toml"), "n"), [1, 2]);
 }
 
 #[tokio::test]

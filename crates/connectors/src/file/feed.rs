@@ -101,6 +101,7 @@ impl<P: Send + 'static> Feed<P> {
                 Event::Batch(split, position, batch) => {
                     self.records += batch.records();
                     out.batch(split, position, batch);
+                    self.warn_of_inputs();
                 }
                 Event::Progress(split, done, total) => {
                     out.lag(split, total.saturating_sub(done));
@@ -108,10 +109,14 @@ impl<P: Send + 'static> Feed<P> {
                         out.progress(split, done.min(total), total);
                     }
                 }
-                Event::CaughtUp(split) => out.caught_up(split),
+                Event::CaughtUp(split) => {
+                    self.warn_of_inputs();
+                    out.caught_up(split);
+                }
                 Event::Behind(split) => out.behind(split),
                 Event::Finished(split) => {
                     self.unfinished -= 1;
+                    self.warn_of_inputs();
                     if self.unfinished == 0 {
                         self.warn();
                     }
@@ -130,6 +135,11 @@ impl<P: Send + 'static> Feed<P> {
             }
         }
         next
+    }
+
+    /// Logs the warnings about single inputs, such as a file that lacks a field.
+    fn warn_of_inputs(&self) {
+        self.decoder.input_warnings().iter().for_each(|warning| self.logger.warn(warning));
     }
 
     fn warn(&mut self) {

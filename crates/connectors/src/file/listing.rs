@@ -10,7 +10,8 @@ pub(super) fn is_pattern(path: &str) -> bool {
     path.contains(['*', '?', '['])
 }
 
-/// Returns the matching files in name order. Wildcards do not match names that start with a dot.
+/// Returns the matching files in name order. Wildcards do not match names that start with a dot or an underscore,
+/// because those hold unfinished output and metadata, such as `_SUCCESS`.
 ///
 /// The names are normalized, because they are the keys of saved positions.
 pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
@@ -26,11 +27,13 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
     let visible = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
     let invalid = |error| format!("{path} does not exist and is not a valid pattern: {error}");
     let matcher = Pattern::new(&normalize(&pattern)).map_err(invalid)?;
+    let masked = Pattern::new(&underscores_as_dots(&normalize(&pattern))).map_err(invalid)?;
     let mut files = Vec::new();
     for found in glob::glob(&pattern).map_err(invalid)? {
         let found = found.map_err(|error| format!("cannot list {}: {}", error.path().display(), error.error()))?;
         let name = found.to_string_lossy();
-        let is_hidden = matcher.matches(&normalize(&name)) && !matcher.matches_with(&normalize(&name), visible);
+        let is_hidden = matcher.matches(&normalize(&name))
+            && !masked.matches_with(&underscores_as_dots(&normalize(&name)), visible);
         if found.is_file() && !is_hidden {
             let name = found.to_str().ok_or_else(|| format!("the file name {name:?} is not UTF-8; rename it"))?;
             files.push(normalize(name));
@@ -39,6 +42,12 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
     files.sort_unstable();
     files.dedup();
     Ok(files)
+}
+
+/// Replaces the underscore at the start of each component, so that the rule for leading dots applies to it.
+fn underscores_as_dots(path: &str) -> String {
+    let mask = |part: &str| part.strip_prefix('_').map_or_else(|| part.to_owned(), |rest| format!(".{rest}"));
+    path.split('/').map(mask).collect::<Vec<_>>().join("/")
 }
 
 /// Returns `true` if `path` would select the file `name` if that existed. It does no I/O.

@@ -14,12 +14,14 @@ mod output;
 mod patch;
 mod reading;
 mod rotation;
+mod sample;
 mod segments;
 mod single;
 pub(crate) mod sink;
 mod source;
 mod tail;
 
+pub use sample::sample;
 pub use sink::{FileSinkOptions, IfExists};
 pub use source::FileSourceOptions;
 use squall_formats::FormatError;

@@ -6,12 +6,12 @@ use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{Name, ResolvedSchema};
 use apache_avro::types::Value as Avro;
 use apache_avro::{BigDecimal, Schema, util};
-use jiff::Timestamp;
+use jiff::SignedDuration;
 use jiff::civil::DateTime;
-use jiff::tz::Offset;
 use squall::Value;
 
 use super::client::Fetched;
+use crate::convert::time::YEARS;
 use crate::write_json;
 
 /// The memory that one decoded record may take. The library's default lets a corrupt length allocate 512 MiB.
@@ -141,11 +141,13 @@ impl<'a> JsonWriter<'a> {
 }
 
 fn scalar(value: Avro) -> Result<Value, String> {
-    let instant = |count: i64, micros: i64| {
-        let time = count.checked_mul(micros).and_then(|micros| Timestamp::from_microsecond(micros).ok());
+    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+    let local = |count: i64, micros: i64| {
+        let micros = count.checked_mul(micros).filter(|micros| YEARS.contains(micros));
+        let time = micros.and_then(|micros| EPOCH.checked_add(SignedDuration::from_micros(micros)).ok());
         time.ok_or_else(|| format!("the time {count} is outside the years -9999 to 9999"))
     };
-    let local = |count: i64, micros: i64| instant(count, micros).map(|at| -> DateTime { Offset::UTC.to_datetime(at) });
+    let instant = |count: i64, micros: i64| local(count, micros).map(|time| format!("{time}Z"));
     let text = match value {
         Avro::Null => return Ok(Value::Null),
         Avro::Boolean(truth) => return Ok(Value::Bool(truth)),
@@ -163,9 +165,9 @@ fn scalar(value: Avro) -> Result<Value, String> {
         Avro::Date(days) => local(days.into(), 86_400_000_000)?.date().to_string(),
         Avro::TimeMillis(millis) => local(millis.into(), 1_000)?.time().to_string(),
         Avro::TimeMicros(micros) => local(micros, 1)?.time().to_string(),
-        Avro::TimestampMillis(millis) => instant(millis, 1_000)?.to_string(),
-        Avro::TimestampMicros(micros) => instant(micros, 1)?.to_string(),
-        Avro::TimestampNanos(nanos) => instant(nanos.div_euclid(1_000), 1)?.to_string(),
+        Avro::TimestampMillis(millis) => instant(millis, 1_000)?,
+        Avro::TimestampMicros(micros) => instant(micros, 1)?,
+        Avro::TimestampNanos(nanos) => instant(nanos.div_euclid(1_000), 1)?,
         Avro::LocalTimestampMillis(millis) => local(millis, 1_000)?.to_string(),
         Avro::LocalTimestampMicros(micros) => local(micros, 1)?.to_string(),
         Avro::LocalTimestampNanos(nanos) => local(nanos.div_euclid(1_000), 1)?.to_string(),

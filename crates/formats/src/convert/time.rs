@@ -1,6 +1,9 @@
 //! Parses timestamps written as text or as epoch numbers.
 
-use jiff::civil::{DateTime, Time};
+use std::ops::Range;
+use std::time::Duration;
+
+use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::fmt::{rfc2822, temporal};
 use jiff::tz::{Offset, TimeZone};
@@ -8,6 +11,11 @@ use squall::Timestamp;
 
 use crate::TimeUnit;
 use crate::error::quote;
+
+/// The microseconds of the years -9999 to 9999.
+pub(crate) const YEARS: Range<i64> = -377_705_116_800_000_000..253_402_300_800_000_000;
+/// The calendar repeats after 400 years. jiff's instants end on 9999-12-30, so later times are resolved a cycle early.
+const CYCLE: Duration = Duration::from_secs(146_097 * 86_400);
 
 /// Unambiguous forms besides ISO 8601 and RFC 2822: Twitter, web server logs, and year-first or named-month dates.
 const FORMATS: [&str; 12] = [
@@ -44,12 +52,23 @@ pub(crate) fn check_format(format: &str) -> Result<(), String> {
 
 /// Parses `text` with a `strptime` format.
 pub(crate) fn with_format(text: &str, format: &str, zone: Option<&TimeZone>) -> Result<Timestamp, String> {
+    if format == "%s"
+        && let Some(time) = epoch(text, Some(TimeUnit::Seconds))
+    {
+        return time;
+    }
+    let parts = strtime::parse(format, text).map_err(|error| error.to_string())?;
+    // `%Y` also matches fewer digits, which would read 04.03.26 as a date in the year 26.
+    let year = parts.year().or(parts.iso_week_year()).map(i16::unsigned_abs);
+    if year.is_some_and(|year| year < 1_000 && !text.contains(&format!("{year:04}"))) {
+        return Err("the year must have four digits; use `%y` for two".to_owned());
+    }
     let resolve_parts = |parts: BrokenDownTime| match (parts.timestamp(), parts.iana_time_zone()) {
         (Some(instant), _) => Ok(micros(instant)),
         (None, Some(name)) => resolve(parts.to_datetime()?, parts.offset(), Some(&TimeZone::get(name)?)),
         (None, None) => resolve(parts.to_datetime()?, parts.offset(), zone),
     };
-    strtime::parse(format, text).and_then(resolve_parts).map_err(|error| error.to_string())
+    resolve_parts(parts).map_err(|error| error.to_string())
 }
 
 #[inline]
@@ -65,6 +84,25 @@ fn resolve(time: DateTime, offset: Option<Offset>, zone: Option<&TimeZone>) -> R
         _ => offset.unwrap_or(Offset::UTC).to_timestamp(time),
     }
     .map(micros)
+    .or_else(|error| if time.year() == 9999 { resolve_last_days(time, offset, zone) } else { Err(error) })
+}
+
+#[cold]
+fn resolve_last_days(
+    time: DateTime,
+    offset: Option<Offset>,
+    zone: Option<&TimeZone>,
+) -> Result<Timestamp, jiff::Error> {
+    let earlier = DateTime::from_parts(Date::new(9599, time.month(), time.day())?, time.time());
+    Ok(resolve(earlier, offset, zone)? + CYCLE)
+}
+
+fn rfc2822(text: &str) -> Option<Timestamp> {
+    let parse = |text: &str| rfc2822::DateTimeParser::new().parse_timestamp(text).ok().map(micros);
+    parse(text).or_else(|| {
+        let (day, time) = text.split_once(" 9999 ")?;
+        Some(parse(&format!("{day} 9599 {time}"))? + CYCLE)
+    })
 }
 
 /// Parses the most common form, `2026-01-31T12:00:00.123Z`, in which the fraction and the `Z` are optional.
@@ -118,11 +156,11 @@ pub(crate) fn any(text: &str, zone: Option<&TimeZone>) -> Result<Timestamp, Stri
     let named = text.rsplit(' ').next().filter(|word| word.bytes().all(|byte| byte.is_ascii_alphabetic()));
     let known = ["GMT", "UT", "UTC", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
     if named.is_none_or(|name| known.contains(&name))
-        && let Ok(instant) = rfc2822::DateTimeParser::new().parse_timestamp(text)
+        && let Some(time) = rfc2822(text)
     {
-        return Ok(micros(instant));
+        return Ok(time);
     }
-    // `%Y` also matches short years, which would read 03/04/26 as a date in the year 3.
+    // Every format needs a year of four digits, so other text is not tried.
     let has_year = text.split(|c: char| !c.is_ascii_digit()).any(|number| number.len() == 4);
     let parsed = FORMATS.iter().filter(|_| has_year).find_map(|format| with_format(text, format, zone).ok());
     parsed.ok_or_else(|| {
@@ -167,7 +205,7 @@ pub(crate) fn epoch(text: &str, unit: Option<TimeUnit>) -> Option<Result<Timesta
         Some(whole) => i128::from(whole) * i128::from(nanos_per_unit / 1_000),
         None => (number * (f64::from(nanos_per_unit) / 1e3)).round() as i128,
     };
-    let valid = i64::try_from(micros).ok().filter(|&micros| jiff::Timestamp::from_microsecond(micros).is_ok());
+    let valid = i64::try_from(micros).ok().filter(|micros| YEARS.contains(micros));
     let out_of_range = || format!("{} is outside the years -9999 to 9999; check the field's `unit`", quote(text));
     Some(valid.map(Timestamp::from_micros).ok_or_else(out_of_range))
 }

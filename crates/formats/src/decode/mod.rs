@@ -3,6 +3,7 @@
 //! A record is decoded in two steps. The first locates the declared fields without allocating. The second converts
 //! the fields that the filter needs, runs the filter, and converts the other used fields only if the record passes.
 
+pub(crate) mod coverage;
 pub(crate) mod csv;
 pub(crate) mod json;
 pub(crate) mod plan;
@@ -17,10 +18,12 @@ use std::{fmt, mem};
 
 use squall::{RecordBatch, Timestamp, Value};
 
-use self::csv::{Header, Splitter};
+use self::coverage::Tally;
+use self::csv::Header;
 use self::plan::Plan;
 use self::shape::Shape;
 use crate::convert::Converter;
+use crate::dialect::{Dialect, Splitter};
 use crate::{Chunk, DecodeOptions, Format, FormatError, RegistryError, SchemaRegistryOptions};
 
 /// The number of bytes kept of a record that is rejected for its size.
@@ -84,6 +87,7 @@ pub struct Decoder {
     shape: Shape,
     splitter: Splitter,
     all_fields_seen: bool,
+    tally: Tally,
 }
 
 impl Clone for Decoder {
@@ -135,12 +139,13 @@ impl Decoder {
     fn with_plan(plan: Arc<Plan>) -> Self {
         let (row, slots) = (vec![Value::Null; plan.names.len()], vec![0..0; plan.slot_count]);
         Self {
-            splitter: Splitter::new(plan.message_header.delimiter),
+            splitter: Splitter::default(),
             plan,
             row,
             slots,
             shape: Shape::default(),
             all_fields_seen: false,
+            tally: Tally::default(),
         }
     }
 
@@ -202,6 +207,7 @@ impl Decoder {
     /// Decodes the records of a chunk. Blank records are ignored. Rejected ones have the position `NAME:LINE`.
     pub fn chunk(&mut self, chunk: &Chunk, out: &mut impl Output) {
         self.set_extra(&[]);
+        self.tally = Tally::default();
         let data = chunk.data();
         // One pass over the chunk is much faster than one for each record.
         let text = if self.plan.format == Format::Bytes { None } else { str::from_utf8(data).ok() };
@@ -214,8 +220,8 @@ impl Decoder {
                 Err(self.plan.too_large())
             } else if self.plan.format == Format::Bytes {
                 emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
-            } else if let Some(unclosed) = record.unclosed {
-                Err(unclosed.reason().to_owned())
+            } else if let Some(defect) = record.defect {
+                Err(defect.reason().to_owned())
             } else {
                 let line = text.and_then(|text| text.get(record.range.clone())).or_else(|| str::from_utf8(bytes).ok());
                 // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.
@@ -229,14 +235,25 @@ impl Decoder {
                 out.rejected(bytes, format!("{}:{}", chunk.name, record.line), reason);
             }
         }
+        if let Some((coverage, number)) = &chunk.coverage {
+            coverage.add(*number, mem::take(&mut self.tally), &self.plan.presence);
+        }
     }
 
-    /// Returns a warning for each declared field that no record has had, with the nearest name in the input.
+    /// Returns a warning for each declared field that no record has had, with the nearest name in the input,
+    /// after any [`input_warnings`](Self::input_warnings).
     ///
     /// Each warning is returned once among all clones. Call this at the end of the input, or once a live source has
     /// read a fair sample.
     pub fn warnings(&self) -> Vec<String> {
-        self.plan.presence.warnings(&self.plan.names, &self.plan.paths)
+        [self.input_warnings(), self.plan.presence.unseen_fields()].concat()
+    }
+
+    /// Returns the new warnings about single inputs, such as a file that lacks a field. Each names its input.
+    ///
+    /// Each warning is returned once among all clones. This can be called at any time.
+    pub fn input_warnings(&self) -> Vec<String> {
+        self.plan.presence.input_warnings()
     }
 
     fn bad_encoding(&self) -> String {
@@ -264,8 +281,13 @@ impl Decoder {
             }
         }
         let slots = &self.slots;
+        let has = |field: usize| plan.slots[field].iter().any(|&slot| !slots[slot].is_empty());
+        if slots.iter().any(Range::is_empty) {
+            self.tally.add_partial(plan.names.len(), has);
+        } else {
+            self.tally.add_complete();
+        }
         if !self.all_fields_seen {
-            let has = |field: usize| plan.slots[field].iter().any(|&slot| !slots[slot].is_empty());
             self.all_fields_seen = plan.presence.observe(has, || {
                 let mut names = Vec::new();
                 // A record that is not an object has no names to suggest.
@@ -298,11 +320,11 @@ impl Decoder {
 
     fn csv(&mut self, text: &str, file_header: Option<&Header>, out: &mut impl Output) -> Decoded {
         let header = file_header.unwrap_or(&self.plan.message_header);
-        if self.splitter.delimiter != header.delimiter {
-            self.splitter = Splitter::new(header.delimiter);
+        let mut cells = self.splitter.split(text, header.dialect)?;
+        if header.dialect.lenient && cells.len() < header.width && !text.contains(['\n', '\r']) {
+            // Two stray quotes can look like one quoted cell with tabs in it.
+            cells = self.splitter.split(text, Dialect { quote: None, ..header.dialect })?;
         }
-        self.splitter.padded = header.padded;
-        let cells = self.splitter.split(text);
         if file_header.is_some() && ((header.width > 1 && text == header.line) || cells.is_blank()) {
             return Ok(());
         }

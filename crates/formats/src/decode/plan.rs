@@ -9,11 +9,17 @@ use super::presence::Presence;
 use super::{Filter, Pushdown};
 use crate::avro::{self, SchemaRegistryOptions, Schemas};
 use crate::convert::{Converter, time};
+use crate::dialect::Quoting;
 use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, options};
 
 pub(crate) struct Plan {
     pub format: Format,
+    /// Whether neither the options nor the source's path chose the format.
+    pub is_default_format: bool,
     pub delimiter: Option<u8>,
+    pub quoting: Quoting,
+    /// The keys that lead to a wrapped JSON array. Empty without the `records` option.
+    pub records: Vec<String>,
     pub encoding: Option<&'static Encoding>,
     pub max_record_size: usize,
     pub names: Vec<String>,
@@ -51,6 +57,9 @@ impl Plan {
         let mut errors = check(options, format, &fields);
         let delimiter =
             options::delimiter(options.delimiter, format).map_err(|error| errors.push(error)).ok().flatten();
+        let quoting = Quoting::new(options).map_err(|error| errors.push(error)).unwrap_or_default();
+        let records =
+            records(options.records.as_deref(), format).map_err(|error| errors.push(error)).unwrap_or_default();
         let zone = options.timezone.as_deref().map(time::zone).transpose();
         let zone = zone.map_err(|reason| errors.push(FormatError::new("timezone", reason))).ok().flatten();
         let encoding = options.encoding.as_deref().map(encoding).transpose();
@@ -92,18 +101,24 @@ impl Plan {
         let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
         let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
         let (early, late) = (0..paths.len()).filter(is_used).partition(is_early);
+        let watched =
+            fields.iter().zip(&paths).map(|((name, field), paths)| (name, &paths[..], field.required.is_some()));
+        let presence = Presence::new(watched);
         Ok(Self {
             format,
+            is_default_format: options.format.is_none(),
             delimiter,
+            quoting,
+            records,
             encoding: encoding.filter(|&it| it != encoding_rs::UTF_8),
             max_record_size: options.max_record_size.0 as usize,
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
-            presence: Presence::new(fields.iter().map(|(_, field)| field.required.is_some())),
+            presence,
             schemas,
             converters,
             skipped_text,
-            message_header: Header::new(delimiter.unwrap_or(b','), "", order.iter().map(String::as_str), &paths),
+            message_header: Header::new(quoting.with_delimiter(delimiter.unwrap_or(b',')), "", order, &paths),
             paths,
             tree,
             slots,
@@ -120,6 +135,15 @@ impl Plan {
         let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
         format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
     }
+}
+
+fn records(path: Option<&str>, format: Format) -> Result<Vec<String>, FormatError> {
+    let Some(path) = path else { return Ok(Vec::new()) };
+    if format != Format::Json {
+        return Err(FormatError::new("records", "`records` applies only to JSON; remove it"));
+    }
+    let invalid = || FormatError::new("records", format!("invalid `records` {path:?}; write it like `result.items`"));
+    json::parse_path(path).ok_or_else(invalid)
 }
 
 fn encoding(label: &str) -> Result<&'static Encoding, FormatError> {

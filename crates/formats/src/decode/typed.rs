@@ -16,6 +16,8 @@ impl Decoder {
         let no_encoding = || FormatError::new("encoding", "this format has no encoding; remove `encoding`");
         let errors = [
             options.delimiter.map(|_| options::csv_only("delimiter")),
+            options.quote.as_ref().map(|_| options::csv_only("quote")),
+            options.escape.map(|_| options::csv_only("escape")),
             options.columns.first().map(|_| options::csv_only("columns")),
             options.encoding.as_ref().map(|_| no_encoding()),
         ];
@@ -29,9 +31,14 @@ impl Decoder {
     /// Returns, for each field, the indexes in `names` of the columns from which it is read. A field that is missing
     /// or unused has none.
     pub fn select_columns(&self, names: &[&str]) -> Vec<Vec<usize>> {
+        self.select_columns_in("a file", names)
+    }
+
+    /// Like [`select_columns`](Self::select_columns). A warning about a missing field names `input`.
+    pub fn select_columns_in(&self, input: &str, names: &[&str]) -> Vec<Vec<usize>> {
         let plan = &self.plan;
-        let mut columns = Header::new(b',', "", names.iter().copied(), &plan.paths).columns;
-        plan.presence.observe(|field| !columns[field].is_empty(), || names.iter().map(|&it| it.to_owned()).collect());
+        let Header { names, mut columns, .. } = Header::new(plan.message_header.dialect, "", names, &plan.paths);
+        plan.presence.observe_columns(input, &names, &columns);
         for (field, columns) in columns.iter_mut().enumerate() {
             if !plan.early.contains(&field) && !plan.late.contains(&field) {
                 columns.clear();

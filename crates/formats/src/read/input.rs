@@ -13,10 +13,18 @@ const GZIP: &[u8] = &[0x1F, 0x8B];
 const ZSTD: &[u8] = &[0x28, 0xB5, 0x2F, 0xFD];
 /// The skippable frame with which `pzstd` starts its output.
 const PZSTD: &[u8] = &[0x50, 0x2A, 0x4D, 0x18];
-const ZIP: &[u8] = b"PK\x03\x04";
-const XZ: &[u8] = b"\xFD7zX";
-const PARQUET: &[u8] = b"PAR1\x15";
-const MARKS: [&[u8]; 9] = [GZIP, ZSTD, PZSTD, ZIP, XZ, PARQUET, b"\xFF\xFE", b"\xFE\xFF", b"\xEF\xBB\xBF"];
+const MARKS: [&[u8]; 6] = [GZIP, ZSTD, PZSTD, b"\xFF\xFE", b"\xFE\xFF", b"\xEF\xBB\xBF"];
+/// The first bytes of files that cannot be read as text, and the reasons. See [`signature`] for bzip2.
+const UNSUPPORTED: [(&[u8], &str); 8] = [
+    (b"PAR1\x15", "this is a Parquet file; set `format = \"parquet\"`, which `file` and `s3` sources support"),
+    (b"Obj\x01", "Avro container files are not supported; convert it to Parquet or JSON"),
+    (b"PK\x03\x04", "zip and Excel files are not supported; extract it, or export it as CSV or JSON"),
+    (b"\xD0\xCF\x11\xE0", "Excel and other Office files are not supported; export it as CSV"),
+    (b"7z\xBC\xAF", "7z archives are not supported; extract it"),
+    (b"BZh91AY&SY", "bzip2 compression is not supported; decompress it, or use gzip or zstd"),
+    (b"\xFD7zX", "xz compression is not supported; decompress it, or use gzip or zstd"),
+    (b"\x04\x22\x4D\x18", "LZ4 compression is not supported; decompress it, or use gzip or zstd"),
+];
 
 type Stream = Box<dyn Read + Send>;
 
@@ -51,7 +59,7 @@ impl Input {
     /// Reads once. With `follow`, returns 0 while the first bytes are too few to identify the content.
     pub fn read(&mut self, buffer: &mut [u8], follow: bool) -> io::Result<usize> {
         while self.stage != Stage::Ready {
-            while MARKS.iter().any(|mark| mark.len() > self.head.len() && mark.starts_with(&self.head)) {
+            while is_undecided(&self.head) {
                 let mut bytes = [0; 8];
                 match retry(&mut self.stream, &mut bytes)? {
                     0 if follow => return Ok(0),
@@ -80,12 +88,10 @@ impl Input {
             let mut decoder = zstd::Decoder::new(rest)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG)?;
             (Box::new(decoder), false)
-        } else if self.is_text && starts(PARQUET) {
-            let reason = "this is a Parquet file; set `format = \"parquet\"`, which `file` and `s3` sources support";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-        } else if self.is_text && (starts(ZIP) || starts(XZ)) {
-            let reason = "zip, Excel and xz files are not supported; extract it, or export it as CSV or JSON";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        } else if let Some((_, reason)) =
+            UNSUPPORTED.iter().find(|it| self.is_text && signature(&head).starts_with(it.0))
+        {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, *reason));
         } else {
             (Box::new(rest), true)
         };
@@ -105,6 +111,21 @@ impl Input {
         }
         Ok(())
     }
+}
+
+/// Returns the first bytes, with the block size of a bzip2 file replaced by 9.
+fn signature(head: &[u8]) -> Vec<u8> {
+    let mut signature = head.to_vec();
+    if let [b'B', b'Z', b'h', size @ b'1'..=b'8', ..] = &mut signature[..] {
+        *size = b'9';
+    }
+    signature
+}
+
+/// Returns `true` if more bytes are needed to identify the content.
+fn is_undecided(head: &[u8]) -> bool {
+    let head = signature(head);
+    MARKS.into_iter().chain(UNSUPPORTED.map(|it| it.0)).any(|mark| mark.len() > head.len() && mark.starts_with(&head))
 }
 
 fn retry(stream: &mut Stream, buffer: &mut [u8]) -> io::Result<usize> {

@@ -1,9 +1,11 @@
 //! Cuts a file or stream into chunks of whole records, which can be decoded in parallel.
 
 mod buffer;
+pub(crate) mod header;
 pub(crate) mod input;
 pub(crate) mod layout;
 pub(crate) mod scan;
+mod wrapper;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,6 +19,7 @@ use self::buffer::Buffer;
 use self::input::Input;
 use self::scan::{Record, Scanner};
 use crate::decode::KEPT_PREFIX;
+use crate::decode::coverage::Coverage;
 use crate::decode::csv::Header;
 use crate::decode::plan::Plan;
 use crate::{DecodeOptions, Decoder, Format, Output, Pushdown, ReadError};
@@ -31,7 +34,7 @@ pub struct Cursor {
     pub offset: u64,
     /// The number of line breaks before the position.
     pub lines: u64,
-    /// Whether the position is inside a top-level JSON array.
+    /// Whether the position is inside the JSON array of records.
     #[serde(default)]
     in_array: bool,
 }
@@ -47,6 +50,8 @@ pub struct Chunk {
     pub(crate) header: Option<Arc<Header>>,
     /// The start of the first record, if that was too large to keep.
     pub(crate) oversized: Option<Vec<u8>>,
+    /// The fields seen in a JSON input, and the chunk's sequence number in it.
+    pub(crate) coverage: Option<(Arc<Coverage>, u64)>,
 }
 
 impl Chunk {
@@ -99,6 +104,10 @@ pub struct Reader {
     header: Option<Arc<Header>>,
     oversized: Option<Vec<u8>>,
     ended: bool,
+    coverage: Option<Arc<Coverage>>,
+    /// The number of chunks returned.
+    chunks: u64,
+    is_file: bool,
 }
 
 impl Reader {
@@ -123,6 +132,9 @@ impl Reader {
     ) -> Self {
         let plan = decoder.plan.clone();
         Self {
+            coverage: (plan.format == Format::Json).then(|| Arc::new(Coverage::new(name.into()))),
+            chunks: 0,
+            is_file: file.is_some(),
             input: Input::new(stream, file, plan.encoding, plan.format != Format::Bytes),
             name: name.into(),
             plan,
@@ -144,6 +156,17 @@ impl Reader {
     /// # Errors
     /// Fails if reading or decompressing fails, or if CSV input has no usable header. The reader is then unusable.
     pub fn next(&mut self, follow: bool) -> Result<Step, ReadError> {
+        let step = self.step(follow)?;
+        self.chunks += u64::from(matches!(step, Step::Chunk(_)));
+        // A short stream, such as one request, is too small a sample to show that a field is missing.
+        let is_at_end = self.is_file && (matches!(step, Step::End) || (self.ended && self.buffer.len == 0));
+        if let Some(coverage) = self.coverage.as_ref().filter(|_| is_at_end) {
+            coverage.end(self.chunks, &self.plan.presence);
+        }
+        Ok(step)
+    }
+
+    fn step(&mut self, follow: bool) -> Result<Step, ReadError> {
         loop {
             if self.scanner.is_none() {
                 self.detect()?;
@@ -173,7 +196,7 @@ impl Reader {
         if self.buffer.len == 0 {
             return Ok(());
         }
-        let layout = layout::detect(&self.plan, self.buffer.bytes(), self.ended)
+        let layout = layout::detect(&self.plan, &self.name, self.buffer.bytes(), self.ended)
             .map_err(|reason| ReadError::Content { position: self.name.to_string(), reason })?;
         let Some(layout) = layout else { return Ok(()) };
         let (start, line) = (layout.start as u64, layout.line).max((self.resume.offset, self.resume.lines + 1));
@@ -182,9 +205,8 @@ impl Reader {
             self.input.skip(buffered, start).map_err(|error| self.io(error))?;
             (self.buffer.len, self.offset) = (0, start);
         }
-        let scanner = self.scanner.insert(Scanner::new(layout.framing, (start - self.offset) as usize, line));
-        scanner.padded = layout.header.as_ref().is_some_and(|header| header.padded);
-        scanner.in_array = self.resume.in_array;
+        let scanner = Scanner::new(layout.framing, (start - self.offset) as usize, line);
+        self.scanner = Some(scanner.with_array(&self.plan.records, self.resume.in_array));
         self.header = layout.header;
         Ok(())
     }
@@ -213,20 +235,23 @@ impl Reader {
         let unterminated = last.filter(|it| self.ended && it.range.end == data.len()).map(|it| Cursor {
             offset: self.offset + it.range.start as u64,
             lines: it.line - 1,
-            in_array: false,
+            in_array: !self.plan.records.is_empty() && !it.range.is_empty(),
         });
+        let (index, line, in_array) = scanner.resume_point();
+        let end = Cursor { offset: self.offset + index as u64, lines: line - 1, in_array };
         scanner.shift(count);
         self.offset += count as u64;
         let buffer = self.buffer.take(count);
         (!records.is_empty()).then(|| Chunk {
             buffer,
-            end: Cursor { offset: self.offset, lines: scanner.start_line - 1, in_array: scanner.in_array },
+            end,
             unterminated,
             width: self.plan.names.len(),
             name: self.name.clone(),
             records,
             header: self.header.clone(),
             oversized: self.oversized.take(),
+            coverage: self.coverage.clone().map(|coverage| (coverage, self.chunks)),
         })
     }
 }
@@ -261,8 +286,7 @@ pub fn read_all(path: &Path, options: &DecodeOptions) -> Result<Vec<Vec<Value>>,
             return Err(error);
         }
     }
-    for warning in decoder.warnings() {
-        tracing::warn!("{name}: {warning}");
-    }
+    decoder.input_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    decoder.warnings().iter().for_each(|warning| tracing::warn!("{name}: {warning}"));
     Ok(table.0)
 }

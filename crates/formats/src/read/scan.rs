@@ -4,6 +4,14 @@ use std::ops::Range;
 
 use memchr::{memchr, memchr2, memchr3};
 
+use super::wrapper::{Boundary, Wrapper};
+use crate::dialect::{Dialect, INNER_QUOTE, UNCLOSED_QUOTE};
+
+/// The number of lines after which an open quote in TSV is tested for being ordinary text.
+const OPEN_LINES: u64 = 8;
+/// The same number for a record that has no unquoted value so far.
+const OPEN_LINES_IF_QUOTED: u64 = 1_024;
+
 /// The way in which records are separated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
@@ -11,8 +19,8 @@ pub(crate) enum Framing {
     Lines,
     /// Only LF ends a record.
     RawLines,
-    /// Like `Lines`, except inside a quoted cell. Holds the delimiter.
-    Csv(u8),
+    /// Like `Lines`, except inside a quoted cell. Holds the number of columns, if it is known.
+    Csv(Dialect, Option<usize>),
     /// JSON values that may span or share lines. Top-level brackets and commas only separate records.
     Json,
 }
@@ -22,22 +30,27 @@ pub(crate) enum Framing {
 pub(crate) struct Record {
     pub range: Range<usize>,
     pub line: u64,
-    pub unclosed: Option<Unclosed>,
+    pub defect: Option<Defect>,
 }
 
-/// A construct that a record opens and does not close.
+/// A reason to reject a record without decoding it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Unclosed {
-    Quote,
-    /// The top-level JSON array. The record is empty and marks the end of the input.
-    Array,
+pub(crate) enum Defect {
+    UnclosedQuote,
+    InnerQuote,
+    /// The record is empty and marks the end of the input.
+    UnclosedArray,
+    /// The record is empty and marks the end of a value that lacks the array of records.
+    MissingArray,
 }
 
-impl Unclosed {
+impl Defect {
     pub fn reason(self) -> &'static str {
         match self {
-            Self::Quote => "a quoted value has no closing quote",
-            Self::Array => "the JSON array has no closing `]`; the input may be incomplete",
+            Self::UnclosedQuote => UNCLOSED_QUOTE,
+            Self::InnerQuote => INNER_QUOTE,
+            Self::UnclosedArray => "the JSON array has no closing `]`; the input may be incomplete",
+            Self::MissingArray => "the JSON value has no array at the path in `records`; correct or remove the option",
         }
     }
 }
@@ -52,18 +65,28 @@ pub(crate) struct Scanner {
     /// The next byte to examine, and its line.
     pub at: usize,
     line: u64,
-    /// Whether a quoted CSV cell may start after a delimiter and a space.
-    pub padded: bool,
     quoted: bool,
-    /// The index after the last closing quote in CSV.
-    after_quote: usize,
-    /// The line on which the current quoted CSV cell starts.
-    quote_line: u64,
     /// The first line of the last record whose start was removed from the buffer.
     discarded_line: u64,
-    /// Whether `start` is inside a top-level JSON array.
-    pub in_array: bool,
+    /// Whether `start` is inside the JSON array of records.
+    in_array: bool,
+    csv: CsvState,
     json: JsonState,
+    wrapper: Option<Box<Wrapper>>,
+    /// The last place outside a wrapped array at which a scan can resume. See [`Self::resume_point`].
+    boundary: (usize, u64, bool),
+}
+
+/// The state within one CSV record.
+#[derive(Debug, Default)]
+struct CsvState {
+    /// The line on which the current quoted cell starts.
+    quote_line: u64,
+    /// The index after the last escaped byte.
+    after_escape: usize,
+    /// Whether quotes are ignored, so that the record ends with its first line.
+    is_literal: bool,
+    defect: Option<Defect>,
 }
 
 #[derive(Debug, Default)]
@@ -89,14 +112,27 @@ impl Scanner {
             start_line: line,
             at: start,
             line,
-            padded: false,
             quoted: false,
-            after_quote: 0,
-            quote_line: 0,
             discarded_line: 0,
             in_array: false,
+            csv: CsvState::default(),
             json,
+            wrapper: None,
+            boundary: (start, line, false),
         }
+    }
+
+    /// Sets the keys that lead to a wrapped JSON array, if any, and whether the scan starts inside the array.
+    pub fn with_array(self, path: &[String], in_array: bool) -> Self {
+        Self { in_array, wrapper: (!path.is_empty()).then(|| Box::new(Wrapper::new(path, in_array))), ..self }
+    }
+
+    /// Returns the index and the line at which a new scanner can continue, and whether that is inside the array.
+    ///
+    /// The result is valid only if a record was returned since the last [`shift`](Self::shift).
+    pub fn resume_point(&self) -> (usize, u64, bool) {
+        let is_outside = self.wrapper.is_some() && !self.in_array;
+        if is_outside { self.boundary } else { (self.start, self.start_line, self.in_array) }
     }
 
     /// Adjusts the indexes after `count` bytes were removed from the front of the buffer.
@@ -106,13 +142,17 @@ impl Scanner {
         }
         self.at -= count;
         self.start = self.start.saturating_sub(count);
-        self.after_quote = self.after_quote.saturating_sub(count);
+        self.csv.after_escape = self.csv.after_escape.saturating_sub(count);
     }
 
     /// Returns the next complete record. With `end`, the end of `data` also completes a record.
     #[inline]
     pub fn next(&mut self, data: &[u8], end: bool) -> Option<Record> {
-        let found = if self.framing == Framing::Json { self.json(data, end) } else { self.line(data, end) };
+        let found = match self.framing {
+            Framing::Csv(dialect, width) => return self.csv(data, end, dialect, width),
+            Framing::Json => self.json(data, end),
+            Framing::Lines | Framing::RawLines => self.line(data, end),
+        };
         if found.is_some() || !end { found } else { self.last(data) }
     }
 
@@ -120,99 +160,191 @@ impl Scanner {
     #[cold]
     fn last(&mut self, data: &[u8]) -> Option<Record> {
         let in_array = std::mem::take(&mut self.in_array);
+        let wrapper = self.wrapper.take().filter(|wrapper| wrapper.is_open);
         if self.start == data.len() {
-            return in_array.then(|| Record { unclosed: Some(Unclosed::Array), ..self.finish(data.len()) });
+            let defect = match wrapper {
+                _ if in_array => Defect::UnclosedArray,
+                Some(wrapper) if !wrapper.has_array => Defect::MissingArray,
+                // `resume_point` needs the wrapper to tell that the input ends inside it.
+                wrapper => {
+                    self.wrapper = wrapper;
+                    return None;
+                }
+            };
+            return Some(Record { defect: Some(defect), ..self.finish(data.len()) });
         }
-        let unclosed_quote = self.quoted && self.framing != Framing::Json;
-        self.quoted = false;
-        self.json = JsonState::default();
-        if unclosed_quote { self.stray_quote(data) } else { Some(self.finish(data.len())) }
-    }
-
-    /// Returns the first line of a record with a stray quote, and continues at the second line.
-    #[cold]
-    fn stray_quote(&mut self, data: &[u8]) -> Option<Record> {
-        let (framing, mut lines) = (self.framing, Self::new(Framing::Lines, self.start, self.start_line));
-        let record = lines.next(data, true)?;
-        *self = Self { framing, padded: self.padded, ..lines };
-        Some(Record { unclosed: Some(Unclosed::Quote), ..record })
+        (self.quoted, self.json) = (false, JsonState::default());
+        Some(self.finish(data.len()))
     }
 
     /// Ends the current record at `end`, and starts the next at `self.at`.
     #[inline]
     fn finish(&mut self, end: usize) -> Record {
-        let record = Record { range: self.start..end, line: self.start_line, unclosed: None };
+        let record = Record { range: self.start..end, line: self.start_line, defect: None };
         (self.start, self.start_line) = (self.at, self.line);
         record
     }
 
     #[inline]
     fn line(&mut self, data: &[u8], end: bool) -> Option<Record> {
+        let rest = &data[self.at..];
+        let found =
+            if matches!(self.framing, Framing::RawLines) { memchr(b'\n', rest) } else { memchr2(b'\n', b'\r', rest) };
+        let at = self.advance(data, found, end)?;
+        self.pass_line_break(data, at);
+        Some(self.finish(at))
+    }
+
+    /// Moves past the byte that is `found` bytes ahead, and returns its index. Returns `None` if there is no such
+    /// byte, or if its meaning depends on a byte that has not been read.
+    #[inline]
+    fn advance(&mut self, data: &[u8], found: Option<usize>, end: bool) -> Option<usize> {
+        let at = found.map_or(data.len(), |found| self.at + found);
+        let is_ready = at + 1 < data.len() || (at < data.len() && (end || data[at] == b'\n'));
+        self.at = at + usize::from(is_ready);
+        is_ready.then_some(at)
+    }
+
+    #[inline]
+    fn pass_line_break(&mut self, data: &[u8], at: usize) {
+        self.at += usize::from(data[at] == b'\r' && data.get(at + 1) == Some(&b'\n'));
+        self.line += 1;
+    }
+
+    #[inline]
+    fn csv(&mut self, data: &[u8], end: bool, dialect: Dialect, width: Option<usize>) -> Option<Record> {
+        let quote = dialect.quote.unwrap_or(b'\n');
         loop {
             let rest = &data[self.at..];
-            let found = match self.framing {
-                Framing::RawLines => memchr(b'\n', rest),
-                Framing::Csv(_) => memchr3(b'\n', b'\r', b'"', rest),
-                Framing::Lines | Framing::Json => memchr2(b'\n', b'\r', rest),
+            let found = match dialect.escape {
+                None => memchr3(b'\n', b'\r', quote, rest),
+                Some(escape) => rest.iter().position(|byte| [b'\n', b'\r', quote, escape].contains(byte)),
             };
-            let Some(at) = found.map(|found| self.at + found) else {
-                self.at = data.len();
-                return None;
+            let line = self.line;
+            let at = match self.advance(data, found, end) {
+                None if !end || self.start == data.len() => return None,
+                None => data.len(),
+                Some(at) if matches!(data[at], b'\n' | b'\r') => {
+                    self.pass_line_break(data, at);
+                    at
+                }
+                Some(at) if data[at] == quote => {
+                    self.quote(data, at, dialect);
+                    continue;
+                }
+                Some(at) => {
+                    self.escape(data, at, dialect);
+                    continue;
+                }
             };
-            self.at = at + 1;
-            match (data[at], data.get(at + 1)) {
-                // After a stray quote, the opening quote of a later cell looks like a closing quote with text after it.
-                (b'"', next) if self.quoted && self.line != self.quote_line => match next {
-                    None if !end => {
-                        self.at = at;
-                        return None;
-                    }
-                    Some(&next) if !self.may_follow_quote(next) && self.discarded_line != self.start_line => {
-                        return self.stray_quote(data);
-                    }
-                    _ => self.quote(data, at),
-                },
-                (b'"', _) => self.quote(data, at),
-                (b'\r', None) if !end => {
-                    // An LF may follow.
-                    self.at = at;
-                    return None;
-                }
-                (byte, next) => {
-                    self.at += usize::from(byte == b'\r' && next == Some(&b'\n'));
-                    self.line += 1;
-                    if !self.quoted {
-                        return Some(self.finish(at));
-                    }
-                }
+            let may_join = dialect.lenient && line > self.start_line;
+            if (self.quoted && at == data.len()) || (may_join && self.joins_rows(&data[self.start..at], width)) {
+                self.rewind(dialect);
+            } else if !self.quoted {
+                let defect = std::mem::take(&mut self.csv).defect;
+                return Some(Record { defect, ..self.finish(at) });
             }
         }
     }
 
-    fn may_follow_quote(&self, byte: u8) -> bool {
-        matches!(byte, b'"' | b'\n' | b'\r') || Framing::Csv(byte) == self.framing
+    /// Scans the record again without quoting, after one of its quotes has turned out to be stray.
+    #[cold]
+    fn rewind(&mut self, dialect: Dialect) {
+        (self.at, self.line, self.quoted) = (self.start, self.start_line, false);
+        let defect = self.csv.defect.or((!dialect.lenient).then_some(Defect::UnclosedQuote));
+        self.csv = CsvState { is_literal: true, defect, ..CsvState::default() };
     }
 
-    /// Handles a CSV quote. It opens a quoted cell only at the cell's start, or as the second of a pair.
-    fn quote(&mut self, data: &[u8], at: usize) {
-        if self.quoted {
-            (self.quoted, self.after_quote) = (false, at + 1);
-        } else if at == self.after_quote && at != self.start {
-            self.quoted = true;
-        } else {
-            self.quote_line = self.line;
-            let before = &data[self.start..at];
-            let before = before.strip_suffix(b" ").filter(|_| self.padded).unwrap_or(before);
-            self.quoted = at == self.start || before.last().is_some_and(|&byte| Framing::Csv(byte) == self.framing);
+    fn escape(&mut self, data: &[u8], at: usize, dialect: Dialect) {
+        if let Some(&next) = data.get(at + 1).filter(|&&next| dialect.is_escapable(next)) {
+            self.at += 1;
+            self.line += u64::from(next == b'\n');
+            self.csv.after_escape = self.at;
         }
+    }
+
+    /// Handles a CSV quote. It opens a quoted cell only at the cell's start.
+    #[inline]
+    fn quote(&mut self, data: &[u8], at: usize, dialect: Dialect) {
+        let (before, next) = (&data[self.start..at], data.get(at + 1).copied());
+        if !self.quoted {
+            let cell = before.strip_suffix(b" ").filter(|_| dialect.padded).unwrap_or(before);
+            let is_first = cell.last() == Some(&dialect.delimiter) && self.start + cell.len() != self.csv.after_escape;
+            (self.quoted, self.csv.quote_line) = (!self.csv.is_literal && (before.is_empty() || is_first), self.line);
+            return;
+        }
+        let is_last = next.is_none_or(|next| dialect.ends_cell(next));
+        let is_valid = is_last || next == dialect.quote;
+        if (!is_valid || self.csv.defect.is_some()) && is_backslashed(before, dialect) {
+            // The record is rejected. Staying in the cell keeps its further lines from being read as rows.
+            self.csv.defect = Some(Defect::InnerQuote);
+        } else if next == dialect.quote {
+            self.at += 1;
+        } else {
+            self.quoted = false;
+            // After a stray quote, the opening quote of a later cell looks like a closing quote with text after it.
+            let is_stray = !is_last && (dialect.lenient || self.line != self.csv.quote_line);
+            if is_stray && self.discarded_line != self.start_line {
+                self.rewind(dialect);
+            }
+        }
+    }
+
+    /// Returns `true` if the lines of a TSV record so far are separate rows that stray quotes have joined.
+    #[cold]
+    fn joins_rows(&self, record: &[u8], width: Option<usize>) -> bool {
+        let lines = self.line - self.start_line;
+        // Testing an open quote at powers of two keeps the total time linear.
+        let is_due = !self.quoted || (lines >= OPEN_LINES && lines.is_power_of_two());
+        let Some(width) = width.filter(|_| is_due && !self.csv.is_literal && self.discarded_line != self.start_line)
+        else {
+            return false;
+        };
+        let tabs = |text: &[u8]| memchr::memchr_iter(b'\t', text).count();
+        let unquoted = || record.split(|&byte| byte == b'"').step_by(2);
+        if unquoted().flatten().all(|&byte| byte == b'\t') {
+            let is_row = if self.quoted {
+                lines < OPEN_LINES_IF_QUOTED
+            } else {
+                unquoted().map(tabs).sum::<usize>() + 1 == width
+            };
+            if is_row {
+                return false;
+            }
+        }
+        // With two columns, indented text such as a stack trace would look like rows.
+        let is_row = |line: &&[u8]| tabs(line) + 1 >= width && !(width == 2 && line.starts_with(b"\t"));
+        let lines = || record.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
+        let rows = lines().filter(is_row).count();
+        rows > 1 && 8 * (lines().count() - rows) < rows
+    }
+
+    /// Handles a byte outside a wrapped array. Returns a bad record if it ends a wrapper that has no such array.
+    fn outside_array(&mut self, data: &[u8], byte: u8) -> Option<Record> {
+        self.at += 1;
+        self.line += u64::from(byte == b'\n' || (byte == b'\r' && data.get(self.at) != Some(&b'\n')));
+        (self.start, self.start_line) = (self.at, self.line);
+        let Boundary::Document { has_array } = self.wrapper.as_mut()?.push(byte)? else {
+            self.in_array = true;
+            return None;
+        };
+        self.boundary = (self.at, self.line, false);
+        (!has_array).then(|| Record { defect: Some(Defect::MissingArray), ..self.finish(self.at) })
     }
 
     fn json(&mut self, data: &[u8], end: bool) -> Option<Record> {
         while let Some(&byte) = data.get(self.at) {
-            let (at, state) = (self.at, &mut self.json);
+            let (at, is_wrapped) = (self.at, self.wrapper.is_some());
             if byte == b'\r' && at + 1 == data.len() && !end {
                 return None;
             }
+            if is_wrapped && !self.in_array {
+                match self.outside_array(data, byte) {
+                    None => continue,
+                    record => return record,
+                }
+            }
+            let state = &mut self.json;
             let is_break = matches!(byte, b'\n' | b'\r');
             if self.quoted && !is_break {
                 self.quoted = state.escaped || byte != b'"';
@@ -231,13 +363,13 @@ impl Scanner {
                 self.line += u64::from(byte == b'\n' || data.get(at + 1) != Some(&b'\n'));
             } else if matches!(byte, b' ' | b'\t') {
                 state.indent = state.indent.map(|indent| indent + 1);
-            } else if state.in_record || !matches!(byte, b'[' | b']' | b',') {
+            } else if state.in_record || !matches!(byte, b'[' | b']' | b',') || (is_wrapped && byte == b'[') {
                 self.quoted = byte == b'"';
                 if state.token(byte) {
                     return Some(self.finish(at + 1));
                 }
             } else if byte != b',' {
-                self.in_array = byte == b'[';
+                (self.in_array, self.boundary) = (byte == b'[', (at, self.line, true));
             }
             if !self.json.in_record {
                 (self.start, self.start_line) = (self.at, self.line);
@@ -245,6 +377,11 @@ impl Scanner {
         }
         None
     }
+}
+
+/// Returns `true` if a quote after `before` was probably escaped with a backslash, although `escape` is not set.
+fn is_backslashed(before: &[u8], dialect: Dialect) -> bool {
+    dialect.escape.is_none() && !dialect.lenient && before.ends_with(b"\\") && !before.ends_with(b"\\\\")
 }
 
 impl JsonState {

@@ -27,6 +27,9 @@ fn registry(is_secure: bool) -> SchemaRegistry {
     answers["/schemas/ids/3"] = json!({ "schema": "syntax = \"proto3\";", "schemaType": "PROTOBUF" });
     answers["/schemas/ids/4"] = json!({ "schema": "{" });
     answers["/schemas/ids/5"] = json!({ "schema": record(json!("string")).to_string() });
+    let times =
+        json!([{ "type": "int", "logicalType": "date" }, { "type": "long", "logicalType": "timestamp-millis" }]);
+    answers["/schemas/ids/6"] = json!({ "schema": record(times).to_string() });
     let answers = answers.as_object().expect("an object").iter().map(|(path, it)| (path.clone(), it.to_string()));
     SchemaRegistry::start(answers.collect(), is_secure)
 }
@@ -86,6 +89,22 @@ fn every_type_is_converted() {
         let batch = decode(&mut decoder, &[message("types")]);
         assert_eq!(rows(&batch), [expected], "{path}: {:?}", batch.rejected());
     }
+}
+
+#[test]
+fn the_last_day_of_the_year_9999_is_valid() {
+    let registry = registry(false);
+    let framed = |branch: u8, number: u64| {
+        let (mut message, mut zigzag) = (vec![0, 0, 0, 0, 6, 2 * branch], 2 * number);
+        while zigzag >= 0x80 {
+            message.push(zigzag as u8 | 0x80);
+            zigzag >>= 7;
+        }
+        [message, vec![zigzag as u8]].concat()
+    };
+    let mut decoder = decoder(json!({ "url": registry.url() }), json!({ "id": "timestamp" }));
+    let batch = decode(&mut decoder, &[framed(0, 2_932_896), framed(1, 253_402_300_799_999)]);
+    assert_eq!(rows(&batch), [r#""9999-12-31T00:00:00Z""#, r#""9999-12-31T23:59:59.999Z""#], "{:?}", batch.rejected());
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Inference of options from samples.
 
-use squall_formats::{infer, read_all};
+use squall_formats::{infer, infer_stream, read_all};
+
+use crate::support::{read_in_pieces, rows};
 
 /// Returns the inferred options as JSON and the notes, after checking that the options read the sample.
 fn inferred(name: &str, content: &str, rows: usize) -> (String, Vec<String>) {
@@ -11,6 +13,22 @@ fn inferred(name: &str, content: &str, rows: usize) -> (String, Vec<String>) {
     assert_eq!(read_all(&path, &sample.options).expect("working options").len(), rows);
     let options = serde_json::to_string(&sample.options).expect("serializable options");
     (options.replace(",\"max_record_size\":\"16MiB\"", "").replace('"', "'"), sample.notes)
+}
+
+/// Returns the names of the inferred fields, the rows that they give, and the notes.
+fn result(name: &str, content: impl AsRef<[u8]>) -> (String, Vec<String>, String) {
+    let sample = infer_stream(std::io::Cursor::new(content.as_ref().to_vec()), name).expect("a usable sample");
+    let names: Vec<&str> = sample.options.fields.iter().map(|(name, _)| name).collect();
+    let mut decoder = squall_formats::Decoder::new(&sample.options, &Default::default()).expect("valid options");
+    let batch = read_in_pieces(&mut decoder, content.as_ref(), usize::MAX).expect("readable input");
+    (names.join(","), rows(&batch).iter().map(|row| row.replace('"', "'")).collect(), sample.notes.join("\n"))
+}
+
+#[track_caller]
+fn check(content: impl AsRef<[u8]>, names: &str, rows: &[&str], note: &str) {
+    let found = result("a.csv", content);
+    assert_eq!((found.0.as_str(), found.1), (names, rows.iter().map(|&row| row.to_owned()).collect()), "{}", found.2);
+    assert!(found.2.contains(note), "{}", found.2);
 }
 
 #[test]
@@ -27,19 +45,22 @@ fn json_is_flattened_and_typed() {
 
 #[test]
 fn ambiguous_csv_columns_stay_text() {
-    let sample = "Sales\n\nZip Code;Day;Price (€);OK\n01234;03/04/2026;1,5;true\n75001;04/04/2026;2;FALSE\n";
+    let sample = "Sales\n\nZip Code|Day|Price (€)|OK\n01234|03/04/2026|1,5|true\n75001|04/04/2026|2|FALSE\n";
     let (options, notes) = inferred("sample.txt", sample, 2);
     let expected = "{'format':'csv','fields':{'zip_code':'text','day':'text',\
         'price':{'type':'text','path':['Price (€)']},'ok':'bool'}}";
     assert_eq!(options, expected);
-    assert!(matches!(&notes[..], [a, b] if a.contains("`format`") && b.contains("`decimal_separator`")));
+    assert!(
+        matches!(&notes[..], [title, a, b] if title.contains("line 3") && a.contains("`format`") && b.contains("`decimal_separator`"))
+    );
 }
 
 #[test]
 fn names_are_ascii_and_distinct() {
-    let expected = "{'format':'csv','fields':{'caf':{'type':'int','path':['Café']},\
+    let expected = "{'format':'csv','fields':{'cafe':{'type':'int','path':['Café']},\
         'field':{'type':'int','path':['名']},'field_2':{'type':'int','path':['前']}}}";
     assert_eq!(inferred("a.csv", "Café,名,前\n1,2,3\n", 1).0, expected);
+    check("Größe,Łódź,Ma\u{308}rz\n1,2,3\n", "groesse,lodz,maerz", &["1,2,3"], "");
 }
 
 #[test]
@@ -47,4 +68,80 @@ fn input_without_a_header_is_recognized() {
     let expected = "{'format':'csv','fields':{'column_1':'int','column_2':'text'},'columns':['column_1','column_2']}";
     assert_eq!(inferred("a.csv", "1,a\n2,b\n", 2).0, expected);
     assert_eq!(inferred("a.log", "started\nslow, retrying\ndone\n", 3).0, "{'format':'text','fields':{'line':'text'}}");
+}
+
+#[test]
+fn the_first_row_of_data_is_kept() {
+    let unnamed = "column_1,column_2";
+    check(
+        "01.02.2026;-4,10\n02.02.2026;1.300,00\n",
+        unnamed,
+        &["'01.02.2026',-4.1", "'02.02.2026',1300.0"],
+        "not a header",
+    );
+    check("tea;1,5\njam;2,5\n", unnamed, &["'tea',1.5", "'jam',2.5"], "not a header");
+    check(
+        "Ida,ida@example.org\nJo,jo@example.org\n",
+        unnamed,
+        &["'Ida','ida@example.org'", "'Jo','jo@example.org'"],
+        "",
+    );
+    check("Ida,red\nJo,red\n", unnamed, &["'Ida','red'", "'Jo','red'"], "not a header");
+    check("who,team\nIda,red,\nJo,blue,\n", "who,team", &["'Ida','red'", "'Jo','blue'"], "if it is data");
+}
+
+#[test]
+fn titles_and_comments_are_not_the_header() {
+    for title in ["# fields: k, n\n", "Stock, by shelf\n\n", "Stock, by shelf, final\n", "Stock,\n,\n"] {
+        check(format!("{title}k,n\na,1\nb,2\n"), "k,n", &["'a',1", "'b',2"], "lines above it are skipped");
+    }
+    check("area,0-14\nnorth,12.5\n", "area,field_0_14", &["'north',12.5"], "");
+}
+
+#[test]
+fn repeated_and_unnamed_columns_are_declared() {
+    check(",tag,n,tag,\nr,a,1,b,c\n", "field_1,tag_1,n,tag_2,field_5", &["'r','a',1,'b','c'"], "");
+    check("Tag,tag,a b,A_B\n1,2,3,4\n", "tag,tag_2,a_b,a_b_2", &["1,2,3,4"], "");
+}
+
+#[test]
+fn points_in_a_semicolon_file_are_not_assumed_to_be_decimal() {
+    check("n;price\n2.400;0,75\n15;3\n", "n,price", &["2400,0.75", "15,3.0"], "decimal comma");
+    check("k;n\na;2.400\nb;15\n", "k,n", &["'a','2.400'", "'b','15'"], "`n` has ambiguous numbers");
+    check("x;n\n0.5;2.400\n", "x,n", &["0.5,2.4"], "");
+    check("k,n\na,2.400\n", "k,n", &["'a',2.4"], "");
+}
+
+#[test]
+fn exponents_and_null_markers_keep_a_column_numeric() {
+    check("a,b,code\n5E-01,1.5,12E3\n2E+02,1E2,7E1\n", "a,b,code", &["0.5,1.5,'12E3'", "200.0,100.0,'7E1'"], "");
+    check("a,b,c\nNA,NULL,NaN\n1,2,3\n", "a,b,c", &["null,null,'NaN'", "1,2,3.0"], "\"NA\" is read as null");
+    check(
+        "country,n,m\nNA,1,5\nZA,NA,6\n",
+        "country,n,m",
+        &["'NA','1',5", "'ZA','NA',6"],
+        "\"n\" is text because of \"NA\"",
+    );
+    assert_eq!(result("a.jsonl", "{\"v\":1E2}\n{\"v\":\"N/A\"}\n").1, ["100.0", "null"]);
+}
+
+#[test]
+fn the_encoding_and_the_quoting_are_inferred() {
+    check(b"n,stra\xDFe\n1,S\xFCd \x80\n", "n,strasse", &["1,'Süd €'"], "Windows-1252");
+    check(b"n,t\n1,\xC3\xA4\xC3\xB6\n2,\xFF\n", "n,t", &["1,'äö'"], "1 of 2 sampled records will be rejected");
+    check("n,t\n1,\"a \\\"b\\\", c\"\n", "n,t", &["1,'a \\'b\\', c'"], "");
+    assert_eq!(result("a.tsv", "n\tt\n1\t\"A\" side\n2\t\"B\"\n").1, ["1,'\\'A\\' side'", "2,'\\'B\\''"]);
+    assert!(infer_stream(&b"\x01\x02\xFE\x03\x04"[..], "a").is_err());
+}
+
+#[test]
+fn a_wrapped_array_is_split_unless_that_loses_values_of_a_small_record() {
+    let items: Vec<String> = (0..30_000).map(|n| format!("{{\"n\":{n},\"t\":\"{}\"}}", "x".repeat(30))).collect();
+    let large = format!("{{\"tags\":[{{}}],\"result\":{{\"items\":[{}]}},\"next\":null}}", items.join(","));
+    let (names, rows, notes) = result("a.json", large);
+    assert_eq!((names.as_str(), rows.len()), ("n,t", 30_000));
+    assert!(notes.contains("result.items"), "{notes}");
+    assert_eq!(result("a.json", r#"{"items":[{"n":1},{"n":2}]}"#).1, ["1", "2"]);
+    let (names, _, notes) = result("a.json", r#"{"order":7,"items":[{"n":1}]}"#);
+    assert!(names == "order,items" && notes.contains("`records`"), "{names}: {notes}");
 }

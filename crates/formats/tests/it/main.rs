@@ -3,9 +3,13 @@
 #[cfg(feature = "avro")]
 mod avro;
 mod encode;
+mod headers;
 mod infer;
 mod pool;
 mod properties;
+mod quoting;
 mod reading;
 mod support;
 mod values;
+mod warnings;
+mod wrapped;

@@ -17,7 +17,12 @@ fn row() -> impl Strategy<Value = Vec<Value>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        max_global_rejects: 10_000,
+        ..Default::default()
+    })]
 
     #[test]
     fn rows_survive_encoding_and_decoding(written in vec(row(), 1..6), piece in 1..200_usize) {
@@ -38,8 +43,8 @@ proptest! {
         let input = format!("x,y\n{body}z\"\"\",z\"\n");
         let declared = json!({ "format": "csv", "fields": { "x": "text", "y": "text" } });
         let batch = read_in_pieces(&mut decoder(declared), input.as_bytes(), piece).unwrap();
-        // The csv crate accepts a quote that is never closed.
-        prop_assume!(batch.rejected().iter().all(|it| !it.reason.contains("closing quote")));
+        // The csv crate accepts malformed quoting.
+        prop_assume!(batch.rejected().iter().all(|it| !it.reason.starts_with("a quoted value")));
         let records = csv::ReaderBuilder::new().flexible(true).from_reader(input.as_bytes()).into_records();
         let expected: Vec<Vec<String>> = records
             .map(|record| record.unwrap().iter().map(str::to_owned).collect::<Vec<_>>())
@@ -49,6 +54,48 @@ proptest! {
             .collect();
         let cells = |row: &[Value]| row.iter().map(|it| it.as_str().unwrap_or("").to_owned()).collect::<Vec<_>>();
         prop_assert_eq!(batch.rows().map(cells).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn tsv_from_the_encoder_is_read_back(
+        cells in vec(vec("[a\"\t\n]{0,6}b", 3), 1..5),
+        width in 1..4_usize,
+        piece in 1..50_usize,
+    ) {
+        let names = ["x", "y", "z"];
+        let fields: serde_json::Map<_, _> = names[..width].iter().map(|&it| (it.into(), json!("text"))).collect();
+        let declared = json!({ "format": "csv", "delimiter": "\t", "fields": fields });
+        let tabs = serde_json::from_value(json!({ "format": "csv", "delimiter": "\t" })).unwrap();
+        let encoder = Encoder::new(&tabs, &options(declared.clone()).check().unwrap()).unwrap();
+        let text = |cell: &String| Value::Str(cell.as_str().into());
+        let written: Vec<Vec<Value>> = cells.iter().map(|row| row[..width].iter().map(text).collect()).collect();
+        let mut bytes = [encoder.header().unwrap(), vec![b'\n']].concat();
+        written.iter().for_each(|row| encoder.line(row, &mut bytes).unwrap());
+        let batch = read_in_pieces(&mut decoder(declared), &bytes, piece).unwrap();
+        prop_assert_eq!(batch.rows().collect::<Vec<_>>(), written.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn quotes_in_plain_tsv_never_join_rows(cells in vec(("[a\" ]{0,4}", "[a\" ]{0,4}"), 1..20), piece in 1..50_usize) {
+        let body: String = cells.iter().enumerate().map(|(n, (y, z))| format!("{n}\t{y}\t-\t{z}\n")).collect();
+        let declared = json!({ "format": "csv", "fields": { "n": "int" } });
+        let batch = read_in_pieces(&mut decoder(declared), format!("n\ty\tx\tz\n{body}").as_bytes(), piece).unwrap();
+        prop_assert_eq!(batch.rejected(), []);
+        prop_assert_eq!(rows(&batch), (0..cells.len()).map(|n| n.to_string()).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn damaged_csv_gives_the_same_result_for_any_read_size(
+        body in "[a\"\"\\\\,\t \n\r]{0,40}",
+        delimiter in "[,\t]",
+        escape in prop::option::of(Just('\\')),
+        piece in 1..9_usize,
+    ) {
+        let input = format!("x{delimiter}y\n{body}");
+        let declared = json!({ "format": "csv", "escape": escape, "fields": { "x": "text", "y": "text" } });
+        let read = |piece| read_in_pieces(&mut decoder(declared.clone()), input.as_bytes(), piece).unwrap();
+        let (whole, pieces) = (read(usize::MAX), read(piece));
+        prop_assert_eq!((rows(&whole), whole.rejected()), (rows(&pieces), pieces.rejected()));
     }
 
     #[test]

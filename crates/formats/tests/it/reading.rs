@@ -116,6 +116,23 @@ fn an_unusable_csv_header_names_the_options() {
 }
 
 #[test]
+fn an_unsupported_file_is_named_for_what_it_is() {
+    let starts: [(&[u8], &str); 4] = [
+        (b"BZh91AY&SY\x01", "bzip2"),
+        (b"BZh11AY&SY\x01", "bzip2"),
+        (b"Obj\x01\x04", "Avro"),
+        (b"\xD0\xCF\x11\xE0", "Excel"),
+    ];
+    for (start, cause) in starts {
+        for (format, piece) in [("json", 1), ("csv", 99)] {
+            let error = read_in_pieces(&mut decoder(people(format)), start, piece).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+    assert_eq!(read(json!({ "format": "text" }), "BZh9\nObj").len(), 2);
+}
+
+#[test]
 fn text_that_is_not_utf8_names_the_option() {
     let input = b"id,user_name\n1,Zo\xEB\n2,\"a,{b\"\n";
     let batch = read(people("csv"), input);

@@ -120,6 +120,28 @@ fn timestamp_options_resolve_ambiguity() {
 }
 
 #[test]
+fn the_last_day_of_the_year_9999_is_valid() {
+    let last = "\"9999-12-31T23:59:59Z\"";
+    let forms = [last, "\"9999-12-31 23:59:59\"", "\"9999/12/31 23:59:59\"", "\"Fri, 31 Dec 9999 23:59:59 GMT\""];
+    check(json!("timestamp"), json!({}), &forms.map(|form| (form, last)), &[]);
+    check(json!("timestamp"), json!({}), &[("\"9999-12-31\"", "\"9999-12-31T00:00:00Z\"")], &[]);
+    let paris = json!({ "timezone": "Europe/Paris" });
+    let field = json!({ "type": "timestamp", "format": "%d.%m.%Y" });
+    check(field, paris, &[("\"31.12.9999\"", "\"9999-12-30T23:00:00Z\"")], &[]);
+    let seconds = json!({ "type": "timestamp", "unit": "s" });
+    check(seconds, json!({}), &[("253402300799", last)], &[("253402300800", "outside the years")]);
+}
+
+#[test]
+fn a_year_needs_four_digits_unless_the_format_has_two() {
+    let field = |format| json!({ "type": "timestamp", "format": format });
+    let accepted = [("\"04.03.2026\"", "\"2026-03-04T00:00:00Z\""), ("\"01.01.0001\"", "\"0001-01-01T00:00:00Z\"")];
+    check(field("%d.%m.%Y"), json!({}), &accepted, &[("\"04.03.26\"", "`%y`"), ("\"04.03.202\"", "four digits")]);
+    check(field("%F"), json!({}), &[], &[("\"26-03-04\"", "four digits")]);
+    check(field("%d.%m.%y"), json!({}), &[("\"04.03.26\"", "\"2026-03-04T00:00:00Z\"")], &[]);
+}
+
+#[test]
 fn the_first_present_path_wins() {
     let fields = json!({
         "a.b": "int",

@@ -45,6 +45,50 @@ fn a_folder_or_a_name_with_brackets_needs_no_escaping() {
 }
 
 #[test]
+fn wildcards_skip_names_that_start_with_an_underscore() {
+    let expected = [("_in", "data\n"), ("_in/**/*", "data\n"), ("_in/_*", "marker\n"), ("_in/_SUCCESS", "marker\n")];
+    for (path, expected) in expected {
+        let scratch = Scratch::new();
+        scratch.write("_in/part_0", "data\n");
+        scratch.write("_in/_SUCCESS", "marker\n");
+        scratch.write("_in/_temporary/part_1", "unfinished\n");
+        scratch.copy(path, false).finish();
+        assert_eq!(scratch.read("out"), expected, "{path}");
+    }
+}
+
+#[test]
+fn a_folder_of_csv_files_needs_a_format() {
+    let scratch = Scratch::new();
+    scratch.write("in/a.csv", "n\n1\n");
+    let run = scratch.files(json!({ "path": "in", "fields": { "n": "int" } }), json!({ "path": "out" }));
+    let fatal = run.wait().fatal().unwrap();
+    assert!(fatal.contains("a.csv: this is a CSV file") && fatal.contains("format = \"csv\""), "{fatal}");
+}
+
+#[cfg(feature = "s3")]
+#[test]
+fn the_options_of_a_partitioned_parquet_folder_are_inferred() {
+    let mut scratch = Scratch::new();
+    scratch.resume = false;
+    let row = r#"{"at":"2026-03-04T10:00:00Z","b":true,"f":0.5,"j":[1],"n":1,"raw":"AP8=","t":"007"}"#;
+    scratch.write("in.jsonl", row);
+    let fields =
+        json!({ "at": "timestamp", "b": "bool", "f": "float", "j": "json", "n": "int", "raw": "bytes", "t": "text" });
+    let lake = json!({ "path": "lake/", "format": "parquet", "partition": { "field": "at", "by": "day" } });
+    scratch.files(json!({ "path": "in.jsonl", "fields": fields }), lake).finish();
+    scratch.write("lake/_SUCCESS", "");
+    let (path, sample) = squall_connectors::file::sample(scratch.path("lake").to_str().unwrap()).unwrap();
+    assert_eq!(serde_json::to_value(&sample.options.fields).unwrap(), fields);
+    let source = squall_connectors::file::FileSourceOptions::new(path, sample.options);
+    scratch.start(&source, json!({ "path": "out" })).finish();
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&scratch.read("out")).unwrap(),
+        row.parse::<serde_json::Value>().unwrap()
+    );
+}
+
+#[test]
 fn a_bounded_read_fails_without_usable_input() {
     let scratch = Scratch::new();
     scratch.write("events.log", "x\n");
