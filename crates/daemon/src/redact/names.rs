@@ -35,7 +35,7 @@ const WORDS: [&str; 15] = [
     "dsn",
 ];
 
-/// A name that ends with `key` is secret unless one of these words comes before it.
+/// The word `key` makes a name secret unless it comes first, or after one of these words.
 const PUBLIC_KEYS: [&str; 9] =
     ["partition", "primary", "sort", "routing", "group", "message", "record", "public", "by"];
 
@@ -43,15 +43,20 @@ const PUBLIC_KEYS: [&str; 9] =
 pub fn is_secret(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
     let words = words(name);
-    let is_key = match words.as_slice() {
-        [.., before, last] if last == "key" || last == "keys" => !PUBLIC_KEYS.contains(&before.as_str()),
-        [.., key, format] if key == "key" => ["pem", "data", "base64", "hex"].contains(&format.as_str()),
-        [.., last] => last.ends_with("key") && last != "key",
-        [] => false,
-    };
-    is_key
+    (0..words.len()).any(|index| is_secret_key(&words, index))
         || ["apikey", "api_key", "api-key"].iter().chain(&FRAGMENTS).any(|it| lower.contains(it))
         || words.iter().any(|word| WORDS.contains(&word.as_str()))
+}
+
+/// Returns `true` if the word at `index` names a key that is secret, as opposed to one that identifies rows.
+fn is_secret_key(words: &[String], index: usize) -> bool {
+    let word = |index: Option<usize>| words.get(index?).map(String::as_str);
+    match (word(index.checked_sub(1)), words[index].as_str(), word(Some(index + 1))) {
+        (_, "key", Some("pem" | "data" | "base64" | "hex")) => true,
+        (_, "key", Some("group" | "groups")) => false,
+        (before, "key" | "keys", _) => before.is_some_and(|before| !PUBLIC_KEYS.contains(&before)),
+        (_, other, _) => other.ends_with("key"),
+    }
 }
 
 /// Splits a name at punctuation and before the capitals of camel case, and converts it to lower case.

@@ -109,13 +109,15 @@ mod tests {
     use super::*;
 
     /// Settings in which every secret contains `hunter`.
-    const SECRETS: [(&str, &str); 30] = [
+    const SECRETS: [(&str, &str); 32] = [
         ("db.password", "hunter"),
         ("api.key", "hunter"),
         ("key", "hunter"),
         ("accessKey", "hunter"),
         ("STRIPE_KEY", "hunter"),
         ("ssl.key.pem", "hunter"),
+        ("fs.azure.account.key.shop", "hunter"),
+        ("storage.accountkey.shop", "hunter"),
         ("db_pw", "hunter"),
         ("auth", "me:hunter"),
         ("sasl.jaas.config", "Module required user=me pw=hunter;"),
@@ -157,6 +159,8 @@ mod tests {
             ("author", "ann@example.org"),
             ("partition_key", "user_id"),
             ("key_groups", "128"),
+            ("orders.key_groups", "128"),
+            ("partition.key.field", "user_id"),
             ("table", "orders_2024_archive_table"),
             ("url", "https://host:8443/path?page=1"),
             ("brokers", r#"["one:9092", "two:9092"]"#),
