@@ -85,7 +85,8 @@ impl ParquetReader {
         let file = guarded(name, || read_footer(file))
             .map_err(|error| format!("{error}; replace it with a complete Parquet file, or remove it"))?;
         let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
-        let selected = decoder.select_columns(&columns.iter().map(|column| column.name()).collect::<Vec<_>>());
+        let names: Vec<_> = columns.iter().map(|column| column.name()).collect();
+        let selected = decoder.select_columns_in(name, &names);
         let (name, readers) = (name.into(), Vec::new());
         Ok(Self { file, name, selected, readers, next_group: 0, group_end: 0, row: 0, from, batch_rows: FIRST_ROWS })
     }
