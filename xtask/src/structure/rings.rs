@@ -6,12 +6,12 @@ use crate::workspace::{Dependency, Metadata, Package};
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
 const RINGS: [(&str, u8); 29] = [
     ("squall-types", 0),
-    ("squall-allocator", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
     ("squall-engine", 1),
     ("squall-control", 1),
     ("squall-sql", 1),
+    ("squall-allocator", 2),
     ("squall-api", 2),
     ("squall-daemon", 2),
     ("squall-raft", 2),
