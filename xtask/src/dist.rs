@@ -29,3 +29,21 @@ pub fn build() -> Result<PathBuf, Error> {
     Cmd::at(Path::new("tar"), &["-czf"]).arg(&tarball).arg(name).within(out).run()?;
     Ok(tarball)
 }
+
+#[cfg(test)]
+mod tests {
+    /// Returns the crates and levels of a section of the workspace's manifest.
+    fn levels(section: &str) -> Vec<(&'static str, &'static str)> {
+        let lines = include_str!("../../Cargo.toml").lines().skip_while(|line| *line != section).skip(1);
+        lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once(".opt-level = ")).collect()
+    }
+
+    #[test]
+    fn dist_raises_every_level_that_it_inherits_from_release() {
+        let (release, dist) = (levels("[profile.release.package]"), levels("[profile.dist.package]"));
+        assert!(!release.is_empty());
+        for (name, _) in release {
+            assert!(dist.contains(&(name, "3")), "add {name} to [profile.dist.package]");
+        }
+    }
+}
