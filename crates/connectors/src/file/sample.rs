@@ -73,7 +73,10 @@ fn sample_file(path: &str) -> Result<Sample, String> {
 
 #[cfg(not(feature = "s3"))]
 fn sample_parquet(path: &str) -> Result<Sample, String> {
-    Err(format!("{path} is a Parquet file, and this build cannot read Parquet; build with the feature `s3`"))
+    Err(format!(
+        "{path} is a Parquet file, and this build cannot read Parquet; build with the feature `s3`, which \
+         `cargo install --locked --path crates/cli` includes"
+    ))
 }
 
 #[cfg(feature = "s3")]

@@ -80,7 +80,9 @@ pub(crate) enum Schemas {}
 #[cfg(not(feature = "avro"))]
 impl Schemas {
     fn new(_: &SchemaRegistryOptions) -> Result<Self, FormatError> {
-        Err(FormatError::new("format", "this build has no Avro support; enable the cargo feature `avro`"))
+        let message = "this build has no Avro support; enable the cargo feature `avro`, which \
+                       `cargo install --locked --path crates/cli` includes";
+        Err(FormatError::new("format", message))
     }
 
     pub fn load(&self, _: &[u8]) -> Result<(), RegistryError> {

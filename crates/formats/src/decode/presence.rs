@@ -23,6 +23,7 @@ pub(crate) struct Presence {
     sampled: AtomicU64,
     names: Mutex<BTreeSet<String>>,
     skipped_rows: Mutex<Affected>,
+    split_cells: Mutex<Affected>,
     /// The warnings about single inputs that have not been taken.
     pending: Mutex<Vec<String>>,
 }
@@ -69,6 +70,7 @@ impl Presence {
             sampled: AtomicU64::new(0),
             names: Mutex::default(),
             skipped_rows: Mutex::default(),
+            split_cells: Mutex::default(),
             pending: Mutex::default(),
         }
     }
@@ -112,6 +114,16 @@ impl Presence {
             format!(
                 "{input}: line {header_line} is taken as the header, and the lines above it are skipped, although \
                  they look like rows; if the input has no header, set `columns`"
+            )
+        });
+    }
+
+    /// Warns that a TSV cell in well-formed quotes was split, because each of its lines could be a row.
+    pub fn split_quoted_cell(&self, input: &str, line: u64) {
+        self.warn(&self.split_cells, input, || {
+            format!(
+                "{input}: the quotes that open on line {line} are read as text, and the lines up to the closing quote \
+                 as separate rows; set `quote = '\"'` if they enclose one value, or `quote = \"\"` if they are text"
             )
         });
     }

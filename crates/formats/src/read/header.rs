@@ -30,11 +30,17 @@ impl Candidate {
     fn yields_to(&self, other: &Header) -> bool {
         let own = &self.header;
         let is_same_table = other.names.len() == own.names.len() && other.width <= own.width;
-        if is_comment(&own.line) && !self.confirmed && !other.named.is_empty() {
+        if is_comment(&own.line) && !self.confirmed && !other.named.is_empty() && other.line != own.line {
             return other.named.len() >= own.named.len() || !(is_same_table || is_comment(&other.line));
         }
         // Values can equal the names of fields, so a row of this table must also repeat the names found so far.
         other.named.len() > own.named.len() && (!is_same_table || own.named.iter().all(|it| other.named.contains(it)))
+    }
+
+    /// Returns `true` if `next`, the first record below this line, belongs to the same table.
+    fn is_confirmed_by(&self, next: &Header) -> bool {
+        let own = &self.header;
+        next.names.len() == own.names.len() || (is_comment(&own.line) && next.width == own.width)
     }
 
     /// Returns `true` if no later line can replace this one.
@@ -136,17 +142,24 @@ fn candidate(plan: &Plan, head: &[u8], start: usize, end: bool, delimiter: u8) -
         let (width, is_row) = (header.width, header.width > 0 && !is_comment(&line));
         match &mut best {
             Some(best) if !best.yields_to(&header) => {
-                best.confirmed |= is_row && !best.has_successor && header.names.len() == best.header.names.len();
+                // A row such as `#rust,1` looks like a comment, but has the table's shape.
+                let fits = (is_row || width > 1) && best.is_confirmed_by(&header);
+                best.confirmed |= fits && !best.has_successor;
                 best.has_successor |= is_row;
             }
             None if header.named.is_empty() => {}
             _ => {
+                // If the comment names as many fields, it may be the header and this line a row.
+                let is_doubtful = best
+                    .as_ref()
+                    .is_some_and(|best| best.header.width == width && best.header.named.len() >= header.named.len());
+                let rows_above = widths.iter().rev().take_while(|&&above| above == width).count();
                 best = Some(Candidate {
                     header,
                     start: scanner.start,
                     line: scanner.start_line,
                     header_line: record.line,
-                    rows_above: widths.iter().rev().take_while(|&&above| above == width).count(),
+                    rows_above: rows_above.max(usize::from(is_doubtful)),
                     has_successor: false,
                     confirmed: false,
                 });

@@ -221,6 +221,9 @@ impl Reader {
         {
             records.push(record);
         }
+        if let Some(line) = scanner.split_line.take() {
+            self.plan.presence.split_quoted_cell(&self.name, line);
+        }
         let mut count = scanner.start;
         if records.is_empty() && (self.oversized.is_some() || scanner.at - scanner.start > self.plan.max_record_size) {
             self.oversized.get_or_insert_with(|| data[count..scanner.at.min(count + KEPT_PREFIX)].to_vec());

@@ -66,6 +66,8 @@ pub(crate) struct Scanner {
     pub at: usize,
     line: u64,
     quoted: bool,
+    /// The first line of a TSV record whose quotes closed, but whose lines were read as separate rows.
+    pub split_line: Option<u64>,
     /// The first line of the last record whose start was removed from the buffer.
     discarded_line: u64,
     /// Whether `start` is inside the JSON array of records.
@@ -113,6 +115,7 @@ impl Scanner {
             at: start,
             line,
             quoted: false,
+            split_line: None,
             discarded_line: 0,
             in_array: false,
             csv: CsvState::default(),
@@ -239,6 +242,7 @@ impl Scanner {
             };
             let may_join = dialect.lenient && line > self.start_line;
             if (self.quoted && at == data.len()) || (may_join && self.joins_rows(&data[self.start..at], width)) {
+                self.split_line = self.split_line.or((!self.quoted).then_some(self.start_line));
                 self.rewind(dialect);
             } else if !self.quoted {
                 let defect = std::mem::take(&mut self.csv).defect;

@@ -24,6 +24,29 @@ fn a_comment_that_names_the_fields_is_not_the_header() {
 }
 
 #[test]
+fn a_header_and_rows_that_look_like_comments_lose_no_row() {
+    for (fields, input, count) in [
+        (&["user"][..], "#channel,user\n#general,x\n#dev,y\nrandom,user\n#dev,z\n", 4),
+        (&["name", "kind"], "#id,name,kind\n1,x,a,\n2,y,name,\n3,z,b,\n", 3),
+        (&["n"], "#tag,n\n#rust,1\n#go,2\n#tag,n\n#c,3\n", 3),
+    ] {
+        assert_eq!(rows(&read(texts(fields), input)).len(), count, "{input}");
+    }
+}
+
+#[test]
+fn a_guess_that_may_change_the_rows_causes_a_warning() {
+    for (input, warning) in [
+        ("Q1: Role,a,n\nx,a,1\ny,b,2\n", "taken as the header"),
+        ("id\ta\n1\t\"x\ny\tz\"\n2\tx\n", "quotes that open on line 2"),
+    ] {
+        let mut decoder = decoder(texts(&["a"]));
+        read_in_pieces(&mut decoder, input.as_bytes(), 99).unwrap();
+        assert!(decoder.warnings().iter().any(|it| it.contains(warning)), "{:?}", decoder.warnings());
+    }
+}
+
+#[test]
 fn a_row_whose_values_are_field_names_is_not_the_header() {
     for input in ["k,p,q\n1,x,y\n2,a,b\n3,x,y\n", "k,p,q\n1,a,b\n\n2,a,b\n3,x,y\n"] {
         let batch = read(texts(&["a", "b", "k"]), input);
