@@ -134,7 +134,8 @@ async fn recorded_death(cluster: &Whole, worker: &str) -> (Timestamp, Duration) 
         let dead = lines.lines().find(|line| line.contains("worker-dead")).ok_or_else(|| lines.clone())?;
         let millis = dead.split(" or slots for ").nth(1).and_then(|rest| rest.split(" ms").next());
         let silent = millis.and_then(|millis| millis.parse().ok()).map(Duration::from_millis);
-        let at = dead.split_whitespace().next().and_then(|at| at.parse().ok());
+        let event: serde_json::Value = serde_json::from_str(dead).map_err(|error| error.to_string())?;
+        let at = event["at"].as_str().and_then(|at| at.parse().ok());
         at.zip(silent).ok_or_else(|| dead.to_owned())
     };
     until("a worker's death on record", SOON, recorded).await

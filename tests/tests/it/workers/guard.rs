@@ -179,14 +179,17 @@ async fn a_worker_whose_disk_is_full_says_so_and_starts_nothing_again_and_again(
         if status.contains("SQ8007") { Ok(()) } else { Err(status) }
     };
     until("the concern for a package that can't be kept", SOON, said).await;
-    let described = cluster.json(&["describe", "hermit"]).expect("it is there");
-    for slot in described["slots"].as_array().into_iter().flatten() {
-        assert_eq!((slot["state"].as_str(), slot["failures"].as_u64()), (Some("waiting"), Some(0)), "{described}");
-    }
+    // Slot reports arrive apart from the worker's problems, and each retry writes a partial file again.
+    until("waiting slots and no partial package", SOON, || async {
+        let described = cluster.json(&["describe", "hermit"])?;
+        let mut slots = described["slots"].as_array().into_iter().flatten();
+        let all_wait = slots.all(|slot| slot["state"] == "waiting" && slot["failures"] == 0);
+        let kept =
+            std::fs::read_dir(cluster.member("worker-1").data_dir.join("packages")).expect("it is there").count();
+        if all_wait && kept == 0 { Ok(()) } else { Err(format!("{kept} files; {described}")) }
+    })
+    .await;
     assert!(is_alive(cluster.member("worker-1").pid));
-    // Nothing of what came is left to fill it further.
-    let kept = std::fs::read_dir(cluster.member("worker-1").data_dir.join("packages")).expect("it is there");
-    assert_eq!(kept.count(), 0);
 }
 
 /// Waits until the masters see a worker in this state.
