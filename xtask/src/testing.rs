@@ -12,6 +12,7 @@ const SDK: &str = "squall";
 const PROCESS_TESTS: &str = "squall-tests";
 const CLI: &str = "squall-cli";
 const DASHBOARD: &str = "squall-dashboard";
+const ONNX_PACKAGES: [&str; 2] = ["squall-operators", "squall-pipeline"];
 
 /// An example must exit within this time.
 const EXAMPLE_LIMIT: Duration = Duration::from_secs(60);
@@ -78,7 +79,13 @@ pub fn run(options: &Options) -> Result<(), Error> {
     let mut background = Vec::new();
     if package.is_none() {
         // A separate cargo call keeps the injected bugs out of the programs of the other tests.
-        background.push(("simulations", sim::select(nextest)));
+        background.push(("simulations", sim::select(nextest.clone())));
+    }
+    if is_unfiltered && ONNX_PACKAGES.into_iter().any(includes) {
+        // The ONNX runtime would double the size of the binary, which every cluster test hashes, copies and starts.
+        let packages = ONNX_PACKAGES.map(|name| format!("--package={name}"));
+        let onnx = nextest.args(packages).args([SHARED_FEATURES, "--features=onnx", "--filterset=test(/onnx/)"]);
+        background.push(("onnx", onnx));
     }
     if options.checks {
         background.push(("checks", Cmd::cargo(&["xtask", "verify", "--skip=tests"])));
