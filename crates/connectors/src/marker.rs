@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
-use squall::{Column, CommitId, SinkError, Value};
+use squall::{Column, CommitId, DataType, SinkError, Value};
 
 use crate::OUTPUT_AHEAD;
 
@@ -56,25 +56,98 @@ pub(crate) struct StagedRows {
     values: Vec<Value>,
 }
 
+/// Rows that were staged with other columns than the sink's input has now.
+#[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only PostgreSQL writes them as they are"))]
+pub(crate) struct EarlierRows<'a> {
+    /// The staged columns that are still in the input, or that hold a value.
+    pub columns: Vec<Column>,
+    /// For each of `columns`, the input column that has taken its place under another name.
+    pub renamed: Vec<Option<&'a Column>>,
+    pub values: Vec<Value>,
+}
+
 impl StagedRows {
     pub(crate) fn new(input: &[Column], values: Vec<Value>) -> Self {
         Self { columns: input.iter().map(|column| column.name.clone()).collect(), values }
     }
 
-    /// Returns the values of the rows, one row after another.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    fn has_columns(&self, input: &[Column]) -> bool {
+        self.columns.iter().eq(input.iter().map(|column| &column.name))
+    }
+
+    fn rows(&self) -> std::slice::ChunksExact<'_, Value> {
+        self.values.chunks_exact(self.columns.len().max(1))
+    }
+
+    /// Returns, for each staged column, the index of the input column that continues it.
     ///
-    /// Another version of the topology may have staged them, so columns are matched by name. A new column is null.
+    /// Names are matched first. If the number of columns is the same, a new name at the position of an old one
+    /// is a renamed column.
+    fn successors(&self, input: &[Column]) -> Vec<Option<usize>> {
+        let is_new = |index: &usize| input.len() == self.columns.len() && !self.columns.contains(&input[*index].name);
+        let successor = |(index, name): (usize, &String)| {
+            input.iter().position(|it| it.name == *name).or(Some(index).filter(is_new))
+        };
+        self.columns.iter().enumerate().map(successor).collect()
+    }
+
+    /// Returns the values in the order of `input`, one row after another.
+    ///
+    /// Another version of the topology may have staged them. A renamed column keeps its values, and a new one is null.
     pub(crate) fn values(&self, input: &[Column]) -> Cow<'_, [Value]> {
-        if self.columns.iter().eq(input.iter().map(|column| &column.name)) {
+        if self.has_columns(input) {
             return Cow::Borrowed(&self.values);
         }
-        let places: Vec<_> = input.iter().map(|it| self.columns.iter().position(|name| *name == it.name)).collect();
+        let successors = self.successors(input);
+        let places: Vec<_> =
+            (0..input.len()).map(|index| successors.iter().position(|it| *it == Some(index))).collect();
         let mut values = Vec::new();
-        for row in self.values.chunks_exact(self.columns.len().max(1)) {
+        for row in self.rows() {
             values.extend(places.iter().map(|place| place.map_or(Value::Null, |place| row[place].clone())));
         }
         Cow::Owned(values)
     }
+
+    /// Returns the rows with their own columns, or `None` if those are the columns of `input`.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only PostgreSQL writes them as they are"))]
+    pub(crate) fn of_earlier_version<'a>(&self, input: &'a [Column]) -> Option<EarlierRows<'a>> {
+        if self.has_columns(input) {
+            return None;
+        }
+        let (mut kept, mut columns, mut renamed) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, (name, successor)) in self.columns.iter().zip(self.successors(input)).enumerate() {
+            let successor = successor.map(|successor| &input[successor]);
+            let found = common_type(self.rows().map(|row| &row[index]));
+            // A string may be text or JSON, which only the declared type can tell.
+            let declared = successor.map(|it| it.data_type).filter(|it| *it == DataType::Json || found.is_none());
+            if let Some(data_type) = declared.or(found) {
+                kept.push(index);
+                columns.push(Column::new(name.clone(), data_type));
+                renamed.push(successor.filter(|it| it.name != *name));
+            }
+        }
+        let values = self.rows().flat_map(|row| kept.iter().map(|index| row[*index].clone())).collect();
+        (!kept.is_empty()).then_some(EarlierRows { columns, renamed, values })
+    }
+}
+
+/// Returns the type that holds all values, or `None` if they are all null. Checkpoints do not store the types.
+fn common_type<'a>(values: impl Iterator<Item = &'a Value>) -> Option<DataType> {
+    let types = values.filter(|value| !value.is_null()).map(|value| match value {
+        Value::Bool(_) => DataType::Bool,
+        Value::Int(_) => DataType::Int,
+        Value::Float(_) => DataType::Float,
+        Value::Str(_) => DataType::Text,
+        Value::Bytes(_) => DataType::Bytes,
+        Value::Timestamp(_) => DataType::Timestamp,
+        _ => DataType::Json,
+    });
+    types.reduce(|all, next| if all == next { all } else { DataType::Json })
 }
 
 #[cfg(test)]
@@ -88,5 +161,6 @@ mod tests {
         let columns = |names: [&str; 2]| names.map(|name| Column::new(name, DataType::Int));
         let staged = StagedRows::new(&columns(["a", "b"]), [1, 2, 3, 4].map(Value::Int).into());
         assert_eq!(*staged.values(&columns(["b", "c"])), [Value::Int(2), Value::Null, Value::Int(4), Value::Null]);
+        assert_eq!(*staged.values(&columns(["a", "renamed"])), [1, 2, 3, 4].map(Value::Int));
     }
 }

@@ -87,6 +87,14 @@ fn download_kafka(jars: &Path) {
     fs::rename(work.path().join("jars"), jars).expect("move Kafka into the cache");
 }
 
+/// Installs a package of shared libraries, unless it is present.
+pub(crate) fn require_library(package: &str) {
+    if run(Command::new("dpkg-query").args(["--listfiles", package]), b"").is_err() {
+        require_root(package);
+        apt_install(package).unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
 pub(crate) fn require(program: &str, package: &str) {
     if !search_path().iter().any(|dir| dir.join(program).is_file()) {
         require_root(package);

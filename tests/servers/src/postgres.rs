@@ -29,7 +29,7 @@ pub struct Postgres {
     process: Option<Process>,
     programs: PathBuf,
     /// The user and group that run the server when the test runs as root, which PostgreSQL refuses.
-    owner: Option<(u32, u32)>,
+    pub(crate) owner: Option<(u32, u32)>,
     certificates: Certificates,
     port: Port,
     dir: TempDir,
@@ -49,6 +49,16 @@ impl Postgres {
         }
         let mut server = Self { process: None, programs, owner, certificates, port: Port::reserve(), dir };
         server.initialize();
+        server.restart();
+        server
+    }
+
+    /// Starts a server that stays in recovery, as a standby does. It has no primary and refuses writes.
+    pub fn start_standby() -> Self {
+        let mut server = Self::start();
+        server.psql("CHECKPOINT");
+        server.kill();
+        fs::write(server.dir.path().join("data/standby.signal"), "").expect("write standby.signal");
         server.restart();
         server
     }
@@ -106,9 +116,13 @@ impl Postgres {
     /// # Errors
     /// Returns the output of `psql` if it cannot connect or a statement fails.
     pub fn try_psql(&self, sql: &str) -> Result<String, String> {
+        self.try_psql_at(&self.url(), sql)
+    }
+
+    pub(crate) fn try_psql_at(&self, url: &str, sql: &str) -> Result<String, String> {
         let mut psql = Command::new(self.programs.join("psql"));
         psql.env_clear().env("PGSSLMODE", "disable").env("PGCLIENTENCODING", "UTF8");
-        psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1", &self.url()]);
+        psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1", url]);
         let rows = run(&mut psql, sql.as_bytes())?;
         Ok(rows.strip_suffix('\n').unwrap_or(&rows).to_owned())
     }

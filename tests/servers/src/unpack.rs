@@ -27,7 +27,8 @@ fn unpack(package: &str, into: &Path) -> Result<(), String> {
     apt(&["download", package], work.path())?;
     run(Command::new("sh").args(["-c", "dpkg-deb --extract ./*.deb files"]).current_dir(work.path()), b"")?;
     fs::create_dir_all(into).expect("create the cache directory");
-    for program in fs::read_dir(work.path().join("files/usr/bin")).expect("list the package's programs").flatten() {
+    let folders = ["bin", "sbin"].map(|folder| work.path().join("files/usr").join(folder));
+    for program in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
         fs::rename(program.path(), into.join(program.file_name())).expect("move a program into the cache");
     }
     Ok(())

@@ -6,10 +6,10 @@ use std::time::Duration;
 use squall::Secret;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Error};
+use tokio_postgres::{Client, Config, Error};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::url::Url;
+use super::url::{Role, Url};
 use crate::outage::Fault;
 
 /// An open connection. Dropping it closes the socket, which rolls back any open transaction.
@@ -24,37 +24,64 @@ impl Connection {
     /// Resolves the secrets and connects. They are read again each time, so a changed password file takes effect.
     pub(super) async fn open(url: &Secret, password: Option<&Secret>) -> Result<Self, Fault> {
         let resolve = |secret: &Secret| secret.resolve().map_err(|error| Fault::setup(error.to_string()));
-        let mut url = Url::parse(&resolve(url)?).map_err(|error| Fault::setup(format!("invalid `url`: {error}")))?;
-        if let Some(password) = password {
-            url.config.password(resolve(password)?);
+        let url = Url::parse(&resolve(url)?).map_err(|error| Fault::setup(format!("invalid `url`: {error}")))?;
+        let password = password.map(resolve).transpose()?;
+        let mut faults = Vec::new();
+        for (mut config, role) in url.attempts() {
+            password.iter().for_each(|password| _ = config.password(password));
+            match Self::attempt(&url, config, role).await {
+                Ok(connection) => return Ok(connection),
+                Err(fault) => faults.push(fault),
+            }
         }
-        let address = url.address();
+        // A failover may still make one of the other servers usable.
+        let is_setup = faults.iter().all(|fault| fault.is_setup);
+        let mut causes: Vec<_> = faults.into_iter().map(|fault| fault.message).collect();
+        causes.dedup();
+        Err(Fault {
+            message: format!("cannot connect to PostgreSQL at {}: {}", url.address(), causes.join("; ")),
+            is_setup,
+        })
+    }
+
+    async fn attempt(url: &Url, mut config: Config, role: Option<Role>) -> Result<Self, Fault> {
         // The library's timeout covers only the TCP handshake with each host.
-        let per_host = url.config.get_connect_timeout().copied().unwrap_or(Duration::MAX);
-        let limit = per_host.saturating_mul(url.config.get_hosts().len() as u32 + 1);
+        let per_host = config.get_connect_timeout().copied().unwrap_or(Duration::MAX);
+        let limit = per_host.saturating_mul(config.get_hosts().len() as u32 + 1);
         let tls = url.tls.connector().map_err(Fault::setup)?;
         let connect = async {
-            match url.config.connect(tls.clone()).await {
-                Err(error) if url.config.get_ssl_mode() == SslMode::Prefer && is_tls_refused(&error) => {
-                    url.config.ssl_mode(SslMode::Disable).connect(tls).await.map_err(|_| error)
+            let (client, driver) = match config.connect(tls.clone()).await {
+                Err(error) if config.get_ssl_mode() == SslMode::Prefer && is_tls_refused(&error) => {
+                    config.ssl_mode(SslMode::Disable).connect(tls).await.map_err(|_| error)
                 }
                 result => result,
+            }?;
+            let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
+            let mut found = None;
+            if role.is_some() {
+                let is_standby: bool =
+                    client.query_typed_one("SELECT pg_catalog.pg_is_in_recovery()", &[]).await?.try_get(0)?;
+                found = Some(if is_standby { Role::Standby } else { Role::Primary });
             }
+            Ok::<_, Error>((Self { client, address: url.address(), _driver }, found))
         };
-        let (cause, is_setup) = match tokio::time::timeout(limit, Box::pin(connect)).await {
-            Ok(Ok((client, driver))) => {
-                return Ok(Self { client, address, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) });
-            }
-            Ok(Err(error)) => (describe(&error), is_setup(&error)),
-            Err(_) => (format!("no answer within {} s", limit.as_secs()), false),
-        };
-        Err(Fault { message: format!("cannot connect to PostgreSQL at {address}: {cause}"), is_setup })
+        match tokio::time::timeout(limit, Box::pin(connect)).await {
+            Ok(Ok((connection, found))) if found == role => Ok(connection),
+            Ok(Ok(_)) if role == Some(Role::Primary) => Err(Fault::outage("the server is a standby".to_owned())),
+            Ok(Ok(_)) => Err(Fault::outage("the server is not a standby".to_owned())),
+            Ok(Err(error)) => Err(Fault { message: describe(&error), is_setup: is_setup(&error) }),
+            Err(_) => Err(Fault::outage(format!("no answer within {} s", limit.as_secs()))),
+        }
     }
 }
 
 /// Returns `true` if an error is caused by the credentials, the privileges, the schema or the TLS settings.
 pub(super) fn is_setup(error: &Error) -> bool {
     match error.code() {
+        // Another client of a pooler has left a statement with the same name. The next attempt uses a new name.
+        Some(&SqlState::DUPLICATE_PSTATEMENT) => false,
+        // PgBouncer reports a failed login as a violation of the protocol.
+        Some(&SqlState::PROTOCOL_VIOLATION) => describe(error).contains("authentication failed"),
         Some(state) => ["0A", "28", "3D", "3F", "42"].iter().any(|class| state.code().starts_with(class)),
         // The library's own errors, such as "password missing", have a cause that is not an I/O error.
         None => is_tls_refused(error) || error.source().is_some_and(|cause| !cause.is::<std::io::Error>()),

@@ -11,6 +11,8 @@ pub(super) enum Format {
     /// The notation of the value's own type.
     Plain,
     Json,
+    /// An array whose items are JSON, so that a list inside it is an item and not a further dimension.
+    JsonArray,
     /// Text as `bytea`, in which a backslash would otherwise start an escape.
     Hex,
 }
@@ -20,6 +22,7 @@ impl Format {
         match (input, sql_type) {
             (DataType::Text, "bytea") => Self::Hex,
             (DataType::Text, _) => Self::Plain,
+            (DataType::Json, "json[]" | "jsonb[]") => Self::JsonArray,
             (DataType::Json, array) if array.ends_with("[]") => Self::Plain,
             (DataType::Json, _) | (_, "json" | "jsonb") => Self::Json,
             _ => Self::Plain,
@@ -50,7 +53,8 @@ pub(super) fn value(value: &Value, format: Format, out: &mut Vec<u8>) {
             out.pop();
         }
         (Value::Bytes(bytes), _) => hex(bytes, out),
-        (Value::List(items), _) => array(items, out),
+        (Value::List(items), Format::JsonArray) => array(items, Format::Json, out),
+        (Value::List(items), _) => array(items, Format::Plain, out),
     }
 }
 
@@ -103,7 +107,7 @@ fn hex(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(bytes.iter().flat_map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]));
 }
 
-fn array(items: &[Value], out: &mut Vec<u8>) {
+fn array(items: &[Value], format: Format, out: &mut Vec<u8>) {
     out.push(b'{');
     for (index, item) in items.iter().enumerate() {
         if index > 0 {
@@ -113,9 +117,13 @@ fn array(items: &[Value], out: &mut Vec<u8>) {
             out.extend_from_slice(b"NULL");
             continue;
         }
+        if let (Value::List(inner), Format::Plain) = (item, format) {
+            array(inner, format, out);
+            continue;
+        }
         out.push(b'"');
         let start = out.len();
-        value(item, Format::Plain, out);
+        value(item, format, out);
         escape(out, start, |byte| matches!(byte, b'"' | b'\\').then_some(byte));
         out.push(b'"');
     }

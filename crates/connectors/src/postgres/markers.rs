@@ -1,6 +1,7 @@
 //! The table in which each sink task records the last checkpoint that it has committed.
 
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -50,7 +51,9 @@ impl Markers {
     /// Creates the table if it is missing, and checks that it can be written.
     pub(super) async fn create(&self, client: &Client) -> Result<(), Error> {
         // Even `IF NOT EXISTS` needs the privilege to create tables.
-        let found = client.query_one("SELECT pg_catalog.to_regclass($1::text) IS NOT NULL", &[&self.table]).await?;
+        let found = client
+            .query_typed_one("SELECT pg_catalog.to_regclass($1) IS NOT NULL", &[(&self.table, Type::TEXT)])
+            .await?;
         if !found.try_get::<_, bool>(0)? {
             // Without the lock, concurrent statements collide in the catalog.
             let ((high, low), definition) = (lock_keys(TABLE), self.definition());
@@ -90,7 +93,9 @@ impl Markers {
             result => result?,
         }
         let select = format!("SELECT checkpoint, rejected FROM {} WHERE writer = $1", self.table);
-        let Some(row) = client.query_opt(&select, &[&marker.writer]).await? else { return Ok(None) };
+        let Some(row) = client.query_typed_opt(&select, &[(&marker.writer, Type::TEXT)]).await? else {
+            return Ok(None);
+        };
         // An operator who resets a marker may also clear this column.
         Ok(Some((row.try_get(0)?, serde_json::from_str(row.try_get(1)?).unwrap_or_default())))
     }
@@ -98,6 +103,12 @@ impl Markers {
     /// Sets the marker in the open transaction.
     pub(super) async fn set(&self, client: &Client, marker: &Marker, refused: &Refused) -> Result<(), Error> {
         let (upsert, refused) = (self.upsert("VALUES ($1, $2, $3, now())"), serde_json::json!(refused).to_string());
-        client.execute(&upsert, &[&marker.writer, &marker.checkpoint, &refused]).await.map(drop)
+        client
+            .execute_typed(
+                &upsert,
+                &[(&marker.writer, Type::TEXT), (&marker.checkpoint, Type::INT8), (&refused, Type::TEXT)],
+            )
+            .await
+            .map(drop)
     }
 }

@@ -1,11 +1,16 @@
 //! A sink that writes to PostgreSQL, and lookup tables that are loaded from it.
 //!
 //! Names are always quoted, and values travel as parameters or `COPY` data.
+//!
+//! A pooler may run each transaction on another server connection, so no prepared statement, setting or lock may
+//! outlive its transaction. Use the client's `*_typed` methods, which prepare no named statement.
 
 mod connection;
 mod encode;
+mod fault;
 mod markers;
 mod names;
+mod partitions;
 mod sink;
 mod table;
 mod target;

@@ -1,5 +1,8 @@
 //! The PostgreSQL sink.
 
+use std::borrow::Cow;
+use std::time::{Duration, Instant};
+
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
@@ -11,8 +14,8 @@ use tokio_postgres::error::SqlState;
 
 use super::connection::{Connection, describe, is_setup};
 use super::markers::Markers;
-use super::target::{self, Target};
-use super::write::{BEGIN, Refused, Writer};
+use super::target::{self, TableColumn};
+use super::write::{BEGIN, Writer, Written};
 use super::{check_url, encode, names};
 use crate::columns::find_column;
 use crate::marker::{Marker, StagedRows};
@@ -103,6 +106,8 @@ impl SinkConnector for PostgresSinkOptions {
             checked: None,
             session: None,
             rows: Vec::new(),
+            suspects: 0,
+            held_since: None,
         }))
     }
 }
@@ -120,11 +125,23 @@ struct PostgresSink {
     session: Option<Session>,
     /// The values of the rows written since the last `stage`.
     rows: Vec<Value>,
+    /// The number of suspect rows that were rejected since the last written row.
+    suspects: usize,
+    /// The time at which the table first failed to take the current batch.
+    held_since: Option<Instant>,
 }
 
 struct Session {
     connection: Connection,
-    writer: Writer,
+    /// The table's columns when the connection was opened.
+    columns: Vec<TableColumn>,
+}
+
+/// The result of a transaction.
+enum Outcome {
+    Ended(Written),
+    /// Nothing was written, because the table may have changed during the transaction.
+    TableChanged,
 }
 
 impl PostgresSink {
@@ -138,9 +155,7 @@ impl PostgresSink {
             _ => Fault { message: self.failure(&connection, &error), is_setup: is_setup(&error) },
         };
         let columns = target::read_columns(client, table).await.map_err(fault)?;
-        let Target { statement, formats } = Target::new(table, &columns, &self.input, key).map_err(Fault::setup)?;
-        let statement = client.prepare(&statement).await.map_err(fault)?;
-        let writer = Writer { statement, formats, key: self.key.clone() };
+        let writer = Writer::new(table, &columns, &self.input, key).map_err(Fault::setup)?;
         writer.probe(client).await.map_err(fault)?;
         if let Some(markers) = &self.markers {
             markers.create(client).await.map_err(|error| match fault(error) {
@@ -148,41 +163,97 @@ impl PostgresSink {
                 outage => outage,
             })?;
         }
-        Ok(Session { connection, writer })
+        Ok(Session { connection, columns })
     }
 
-    /// Writes rows in one transaction, unless the marker shows that they are written. Returns the refused rows.
+    /// Returns the writer and the values of staged rows.
     ///
-    /// After an error the connection must be closed. Either no row was written, or all were and the answer was lost.
+    /// An earlier version of the topology may have staged other columns. All their values are written, and columns that
+    /// they lack get their defaults.
+    fn plan<'a>(&self, table: &[TableColumn], staged: &'a StagedRows) -> Result<(Writer, Cow<'a, [Value]>), String> {
+        let PostgresSinkOptions { table: name, key, .. } = &self.options;
+        let Some(earlier) = staged.of_earlier_version(&self.input) else {
+            return Ok((Writer::new(name, table, &self.input, key)?, staged.values(&self.input)));
+        };
+        let columns = target::place_staged(name, table, &earlier.columns, &earlier.renamed)?;
+        let has_key = key.iter().all(|name| columns.iter().any(|column| column.name == *name));
+        Ok((Writer::new(name, table, &columns, if has_key { key } else { &[] })?, earlier.values.into()))
+    }
+
+    /// Writes rows in one transaction, unless the marker shows that they are written.
+    ///
+    /// Unless the outcome has written rows, the connection must be closed. After an error, either no row was written,
+    /// or all were and the answer was lost.
     async fn transact(
         &self,
-        Session { connection, writer }: &Session,
+        Session { connection, columns }: &Session,
         marker: Option<&Marker>,
-        rows: &[&[Value]],
-    ) -> Result<Refused, SinkError> {
+        staged: &StagedRows,
+        was_held: bool,
+    ) -> Result<Outcome, SinkError> {
         let (client, fail) = (&connection.client, |error| SinkError::retry(self.failure(connection, &error)));
         let marker = self.markers.as_ref().zip(marker);
         if let Some((markers, marker)) = marker {
             let (stored, refused) = markers.begin(client, marker).await.map_err(fail)?.unzip();
-            if marker.is_committed(stored, &format!("PostgreSQL at {}", connection.address))? || rows.is_empty() {
+            if marker.is_committed(stored, &format!("PostgreSQL at {}", connection.address))? || staged.is_empty() {
                 client.batch_execute("ROLLBACK").await.map_err(fail)?;
                 // Rejected rows belong to the next checkpoint, so a repeated commit must reject them again.
-                return Ok(refused.unwrap_or_default());
+                let is_repeated = stored == Some(marker.checkpoint);
+                let refused = refused.filter(|_| is_repeated).unwrap_or_default();
+                return Ok(Outcome::Ended(Written::Rows { refused, suspects: self.suspects, has_suspects: false }));
             }
         } else {
             client.batch_execute(BEGIN).await.map_err(fail)?;
         }
-        let refused = writer.write(client, rows).await.map_err(fail)?;
-        if let Some((markers, marker)) = marker {
-            markers.set(client, marker, &refused).await.map_err(fail)?;
+        let (writer, values) = self.plan(columns, staged).map_err(SinkError::retry)?;
+        let rows: Vec<_> = values.chunks(writer.input.len()).collect();
+        let held = self.held_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let written = writer.write(client, &rows, self.suspects, held).await.map_err(fail)?;
+        // The write has locked the table, so the columns cannot change between this check and the commit.
+        if target::read_columns(client, &self.options.table).await.map_err(fail)? != *columns {
+            return Ok(Outcome::TableChanged);
         }
-        client.batch_execute("COMMIT").await.map_err(fail)?;
-        Ok(refused)
+        if let Written::Rows { refused, has_suspects, .. } = &written {
+            // The repair that has ended the hold may have come after the first rows were refused.
+            if was_held && *has_suspects {
+                return Ok(Outcome::TableChanged);
+            }
+            if let Some((markers, marker)) = marker {
+                markers.set(client, marker, refused).await.map_err(fail)?;
+            }
+            client.batch_execute("COMMIT").await.map_err(fail)?;
+        }
+        Ok(Outcome::Ended(written))
+    }
+
+    /// Runs [`transact`](Self::transact) on `session` or a new one, until the table stays the same.
+    async fn write_staged(
+        &self,
+        mut session: Option<Session>,
+        marker: Option<&Marker>,
+        staged: &StagedRows,
+    ) -> Result<(Session, Written), SinkError> {
+        let mut was_held = self.held_since.is_some();
+        loop {
+            let session = match session.take() {
+                Some(session) => session,
+                None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
+            };
+            if let Outcome::Ended(written) =
+                self.transact(&session, marker, staged, std::mem::take(&mut was_held)).await?
+            {
+                return Ok((session, written));
+            }
+        }
     }
 
     fn failure(&self, connection: &Connection, error: &Error) -> String {
+        self.cannot_write(connection, &describe(error))
+    }
+
+    fn cannot_write(&self, connection: &Connection, cause: &str) -> String {
         let table = names::quote_table(&self.options.table);
-        format!("cannot write to {table} in PostgreSQL at {}: {}", connection.address, describe(error))
+        format!("cannot write to {table} in PostgreSQL at {}: {cause}", connection.address)
     }
 
     fn slow(&self) -> String {
@@ -254,27 +325,27 @@ impl Sink for PostgresSink {
         staged: &StagedRows,
         rejects: &mut Rejects,
     ) -> Result<(), SinkError> {
-        let (values, marker) = (staged.values(&self.input), id.as_ref().map(Marker::new));
+        let marker = id.as_ref().map(Marker::new);
         // The first commit of a writer reads the marker even without rows, to find out if it is ahead.
         let writer = marker.as_ref().map(|marker| marker.writer.clone());
-        if values.is_empty() && writer == self.checked {
+        if staged.is_empty() && writer == self.checked {
             return Ok(());
         }
         // The session is put back only after a success, so a retry starts with a new connection and a fresh schema.
         let session = self.session.take().filter(|session| !session.connection.client.is_closed());
-        let rows: Vec<_> = values.chunks(self.input.len()).collect();
-        let write = async {
-            let session = match session {
-                Some(session) => session,
-                None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
-            };
-            let refused = self.transact(&session, marker.as_ref(), &rows).await?;
-            Ok::<_, SinkError>((session, refused))
+        let write = Box::pin(self.write_staged(session, marker.as_ref(), staged));
+        let (session, written) = report_if_slow(self.health.as_ref(), || self.slow(), write).await?;
+        let (refused, suspects) = match written {
+            Written::Rows { refused, suspects, .. } => (refused, suspects),
+            Written::Held(cause) => {
+                self.held_since.get_or_insert_with(Instant::now);
+                return Err(SinkError::retry(self.cannot_write(&session.connection, &cause)));
+            }
         };
-        let (session, refused) = report_if_slow(self.health.as_ref(), || self.slow(), Box::pin(write)).await?;
-        (self.session, self.checked) = (Some(session), writer);
+        (self.session, self.checked, self.suspects, self.held_since) = (Some(session), writer, suspects, None);
+        let values = staged.values(&self.input);
         for (index, reason) in refused {
-            rows.get(index).into_iter().for_each(|row| rejects.push(row, &reason));
+            values.chunks(self.input.len()).nth(index).into_iter().for_each(|row| rejects.push(row, &reason));
         }
         Ok(())
     }

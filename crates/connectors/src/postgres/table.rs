@@ -113,7 +113,7 @@ async fn read(connection: &Connection, select: &str, columns: &[Column]) -> Resu
     let timeout = TIMEOUT.as_millis();
     let begin = format!("BEGIN READ ONLY; SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = {timeout}");
     client.batch_execute(&begin).await.map_err(failed)?;
-    let mut stream = pin!(client.query_raw(select, std::iter::empty::<i32>()).await.map_err(failed)?);
+    let mut stream = pin!(client.query_typed_raw(select, std::iter::empty::<(i32, Type)>()).await.map_err(failed)?);
     let (mut rows, mut bytes) = (Vec::new(), 0);
     while let Some(row) = stream.try_next().await.map_err(failed)? {
         let cell = |(index, column): (usize, &Column)| {
@@ -126,6 +126,8 @@ async fn read(connection: &Connection, select: &str, columns: &[Column]) -> Resu
         }
         rows.push(row);
     }
+    // A pooler discards a server connection whose client leaves during a transaction.
+    client.batch_execute("COMMIT").await.map_err(failed)?;
     Ok(rows)
 }
 

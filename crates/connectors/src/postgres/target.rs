@@ -1,13 +1,15 @@
 //! Compares a sink's input with its table, and builds the statements that write to it.
 
 use squall::{Column, DataType};
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::encode::Format;
 use super::names::{quote, quote_all, quote_table};
+use super::write::Writer;
 
 /// Lists a table's columns with their base types. A cast to a domain or to `varchar(n)` truncates text silently, while
-/// assigning a value of the base type checks it.
+/// assigning a value of the base type checks it. A trigger of type 7 runs before each inserted row, and may fill a column.
 const COLUMNS: &str = "
 WITH RECURSIVE columns AS (
     SELECT attnum, attname, atttypid AS type, attnotnull AND NOT atthasdef AND attidentity = '' AS required
@@ -17,17 +19,21 @@ WITH RECURSIVE columns AS (
     SELECT attnum, attname, typbasetype, required AND typdefault IS NULL
     FROM columns JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype = 'd'
 )
-SELECT attname::text, pg_catalog.format_type(type, -1), typcategory::text, required AND NOT relhastriggers
-FROM columns JOIN pg_catalog.pg_type t ON t.oid = type JOIN pg_catalog.pg_class c ON c.oid = pg_catalog.to_regclass($1)
-WHERE typtype <> 'd' ORDER BY attnum";
+SELECT attname::text, pg_catalog.format_type(type, -1), typcategory::text, attnum, required AND NOT EXISTS (
+    SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = pg_catalog.to_regclass($1) AND tgtype & 7 = 7
+)
+FROM columns JOIN pg_catalog.pg_type t ON t.oid = type WHERE typtype <> 'd' ORDER BY attnum";
 
 /// A column of the table.
+#[derive(PartialEq, Eq)]
 pub(super) struct TableColumn {
     name: String,
     /// The base type as SQL, quoted by the server.
     sql_type: String,
     /// The type's `pg_type.typcategory`.
     category: String,
+    /// The column's number, from 1. Dropped columns leave gaps.
+    number: i16,
     /// Whether an insert that omits the column always fails.
     required: bool,
 }
@@ -36,21 +42,46 @@ pub(super) struct TableColumn {
 pub(super) async fn read_columns(client: &Client, table: &str) -> Result<Vec<TableColumn>, Error> {
     let column = |row: &tokio_postgres::Row| {
         let (name, sql_type) = (row.try_get(0)?, row.try_get(1)?);
-        Ok(TableColumn { name, sql_type, category: row.try_get(2)?, required: row.try_get(3)? })
+        Ok(TableColumn {
+            name,
+            sql_type,
+            category: row.try_get(2)?,
+            number: row.try_get(3)?,
+            required: row.try_get(4)?,
+        })
     };
-    client.query(COLUMNS, &[&quote_table(table)]).await?.iter().map(column).collect()
+    client.query_typed(COLUMNS, &[(&quote_table(table), Type::TEXT)]).await?.iter().map(column).collect()
 }
 
-/// The way rows are written to a table.
-pub(super) struct Target {
-    /// `COPY` without a key; otherwise an upsert that takes one `text[]` per column.
-    pub statement: String,
-    /// By input column.
-    pub formats: Vec<Format>,
+/// Returns the columns of the table to which the values of an earlier version of the topology belong.
+///
+/// A staged column keeps its name if the table has it. Otherwise it takes the name in `renamed`, unless the table has a
+/// dropped column, in which case the new name may belong to an unrelated column. The error names a column that has no
+/// place, and the SQL that makes one.
+pub(super) fn place_staged(
+    table: &str,
+    columns: &[TableColumn],
+    staged: &[Column],
+    renamed: &[Option<&Column>],
+) -> Result<Vec<Column>, String> {
+    let has = |name: &str| columns.iter().any(|column| column.name == name);
+    let has_dropped = columns.iter().zip(1..).any(|(column, number)| column.number != number);
+    let place = |(column, renamed): (&Column, &Option<&Column>)| match renamed {
+        _ if has(&column.name) => Ok(column.clone()),
+        Some(renamed) if !has_dropped => Ok(Column::new(renamed.name.clone(), column.data_type)),
+        _ => Err(format!(
+            "an earlier version of the topology staged values for the column {}, which the table {1} lacks; run: ALTER \
+             TABLE {1} ADD COLUMN {2}; you can drop the column again once these rows are written",
+            quote(&column.name),
+            quote_table(table),
+            definition(column)
+        )),
+    };
+    staged.iter().zip(renamed).map(place).collect()
 }
 
-impl Target {
-    /// Returns the target, or else the mismatch and the SQL that fixes it.
+impl Writer {
+    /// Returns the writer of `input` to a table, or else the mismatch and the SQL that fixes it.
     pub(super) fn new(table: &str, columns: &[TableColumn], input: &[Column], key: &[String]) -> Result<Self, String> {
         let table = quote_table(table);
         if columns.is_empty() {
@@ -83,7 +114,8 @@ impl Target {
         let statement =
             if key.is_empty() { format!("COPY {table} ({names}) FROM STDIN") } else { upsert(&table, &matched, key) };
         let formats = input.iter().zip(&matched).map(|(input, column)| Format::new(input.data_type, &column.sql_type));
-        Ok(Self { statement, formats: formats.collect() })
+        let key = key.iter().filter_map(|name| input.iter().position(|column| column.name == *name)).collect();
+        Ok(Self { statement, input: input.to_vec(), formats: formats.collect(), key })
     }
 }
 

@@ -1,11 +1,12 @@
-//! Parses connection URLs, including the libpq TLS parameters that `tokio-postgres` does not know.
+//! Parses connection URLs, including the libpq parameters that `tokio-postgres` does not know.
 
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode};
 
 use super::tls::{TlsSettings, Verify};
 
@@ -16,10 +17,21 @@ const DEFAULTS: &str = "application_name=squall&keepalives_idle=10&keepalives_in
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The kind of server that `target_session_attrs` asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Primary,
+    Standby,
+}
+
 /// A parsed connection URL.
 pub(super) struct Url {
     pub config: Config,
     pub tls: TlsSettings,
+    /// The roles to look for, in order. `None` accepts any server.
+    roles: &'static [Option<Role>],
+    /// The settings without hosts and ports.
+    common: Config,
 }
 
 impl Url {
@@ -39,7 +51,8 @@ impl Url {
                 .to_owned());
         }
 
-        let (mut mode, mut tls, mut rest) = (None, TlsSettings::default(), format!("{base}?{DEFAULTS}"));
+        let (mut mode, mut tls, mut rest) = (None, TlsSettings::default(), DEFAULTS.to_owned());
+        let (mut roles, mut hosts): (&[_], _) = (&[None], String::new());
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (key, value) = parameter.split_once('=').ok_or("a parameter of the URL has no value")?;
             let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
@@ -48,24 +61,62 @@ impl Url {
                 "sslrootcert" => tls.roots = Some(PathBuf::from(value)),
                 "sslcert" => tls.cert = Some(PathBuf::from(value)),
                 "sslkey" => tls.key = Some(PathBuf::from(value)),
+                "target_session_attrs" if value == "primary" => roles = &[Some(Role::Primary)],
+                "target_session_attrs" if value == "standby" => roles = &[Some(Role::Standby)],
+                "target_session_attrs" if value == "prefer-standby" => roles = &[Some(Role::Standby), None],
+                "host" | "hostaddr" | "port" => hosts.extend(["&", parameter]),
                 _ => rest.extend(["&", parameter]),
             }
         }
-        let mut config: Config = rest.parse().map_err(|error| super::connection::describe(&error))?;
+        let parse = |url: String| url.parse::<Config>().map_err(|error| super::connection::describe(&error));
+        let mut config = parse(format!("{base}?{rest}{hosts}"))?;
+        let login = authority.find('@').map_or("", |at| &authority[..=at]);
+        let mut common = parse(format!("postgres://{login}/{path}?{rest}"))?;
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             return Err(format!("the URL has no host; it must have the form {EXAMPLE}"));
         }
         if tls.cert.is_some() != tls.key.is_some() {
             return Err("the URL must set both `sslcert` and `sslkey`, or neither".to_owned());
         }
-        config.ssl_mode(apply_mode(mode.as_deref(), &mut tls)?);
-        if config.get_connect_timeout().is_none() {
-            config.connect_timeout(CONNECT_TIMEOUT);
+        let ssl_mode = apply_mode(mode.as_deref(), &mut tls)?;
+        for config in [&mut config, &mut common] {
+            config.ssl_mode(ssl_mode);
+            if config.get_connect_timeout().is_none() {
+                config.connect_timeout(CONNECT_TIMEOUT);
+            }
+            if config.get_tcp_user_timeout().is_none() {
+                config.tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT);
+            }
         }
-        if config.get_tcp_user_timeout().is_none() {
-            config.tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT);
+        Ok(Self { config, tls, roles, common })
+    }
+
+    /// Returns the connections to try in order, each with the role that its server must have.
+    ///
+    /// The library tries all hosts itself, but cannot check their roles.
+    pub(super) fn attempts(&self) -> Vec<(Config, Option<Role>)> {
+        let (hosts, addresses, ports) = (self.config.get_hosts(), self.config.get_hostaddrs(), self.config.get_ports());
+        let single = |index: usize| {
+            let mut config = self.common.clone();
+            match hosts.get(index) {
+                Some(Host::Tcp(name)) => _ = config.host(name),
+                Some(Host::Unix(path)) => _ = config.host_path(path),
+                None => {}
+            }
+            addresses.get(index).into_iter().for_each(|address| _ = config.hostaddr(*address));
+            config.port(ports.get(index).or(ports.first()).copied().unwrap_or(5432));
+            config
+        };
+        let mut order: Vec<_> = (0..hosts.len().max(addresses.len())).collect();
+        if self.config.get_load_balance_hosts() == LoadBalanceHosts::Random {
+            let random = RandomState::new();
+            order.sort_by_key(|index| random.hash_one(index));
         }
-        Ok(Self { config, tls })
+        let for_role = |role: &Option<Role>| match role {
+            Some(_) => order.iter().map(|index| (single(*index), *role)).collect(),
+            None => vec![(self.config.clone(), None)],
+        };
+        self.roles.iter().flat_map(for_role).collect()
     }
 
     /// Returns the hosts and ports, for messages.

@@ -2,27 +2,47 @@
 
 use std::collections::HashSet;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::SinkExt;
-use squall::Value;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Error, Statement};
+use squall::{Column, Value};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error};
 
 use super::connection::describe;
 use super::encode::{self, Format};
+use super::fault::{Cause, Suspect};
+use super::partitions;
 
-/// Deferred constraints are checked after each statement, so that their errors can be traced to a row.
-pub(super) const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
+/// Deferred constraints are checked after each statement, so that their errors can be traced to a row. At a stricter
+/// isolation level, the transaction would not see a change to the table for which it had to wait.
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET CONSTRAINTS ALL IMMEDIATE";
 /// The server parses one chunk of a `COPY` while the next is encoded.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The index and the server's message of each row that the server refused.
 pub(super) type Refused = Vec<(usize, String)>;
 
-/// A prepared `COPY` or upsert.
+/// The result of a write.
+pub(super) enum Written {
+    /// The rows that were not refused are in the open transaction.
+    Rows {
+        refused: Refused,
+        /// The number of suspect rows that were refused since the last written row.
+        suspects: usize,
+        /// Whether any refused row is a suspect.
+        has_suspects: bool,
+    },
+    /// The table cannot take a row that may be valid. The text is the cause and the next step.
+    Held(String),
+}
+
+/// A `COPY` or an upsert.
 pub(super) struct Writer {
-    pub statement: Statement,
+    /// `COPY` without a key; otherwise an upsert that takes one `text[]` per column.
+    pub statement: String,
+    pub input: Vec<Column>,
     /// By input column.
     pub formats: Vec<Format>,
     /// The indexes of the key columns. Without any, rows are appended.
@@ -37,31 +57,55 @@ impl Writer {
         client.batch_execute("ROLLBACK").await
     }
 
-    /// Writes the rows that the server accepts in the open transaction, and returns the others.
+    /// Writes the rows that the server accepts in the open transaction.
     ///
-    /// After an error the connection must be closed.
-    pub(super) async fn write(&self, client: &Client, rows: &[&[Value]]) -> Result<Refused, Error> {
-        let mut refused = Vec::new();
+    /// `suspects` comes from the previous batch, and `held` is the time for which this one has been held. After an
+    /// error the connection must be closed.
+    pub(super) async fn write(
+        &self,
+        client: &Client,
+        rows: &[&[Value]],
+        mut suspects: usize,
+        held: Duration,
+    ) -> Result<Written, Error> {
+        let (mut refused, mut has_suspects) = (Vec::new(), false);
         // The next part is the last one, which keeps the rows in order.
         let mut parts = vec![(0, rows)];
         client.batch_execute("SAVEPOINT part").await?;
         while let Some((start, part)) = parts.pop() {
-            match self.send(client, part).await {
-                Ok(()) if parts.is_empty() => {}
-                Ok(()) => client.batch_execute("RELEASE part; SAVEPOINT part").await?,
-                Err(error) if is_caused_by_a_row(&error) => {
-                    client.batch_execute("ROLLBACK TO part").await?;
-                    if part.len() > 1 {
-                        let (first, second) = part.split_at(part.len() / 2);
-                        parts.extend([(start + first.len(), second), (start, first)]);
-                    } else {
-                        refused.push((start, describe(&error)));
-                    }
+            let Err(error) = self.send(client, part).await else {
+                suspects = 0;
+                if !parts.is_empty() {
+                    client.batch_execute("RELEASE part; SAVEPOINT part").await?;
                 }
-                Err(error) => return Err(error),
+                continue;
+            };
+            let is_written = |name: &str| self.input.iter().any(|column| column.name == name);
+            let classified = error.as_db_error().map(|details| (details, Cause::of(details, is_written)));
+            let Some((details, cause)) = classified.filter(|(_, cause)| *cause != Cause::Target) else {
+                return Err(error);
+            };
+            client.batch_execute("ROLLBACK TO part").await?;
+            let [row] = part else {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([(start + first.len(), second), (start, first)]);
+                continue;
+            };
+            if cause != Cause::Row {
+                let (suspect, help) = if cause == Cause::NoPartition {
+                    let suspect = partitions::judge(client, details, &self.input, row).await?;
+                    (suspect, "create the partition, or a DEFAULT partition")
+                } else {
+                    (Suspect::Doubtful, "correct the column's type, default or trigger")
+                };
+                if !suspect.is_rejected(suspects, held) {
+                    return Ok(Written::Held(format!("{}; the rows are held until you {help}", describe(&error))));
+                }
+                (suspects, has_suspects) = (suspects + 1, true);
             }
+            refused.push((start, describe(&error)));
         }
-        Ok(refused)
+        Ok(Written::Rows { refused, suspects, has_suspects })
     }
 
     async fn send(&self, client: &Client, rows: &[&[Value]]) -> Result<(), Error> {
@@ -69,6 +113,7 @@ impl Writer {
     }
 
     async fn copy(&self, client: &Client, rows: &[&[Value]]) -> Result<(), Error> {
+        // The library prepares a named statement, and closes it before the transaction's next request.
         let mut copy = pin!(client.copy_in::<_, Bytes>(&self.statement).await?);
         let mut chunk = Vec::new();
         for row in rows {
@@ -99,8 +144,8 @@ impl Writer {
         let cells: Vec<Option<&str>> = spans.into_iter().map(|span| span.map(|span| &text[span])).collect();
         let columns: Vec<_> =
             (0..self.formats.len()).map(|column| &cells[column * rows.len()..][..rows.len()]).collect();
-        let parameters: Vec<_> = columns.iter().map(|column| column as &(dyn ToSql + Sync)).collect();
-        client.execute(&self.statement, &parameters).await.map(drop)
+        let parameters: Vec<_> = columns.iter().map(|it| (it as &(dyn ToSql + Sync), Type::TEXT_ARRAY)).collect();
+        client.execute_typed(&self.statement, &parameters).await.map(drop)
     }
 
     /// Keeps the last row of each key, because one statement cannot update a row twice.
@@ -112,12 +157,4 @@ impl Writer {
         kept.reverse();
         kept
     }
-}
-
-/// Returns `true` if a smaller batch may succeed.
-fn is_caused_by_a_row(error: &Error) -> bool {
-    // 21000: two keys that only the server considers equal. 22: a bad value. 23: a constraint. 44: a view's check.
-    // 54: a value that is too large. P0001: an exception that a trigger raised.
-    let states = ["21000", "22", "23", "44", "54", "P0001"];
-    error.code().is_some_and(|state| states.iter().any(|prefix| state.code().starts_with(prefix)))
 }

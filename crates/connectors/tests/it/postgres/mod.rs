@@ -1,5 +1,7 @@
 //! The PostgreSQL sink and lookup tables, against a real server.
 
+mod changes;
+mod routing;
 mod sink;
 mod table;
 mod tls;
@@ -35,4 +37,19 @@ fn sink_and_tables() {
         table::errors_name_their_cause,
     );
     tls::sslmode_decides_what_is_verified(&server);
+}
+
+#[test]
+fn changing_tables_and_routing() {
+    let server = Postgres::start();
+    run_cases!(&server;
+        changes::a_changed_column_type_applies_to_the_next_batch,
+        changes::rows_are_held_while_the_table_is_at_fault,
+        changes::a_wild_date_is_rejected_but_a_new_day_waits_for_its_partition,
+        changes::staged_values_follow_a_renamed_column,
+        changes::staged_values_of_a_dropped_column_wait_for_a_place,
+        sink::nested_arrays_and_the_last_day_arrive_unchanged,
+        routing::sinks_and_tables_work_through_a_transaction_pooler,
+        routing::target_session_attrs_selects_a_server_by_role,
+    );
 }

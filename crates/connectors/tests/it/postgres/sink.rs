@@ -219,3 +219,23 @@ pub fn numeric_is_exact_and_other_columns_keep_their_defaults(server: &Postgres)
     writer(server, "prices_upsert", fields, json!({ "key": ["id"] }), &rows).run().unwrap();
     assert_eq!(server.psql("SELECT serial, note FROM prices_upsert"), "1|edited");
 }
+
+pub fn nested_arrays_and_the_last_day_arrive_unchanged(server: &Postgres) {
+    let fields = json!({ "id": "int", "grid": "json", "words": "json", "docs": "json", "until": "timestamp" });
+    let row = json!({
+        "id": 1, "grid": [[1, 2], [null, 4]], "words": [["a\"", "{"], ["NULL", ""]], "docs": [[1, "a"], "b", { "c": [] }],
+        "until": "9999-12-31T23:59:59.999999+00:00",
+    });
+    let rows = [row.clone(), json!({ "id": 2, "grid": [[1], [2, 3]] })];
+    for (mode, options) in modes() {
+        let table = format!("nested_{mode}");
+        server.psql(&format!(
+            "CREATE TABLE {table} (id int PRIMARY KEY, grid int[][], words text[][], docs jsonb[], until timestamptz)"
+        ));
+        let mut job = writer(server, &table, fields.clone(), options, &rows);
+        job.run().unwrap();
+        let stored = server.psql(&format!("SELECT json_agg(t) FROM {table} t"));
+        assert_eq!(serde_json::from_str::<Value>(&stored).unwrap(), json!([row]), "{:?}", reasons(&job));
+        assert!(reasons(&job)[0].contains("malformed array"), "{:?}", reasons(&job));
+    }
+}
