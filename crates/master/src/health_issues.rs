@@ -191,7 +191,7 @@ pub(crate) fn red(subject: String, code: Code, cause: impl Into<String>, next_st
 }
 
 fn concern(health: v1::Health, subject: String, code: Code, cause: String, next_step: String) -> v1::Concern {
-    v1::Concern { health: health.into(), subject, code: code.to_string(), cause, next_step }
+    v1::Concern { health: health.into(), subject, code: code.to_string(), cause, next_step, consequence: false }
 }
 
 #[cfg(test)]

@@ -53,6 +53,9 @@ pub struct Concern {
     /// A command or action that fixes the issue.
     #[prost(string, tag = "5")]
     pub next_step: ::prost::alloc::string::String,
+    /// True if the issue follows from the nearest earlier one in its list that is not a consequence itself.
+    #[prost(bool, tag = "6")]
+    pub consequence: bool,
 }
 /// An amount of CPU and memory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -391,6 +394,9 @@ pub struct ComponentStats {
     /// The most severe problem that the component's tasks currently report.
     #[prost(message, optional, tag = "34")]
     pub problem: ::core::option::Option<TaskProblem>,
+    /// The issues that the component's tasks have raised recently: one for each code, most severe first.
+    #[prost(message, repeated, tag = "35")]
+    pub issues: ::prost::alloc::vec::Vec<ComponentIssue>,
 }
 /// A position in event time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -428,6 +434,19 @@ pub struct TaskProblem {
     pub fatal: bool,
     #[prost(string, tag = "3")]
     pub cause: ::prost::alloc::string::String,
+}
+/// An issue that a working task has raised, such as dropped rows.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ComponentIssue {
+    #[prost(enumeration = "Health", tag = "1")]
+    pub health: i32,
+    /// The number of the error code.
+    #[prost(uint32, tag = "2")]
+    pub code: u32,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub next_step: ::prost::alloc::string::String,
 }
 /// The metrics of one input stream of a component.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -705,6 +724,21 @@ pub struct Topology {
     /// One entry for each slot that has not applied the topology's latest change, with the reason.
     #[prost(string, repeated, tag = "15")]
     pub unapplied: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The guarantee of each sink. Only topology files state them.
+    #[prost(message, repeated, tag = "20")]
+    pub guarantees: ::prost::alloc::vec::Vec<SinkGuarantee>,
+}
+/// The effect of a crash on a sink's output.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SinkGuarantee {
+    #[prost(string, tag = "1")]
+    pub sink: ::prost::alloc::string::String,
+    /// `exactly once`, `at least once` or `best effort`.
+    #[prost(string, tag = "2")]
+    pub level: ::prost::alloc::string::String,
+    /// The reasons for the level, and its limits.
+    #[prost(string, repeated, tag = "3")]
+    pub reasons: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The standby version of a topology during a blue-green upgrade.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,6 +1,8 @@
-//! Converts histograms and event times to and from their wire form.
+//! Converts histograms, event times and issues to and from their wire form.
 
-use squall_types::{Mark, Spread, Timestamp};
+use std::cmp::Reverse;
+
+use squall_types::{Code, Mark, Spread, Timestamp};
 
 use crate::v1;
 
@@ -33,6 +35,41 @@ impl v1::EventTime {
     pub fn mark(&self) -> Option<Mark> {
         let watermark = self.watermark.map(Timestamp::from_micros);
         if self.idle { Some(Mark::Idle(watermark)) } else { watermark.map(Mark::Watermark) }
+    }
+}
+
+impl v1::ComponentIssue {
+    /// Returns the most severe issue of each code, most severe first.
+    pub fn worst<'a>(issues: impl IntoIterator<Item = &'a Self>) -> Vec<&'a Self> {
+        let mut issues: Vec<_> = issues.into_iter().collect();
+        issues.sort_by_key(|issue| (issue.code, Reverse(issue.severity())));
+        issues.dedup_by_key(|issue| issue.code);
+        issues.sort_by_key(|issue| Reverse(issue.severity()));
+        issues
+    }
+
+    /// Returns red or amber, whatever the slot has sent.
+    pub fn severity(&self) -> v1::Health {
+        self.health().max(v1::Health::Amber)
+    }
+
+    /// Returns the error code, or an empty string if the number is not one.
+    pub fn code_name(&self) -> String {
+        u16::try_from(self.code).map(|number| Code::new(number).to_string()).unwrap_or_default()
+    }
+
+    /// Converts the issue to one of its topology, with texts that are safe for terminals.
+    pub fn concern(&self, topology: &str, component: &str) -> v1::Concern {
+        const LONGEST: usize = 2 << 10;
+        let printable = |text: &str| text[..text.floor_char_boundary(LONGEST)].replace(char::is_control, " ");
+        v1::Concern {
+            health: self.severity().into(),
+            subject: format!("topology {topology}"),
+            code: self.code_name(),
+            cause: printable(&format!("component {component}: {}", self.cause)),
+            next_step: printable(&self.next_step),
+            consequence: false,
+        }
     }
 }
 

@@ -42,7 +42,7 @@ pub use api::{
     Fencing, FencingToken, Logger, Next, Result, RouteError, Spout, SpoutCollector, SpoutContext, SpoutWaker,
     StreamHandle, TaskInfo,
 };
-pub use api::{HealthReporter, OnError, REJECTED, rejected_columns};
+pub use api::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use clock::Clock;
 pub use health::{Health, Issue};
 pub use output::{AckBatch, CustomGrouping};

@@ -135,6 +135,7 @@ impl Link {
             code: issue.code.to_string(),
             cause: issue.cause,
             next_step: issue.next_step.to_owned(),
+            consequence: false,
         };
         self.certificate.iter().flat_map(|it| it.issues(Machine.now())).map(concern).collect()
     }

@@ -252,6 +252,7 @@ pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern
         code: concern.code.to_string(),
         cause: truncated(&concern.cause),
         next_step: concern.next_step.clone(),
+        consequence: false,
     }
 }
 

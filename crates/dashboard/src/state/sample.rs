@@ -64,7 +64,7 @@ impl Sample {
         let slots: Vec<_> =
             run.stats().map(|it| v1::SlotStats { topology: summary.name.clone(), ..it }).into_iter().collect();
         let components = slots.iter().flat_map(|slot| &slot.components);
-        topology.concerns = components.filter_map(|component| concern(&summary.name, component)).collect();
+        topology.concerns = components.flat_map(|component| concerns(&summary.name, component)).collect();
         topology.concerns.sort_by_key(|concern| -concern.health);
         summary.health = topology.concerns.first().map_or(v1::Health::Green.into(), |worst| worst.health);
         let status = v1::StatusResponse {
@@ -99,8 +99,13 @@ async fn topologies(channel: &Channel) -> Result<Vec<v1::Topology>, Failure> {
     Ok(found.collect::<Result<_, _>>()?)
 }
 
-/// Turns a task's problem in a local run into a health issue, as a master would.
-fn concern(topology: &str, component: &v1::ComponentStats) -> Option<v1::Concern> {
+/// Returns the health issues of a component in a local run, as a master would.
+fn concerns(topology: &str, component: &v1::ComponentStats) -> Vec<v1::Concern> {
+    let issues = component.issues.iter().map(|issue| issue.concern(topology, &component.component));
+    problem(topology, component).into_iter().chain(issues).collect()
+}
+
+fn problem(topology: &str, component: &v1::ComponentStats) -> Option<v1::Concern> {
     let problem = component.problem.as_ref()?;
     let (health, code) = if problem.fatal {
         (v1::Health::Red, squall_types::codes::COMPONENT_FAILED)
@@ -113,5 +118,6 @@ fn concern(topology: &str, component: &v1::ComponentStats) -> Option<v1::Concern
         code: code.to_string(),
         cause: format!("{}: {}", component.component, problem.cause),
         next_step: "see the terminal's output for details".to_owned(),
+        consequence: false,
     })
 }

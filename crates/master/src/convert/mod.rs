@@ -56,6 +56,7 @@ pub(crate) fn unplaced(topology: &Deployed, executor: ExecutorId, reason: &Unpla
         code: codes::UNPLACED.to_string(),
         cause: cause.to_owned(),
         next_step: next_step.to_owned(),
+        consequence: false,
     }
 }
 
@@ -190,6 +191,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         beside: None,
         moving: false,
         unapplied: Vec::new(),
+        guarantees: Vec::new(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Health issues that come from components: the problems they report, and spout tasks that hold back event time.
+//! Health issues that come from components: the problems and issues they report, and spout tasks that hold back event time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,12 @@ pub(crate) fn concerns(state: &State, view: &View, only: Option<&TopologyName>) 
         if topology.lifecycle() == Lifecycle::Active {
             let holds = holds(topology.shape().checked(), &reports);
             concerns.extend(holds.iter().filter_map(|hold| hold.concern(topology.name())));
+        }
+    }
+    for topology in state.topologies().values().filter(|it| only.is_none_or(|only| only == it.name())) {
+        for (component, progress) in view.progress_of(topology).iter().flat_map(|it| &it.components) {
+            let issues = v1::ComponentIssue::worst(&progress.issues).into_iter();
+            concerns.extend(issues.map(|issue| issue.concern(topology.name().as_str(), component)));
         }
     }
     concerns
@@ -299,6 +305,28 @@ mod tests {
                 (v1::Health::Red, "component count (task 2 in slot w1/0) failed: wrong password"),
                 (v1::Health::Amber, "component words (task 2 in slot w1/0) has a problem: broker down"),
             ]
+        );
+    }
+
+    #[test]
+    fn raised_issues_keep_their_severity_and_the_worst_of_a_code_stands_for_all_slots() {
+        use v1::Health::{Amber, Green, Red};
+        let mut history = History::new(1);
+        history.submits("words", None);
+        let issue = |health: v1::Health, code, cause: &str| v1::ComponentIssue {
+            health: health.into(),
+            code,
+            cause: cause.to_owned(),
+            next_step: "act".to_owned(),
+        };
+        let mut view = View::default();
+        let version = view.progress.entry(("words".to_owned(), 1)).or_default();
+        version.components.entry("count".to_owned()).or_default().issues =
+            vec![issue(Amber, 2001, "few"), issue(Green, 2002, "odd\x1b"), issue(Red, 2001, "most")];
+        let concerns = concerns(&history.state, &view, None);
+        assert_eq!(
+            concerns.iter().map(|it| (it.health(), &*it.code, &*it.cause)).collect::<Vec<_>>(),
+            [(Red, "SQ2001", "component count: most"), (Amber, "SQ2002", "component count: odd ")]
         );
     }
 }

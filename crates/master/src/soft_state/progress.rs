@@ -118,6 +118,8 @@ pub(crate) struct ComponentProgress {
     pub last_error: String,
     /// The fatal error that the component reports.
     pub fatal: Option<String>,
+    /// The issues that the component has raised. Several slots may have one with the same code.
+    pub issues: Vec<v1::ComponentIssue>,
 }
 
 impl ComponentProgress {
@@ -137,6 +139,7 @@ impl ComponentProgress {
             self.last_error = other.last_error;
         }
         self.fatal = self.fatal.take().or(other.fatal);
+        self.issues.extend(other.issues);
     }
 }
 
@@ -212,6 +215,7 @@ impl ComponentHistory {
             since_slow_write: self.slow_write_at.map(|at| now.duration_since(at)),
             last_error: if self.tuples.total.failed > 0 { stats.last_error.clone() } else { String::new() },
             fatal: stats.problem.as_ref().filter(|it| it.fatal).map(|it| it.cause.clone()),
+            issues: stats.issues.clone(),
         }
     }
 }

@@ -25,7 +25,7 @@ pub use emit::{EmitError, RouteError, StreamHandle};
 pub use error::{Failure, Result};
 pub use fencing::{Fencing, FencingToken};
 pub use reject::{OnError, REJECTED, rejected_columns};
-pub use reporter::HealthReporter;
+pub use reporter::{ComponentIssue, HealthReporter, Severity};
 pub use spout::{Next, Spout};
 pub use spout_collector::SpoutCollector;
 pub(crate) use spout_collector::{LaneSink, Sink};

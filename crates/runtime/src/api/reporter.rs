@@ -1,15 +1,56 @@
-//! Health reports from components: problems that they retry, and fatal errors.
+//! Health reports from components: problems that they retry, fatal errors, and issues such as dropped rows.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use squall_types::{ComponentId, TaskId};
+use serde::{Deserialize, Serialize};
+use squall_types::{Code, ComponentId, TaskId, codes};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The text metric that holds a component's first fatal error.
 pub const FATAL_METRIC: &str = "squall.fatal";
 /// Longer causes are truncated to this many bytes.
 const LONGEST: usize = 1 << 10;
+/// The text metric that holds a component's open issues as JSON.
+pub(crate) const ISSUES_METRIC: &str = "squall.issues";
+/// A cluster's status shows an issue for this long after it was last raised.
+const SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
+/// The most issues that are shown for one component.
+const MAX_ISSUES: usize = 8;
+
+/// The effect of a [raised](HealthReporter::raise) issue on a topology's health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// The topology works, but needs attention.
+    Amber,
+    /// The topology's results are unusable.
+    Red,
+}
+
+/// An issue that a component has raised, or a problem that it is retrying.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ComponentIssue {
+    /// The effect on the topology's health.
+    pub severity: Severity,
+    /// The stable error code.
+    pub code: Code,
+    /// A description of the issue.
+    pub cause: String,
+    /// Advice for the operator.
+    pub next_step: String,
+}
+
+impl ComponentIssue {
+    /// Formats the issue and its next step as two lines for a terminal.
+    pub fn warning(&self, component: &str) -> String {
+        format!("warning[{}]: component {component}: {}\nnext: {}\n", self.code, self.cause, self.next_step)
+    }
+}
 
 /// A problem that a task currently reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +69,21 @@ struct State {
     reports: BTreeMap<ReporterId, Option<Report>>,
     serial: u64,
     first_fatal: Option<String>,
+    /// The raised issues by lane, task and code, each with the time at which it was last raised.
+    issues: BTreeMap<(u16, TaskId, Code), (ComponentIssue, Instant)>,
+    /// Set when the slot stops. A problem then outlives its reporter, so that the final metrics have it.
+    is_closing: bool,
+}
+
+impl State {
+    /// Returns the most severe of the selected issues of each code, most severe first.
+    fn issues(&self, select: impl Fn(Instant) -> bool) -> Vec<ComponentIssue> {
+        let mut issues: Vec<_> = self.issues.values().filter(|(_, raised)| select(*raised)).collect();
+        issues.sort_by_key(|(issue, raised)| (issue.code, Reverse((issue.severity, *raised))));
+        issues.dedup_by_key(|(issue, _)| issue.code);
+        issues.sort_by_key(|(issue, _)| Reverse(issue.severity));
+        issues.into_iter().take(MAX_ISSUES).map(|(issue, _)| issue.clone()).collect()
+    }
 }
 
 /// The reports of one component's tasks in a slot.
@@ -58,7 +114,31 @@ impl HealthBoard {
 
     /// Withdraws the reports of a task that has left the lane, and ignores its later ones.
     pub fn retire(&self, lane: u16, task: TaskId) {
-        self.lock().reports.retain(|id, _| (id.0, id.1) != (lane, task));
+        let mut state = self.lock();
+        state.reports.retain(|id, _| (id.0, id.1) != (lane, task));
+        state.issues.retain(|id, _| (id.0, id.1) != (lane, task));
+    }
+
+    /// Keeps the current problems after their reporters are dropped.
+    pub fn close(&self) {
+        self.lock().is_closing = true;
+    }
+
+    /// Returns the issues that were raised recently.
+    pub fn recent_issues(&self) -> Vec<ComponentIssue> {
+        self.lock().issues(|raised| raised.elapsed() < SHOWN_FOR)
+    }
+
+    /// Returns the first problem that is being retried, followed by all issues that are not resolved.
+    pub fn open_issues(&self) -> Vec<ComponentIssue> {
+        let state = self.lock();
+        let problem = state.reports.values().flatten().find(|report| !report.fatal).map(|report| ComponentIssue {
+            severity: Severity::Amber,
+            code: codes::COMPONENT_PROBLEM,
+            cause: report.cause.clone(),
+            next_step: "fix the cause; the component was still retrying".to_owned(),
+        });
+        problem.into_iter().chain(state.issues(|_| true)).collect()
     }
 
     /// Returns the first current fatal error, or else the first current problem.
@@ -89,6 +169,9 @@ struct Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         let mut state = self.board.lock();
+        if state.is_closing {
+            return;
+        }
         if let Some(fatal) = state.reports.remove(&self.id).flatten().filter(|report| report.fatal) {
             state.reports.insert((self.id.0, self.id.1, 0), Some(fatal));
         }
@@ -114,7 +197,33 @@ impl HealthReporter {
         self.report(cause, true);
     }
 
-    /// Withdraws the report.
+    /// Raises an issue of a task that keeps working, such as rows that it had to drop. Even a red issue does not stop
+    /// a local run.
+    ///
+    /// A task has one issue for each code, apart from its reporters' reports. Raising it again replaces it. It is open
+    /// until it is [resolved](Self::resolve) or the task moves. A cluster's status shows it for ten minutes after it was
+    /// last raised, and a local run prints it at its end. The call takes a lock, so do not make it for every row.
+    pub fn raise(&self, severity: Severity, code: Code, cause: &str, next_step: &str) {
+        let Handle { board, component, id } = &*self.0;
+        let issue = ComponentIssue { severity, code, cause: printable(cause), next_step: printable(next_step) };
+        let mut state = board.lock();
+        if !state.reports.contains_key(id) {
+            return;
+        }
+        let earlier = state.issues.insert((id.0, id.1, code), (issue, Instant::now()));
+        drop(state);
+        if earlier.is_none_or(|(earlier, _)| earlier.severity != severity) {
+            tracing::warn!(%component, task = id.1.get(), %code, "{}", printable(cause));
+        }
+    }
+
+    /// Withdraws the task's issue with this code.
+    pub fn resolve(&self, code: Code) {
+        let Handle { board, id, .. } = &*self.0;
+        board.lock().issues.remove(&(id.0, id.1, code));
+    }
+
+    /// Withdraws the report of [`problem`](Self::problem) or [`fatal`](Self::fatal).
     pub fn clear(&self) {
         let Handle { board, component, id } = &*self.0;
         let mut state = board.lock();
@@ -128,8 +237,7 @@ impl HealthReporter {
 
     fn report(&self, cause: &str, fatal: bool) {
         let Handle { board, component, id } = &*self.0;
-        // The cause may quote input, and is printed on terminals.
-        let cause = cause[..cause.floor_char_boundary(LONGEST)].replace(char::is_control, " ");
+        let cause = printable(cause);
         let report = Some(Report { task: id.1, fatal, cause: cause.clone() });
         let mut state = board.lock();
         let Some(current) = state.reports.get_mut(id).filter(|current| **current != report) else { return };
@@ -145,6 +253,11 @@ impl HealthReporter {
             tracing::warn!(%component, task = id.1.get(), "component has a problem: {cause}");
         }
     }
+}
+
+/// Truncates a text and removes its control characters, because it may quote input and is printed on terminals.
+fn printable(text: &str) -> String {
+    text[..text.floor_char_boundary(LONGEST)].replace(char::is_control, " ")
 }
 
 #[cfg(test)]
@@ -190,6 +303,38 @@ mod tests {
         reporter.fatal("before");
         board.retire(0, TASK);
         reporter.problem("after");
-        assert_eq!(cause(&board), None);
+        reporter.raise(Severity::Red, Code::new(1), "after", "");
+        assert_eq!((cause(&board), board.open_issues()), (None, Vec::new()));
+    }
+
+    fn causes(issues: Vec<ComponentIssue>) -> Vec<String> {
+        issues.into_iter().map(|issue| issue.cause).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_worst_issue_of_each_code_is_shown_until_it_is_old_and_is_open_until_it_is_resolved() {
+        let (board, [late, lost]) = (Arc::new(HealthBoard::default()), [1, 2].map(Code::new));
+        let reporter = |task| board.reporter("c".into(), 0, TaskId::new(task));
+        reporter(1).raise(Severity::Amber, late, "1 late", "");
+        reporter(1).raise(Severity::Amber, late, "2\nlate", "");
+        reporter(1).raise(Severity::Amber, lost, "some lost", "");
+        reporter(2).raise(Severity::Red, lost, "most lost", "");
+        reporter(2).clear();
+        assert_eq!(causes(board.recent_issues()), ["most lost", "2 late"]);
+        assert_eq!((cause(&board), *board.failed.borrow()), (None, false));
+        reporter(2).resolve(lost);
+        tokio::time::advance(SHOWN_FOR).await;
+        assert_eq!(board.recent_issues(), []);
+        assert_eq!(causes(board.open_issues()), ["2 late", "some lost"]);
+    }
+
+    #[test]
+    fn a_problem_stays_open_if_the_slot_stops_first() {
+        let board = Arc::new(HealthBoard::default());
+        let reporter = board.reporter("c".into(), 0, TASK);
+        reporter.problem("down");
+        board.close();
+        drop(reporter);
+        assert_eq!(causes(board.open_issues()), ["down"]);
     }
 }

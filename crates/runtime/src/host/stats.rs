@@ -4,8 +4,9 @@ use prost::Message as _;
 use squall_proto::v1;
 use squall_types::Spread;
 
-use crate::Traffic;
+use crate::api::reporter::{FATAL_METRIC, ISSUES_METRIC};
 use crate::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, UserSnapshot};
+use crate::{Severity, Traffic};
 
 /// A slot's figures. Which slot it is, its daemon knows.
 pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Traffic) -> v1::SlotStats {
@@ -52,6 +53,12 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         fatal: it.fatal,
         cause: it.cause,
     });
+    let issues = status.issues.iter().map(|it| v1::ComponentIssue {
+        health: if it.severity == Severity::Red { v1::Health::Red } else { v1::Health::Amber }.into(),
+        code: it.code.number().into(),
+        cause: it.cause.clone(),
+        next_step: it.next_step.clone(),
+    });
     let UserSnapshot { counters, gauges, spreads, texts, .. } = &it.user;
     v1::ComponentStats {
         component: it.id.to_string(),
@@ -84,10 +91,11 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         counters: counters.clone().into_iter().collect(),
         gauges: gauges.clone().into_iter().collect(),
         histograms: spreads.iter().map(|(name, spread)| (name.clone(), v1::Spread::from(spread))).collect(),
-        texts: texts.clone().into_iter().filter(|(name, _)| name != crate::FATAL_METRIC).collect(),
+        texts: texts.clone().into_iter().filter(|(name, _)| name != FATAL_METRIC && name != ISSUES_METRIC).collect(),
         event_time: status.mark.map(Into::into),
         task_times: task_times.collect(),
         problem,
+        issues: issues.collect(),
     }
 }
 

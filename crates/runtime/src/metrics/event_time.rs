@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use squall_types::{Mark, TaskId};
 
-use crate::api::reporter::Report;
+use crate::api::reporter::{ComponentIssue, Report};
 
 /// The event time of one spout task. Times are nanoseconds on the process clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +72,7 @@ pub(crate) struct ComponentStatus {
     pub mark: Option<Mark>,
     pub task_times: Vec<(TaskId, TaskTime)>,
     pub report: Option<Report>,
+    pub issues: Vec<ComponentIssue>,
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use squall_types::{ComponentId, StreamId, TaskId};
 
 use super::{Latency, TaskMetrics, UserSnapshot};
+use crate::api::ComponentIssue;
 
 /// The metrics of a slot at one point in time.
 #[derive(Clone, Debug, Default)]
@@ -145,6 +146,12 @@ impl Snapshot {
     /// Returns a component's metrics, if it exists.
     pub fn component(&self, id: &str) -> Option<&ComponentSnapshot> {
         self.components.iter().find(|component| component.id.as_str() == id)
+    }
+
+    /// Returns the [open issues](UserSnapshot::issues) of all components.
+    pub fn issues(&self) -> Vec<(&ComponentId, ComponentIssue)> {
+        let issues = self.components.iter().flat_map(|it| it.user.issues().into_iter().map(|issue| (&it.id, issue)));
+        issues.collect()
     }
 
     /// Returns the totals over all spouts.

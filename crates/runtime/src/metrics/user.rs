@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use squall_types::{Spread, TaskId};
 
 use super::{Latency, LatencySnapshot};
-use crate::api::reporter::{FATAL_METRIC, HealthBoard, Report};
-use crate::api::{HealthReporter, TaskInfo};
+use crate::api::reporter::{FATAL_METRIC, HealthBoard, ISSUES_METRIC, Report};
+use crate::api::{ComponentIssue, HealthReporter, TaskInfo};
 use crate::live::Live;
 
 /// A monotonically increasing counter.
@@ -147,6 +147,13 @@ pub struct UserSnapshot {
     pub texts: BTreeMap<String, String>,
 }
 
+impl UserSnapshot {
+    /// Returns the problem that the component is retrying, if any, and the issues that it has not resolved.
+    pub fn issues(&self) -> Vec<ComponentIssue> {
+        self.texts.get(ISSUES_METRIC).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+}
+
 impl UserMetrics {
     /// Creates empty metrics. `failed` is set when a task reports a fatal error.
     pub(crate) fn new(failed: tokio::sync::watch::Sender<bool>) -> Self {
@@ -171,6 +178,16 @@ impl UserMetrics {
     /// Returns the most severe current health report.
     pub(crate) fn report(&self) -> Option<Report> {
         self.health.worst()
+    }
+
+    /// Returns the issues that were raised recently.
+    pub(crate) fn recent_issues(&self) -> Vec<ComponentIssue> {
+        self.health.recent_issues()
+    }
+
+    /// Keeps the current problems for the final snapshot of a slot that is stopping.
+    pub(crate) fn close(&self) {
+        self.health.close();
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
@@ -234,6 +251,9 @@ impl UserMetrics {
 
     /// Returns the current values.
     pub fn snapshot(&self) -> UserSnapshot {
+        // Users construct snapshots, so the issues cannot have a field of their own.
+        let issues = Some(self.health.open_issues()).filter(|issues| !issues.is_empty());
+        let issues = issues.and_then(|issues| serde_json::to_string(&issues).ok());
         self.with(|r| UserSnapshot {
             counters: r.counters.iter().map(|(name, counter)| (name.clone(), counter.get())).collect(),
             gauges: r.gauges.iter().map(|(name, gauge)| (name.clone(), gauge.value())).collect(),
@@ -245,6 +265,7 @@ impl UserMetrics {
                 .map(|(name, text)| (name.clone(), text.get()))
                 .filter(|(_, it)| !it.is_empty())
                 .chain(self.health.first_fatal().map(|cause| (FATAL_METRIC.to_owned(), cause)))
+                .chain(issues.map(|json| (ISSUES_METRIC.to_owned(), json)))
                 .collect(),
         })
     }

@@ -91,6 +91,7 @@ impl LanePool {
 
     /// Has all lanes end. Nobody waits for a receiver that hangs.
     pub fn stop(&self) {
+        self.registry.keep_problems();
         self.control.set_phase(Phase::Stopping);
         self.registry.close();
     }

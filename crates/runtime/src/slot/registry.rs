@@ -250,9 +250,18 @@ impl Registry {
         self.read(|_| TaskMetrics::default())
     }
 
+    /// Keeps the problems that tasks report now, although the tasks are about to close.
+    pub(crate) fn keep_problems(&self) {
+        self.user.iter().for_each(UserMetrics::close);
+    }
+
     /// Returns each component's event time and health, in declaration order.
     pub(crate) fn statuses(&self) -> Vec<ComponentStatus> {
-        let status = |user: &UserMetrics| ComponentStatus { report: user.report(), ..ComponentStatus::default() };
+        let status = |user: &UserMetrics| ComponentStatus {
+            report: user.report(),
+            issues: user.recent_issues(),
+            ..ComponentStatus::default()
+        };
         let mut statuses: Vec<_> = self.user.iter().map(status).collect();
         let mut marks = vec![Vec::new(); statuses.len()];
         for node in self.lanes().iter().filter(|lane| !lane.is_over()).flat_map(|lane| &lane.nodes) {

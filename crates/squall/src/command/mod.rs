@@ -126,6 +126,9 @@ fn log(level: LevelFilter) {
 
 /// Prints the errors and the run summary, and returns the exit code.
 fn end(outcome: &Outcome) -> ExitCode {
+    for (component, issue) in outcome.last.issues() {
+        write_stderr(&issue.warning(component.as_str()));
+    }
     write_stderr(&outcome.report());
     write_stderr(&format!("{outcome}\n"));
     let code = ExitCode::from(u8::from(!outcome.is_success()));

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use squall::{Cause, Outcome};
+use squall::{Cause, ComponentIssue, Outcome};
 use squall_pipeline::{ComponentOutline, FATAL_METRIC, Outline, Role};
 
 use crate::error::PipelineError;
@@ -71,10 +71,18 @@ impl<'a> Summary<'a> {
         }
     }
 
+    /// Returns the issues that were open when the run ended, with the name that each component has in the file.
+    fn issues(&self) -> Vec<(&str, ComponentIssue)> {
+        let name = |id: &'a str| self.outline.components.iter().find(|it| it.includes(id)).map_or(id, |it| &it.name);
+        self.outcome.last.issues().into_iter().map(|(id, issue)| (name(id.as_str()), issue)).collect()
+    }
+
     fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let (mut warnings, issues) = (Vec::new(), self.issues());
         for (ComponentOutline { name, loses_late, .. }, counts) in &self.counts {
-            if counts.late > 0 && *loses_late {
+            // A component that reports its late rows itself gives more precise advice.
+            let is_reported = issues.iter().any(|(of, issue)| of == name && issue.cause.contains("late"));
+            if counts.late > 0 && *loses_late && !is_reported {
                 warnings.push(format!(
                     "`{name}` dropped {} late row(s); raise its max_delay, or add a sink with input = \"{name}.late\"",
                     Grouped(counts.late)
@@ -91,7 +99,9 @@ impl<'a> Summary<'a> {
 
 impl View for Summary<'_> {
     fn text(&self, _: bool) -> String {
-        let mut text = self.outcome.report();
+        // An issue such as an unreachable server is the cause of the errors, so it comes first.
+        let mut text: String = self.issues().iter().map(|(name, issue)| issue.warning(name)).collect();
+        text += &self.outcome.report();
         let seconds = self.outcome.ran_for.as_secs_f64();
         text += &format!("{}: {} after {seconds:.1} s\n", self.outline.name, self.ending());
         let width = self.counts.iter().map(|(it, _)| it.name.len()).max().unwrap_or(0);
@@ -116,9 +126,15 @@ impl View for Summary<'_> {
     fn json(&self) -> Value {
         let components: serde_json::Map<_, _> =
             self.counts.iter().map(|(it, counts)| (it.name.clone(), json!(counts))).collect();
+        let issue = |(name, it): (&str, ComponentIssue)| {
+            json!({
+                "component": name, "health": it.severity, "code": it.code, "cause": it.cause, "next_step": it.next_step,
+            })
+        };
         json!({ "summary": {
             "name": self.outline.name, "result": self.ending(), "seconds": self.outcome.ran_for.as_secs_f64(),
             "components": components, "warnings": self.warnings(),
+            "issues": self.issues().into_iter().map(issue).collect::<Vec<_>>(),
             "problems": self.outcome.report().lines().collect::<Vec<_>>(),
         }})
     }

@@ -30,7 +30,14 @@ pub fn applied() -> v1::Applied {
 fn concern(health: v1::Health, subject: &str, code: Code, text: &str) -> v1::Concern {
     let (cause, next_step) = text.split_once("; ").unwrap_or((text, ""));
     let (cause, next_step) = (cause.to_owned(), next_step.to_owned());
-    v1::Concern { health: health.into(), subject: subject.to_owned(), code: code.to_string(), cause, next_step }
+    v1::Concern {
+        health: health.into(),
+        subject: subject.to_owned(),
+        code: code.to_string(),
+        cause,
+        next_step,
+        consequence: false,
+    }
 }
 
 fn unplaced() -> Unplaced {
@@ -224,6 +231,7 @@ pub fn topology(mood: Mood) -> v1::Topology {
         package: PACKAGE.to_owned(),
         config: [("topology.debug".to_owned(), "true".to_owned())].into(),
         assignment_version: 7,
+        guarantees: Vec::new(),
         concerns: executors.iter().filter_map(|executor| executor.reason.clone()).collect(),
         executors,
         stops_at_ms: if killed { THEN + 30_000 } else { 0 },
