@@ -1,15 +1,15 @@
 //! A topology whose health follows the text in the file that the setting `mood` names.
 //!
 //! Only the first spout task sends watermarks; the second goes idle once the file exists. The bolt rejects every row
-//! until then, and afterwards reports the moods `problem` and `fatal`.
+//! until then, and afterwards reports the moods `problem`, `fatal` and `issue`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, HealthReporter, Next, OnError, Result, Spout, SpoutCollector, SpoutContext,
-    TopologyBuilder, Tuple,
+    Bolt, BoltContext, Code, Collector, Declarer, HealthReporter, Next, OnError, Result, Severity, Spout,
+    SpoutCollector, SpoutContext, TopologyBuilder, Tuple,
 };
 
 #[derive(Default)]
@@ -42,6 +42,8 @@ impl Spout for Clock {
     }
 }
 
+const ISSUE: Code = Code::new(8031);
+
 #[derive(Default)]
 struct Store(Option<(PathBuf, HealthReporter)>);
 
@@ -60,9 +62,24 @@ impl Bolt for Store {
         match &*std::fs::read_to_string(mood).unwrap_or_default() {
             "problem" => health.problem("connection refused"),
             "fatal" => health.fatal("wrong password"),
-            "fine" => health.clear(),
+            "issue" => {
+                health.clear();
+                health.raise(Severity::Red, ISSUE, "most rows are useless", "fix the input");
+            }
+            "fine" => health.resolve(ISSUE),
             _ => out.reject("not today"),
         }
+        Ok(())
+    }
+}
+
+/// Takes the rejected rows, so that they do not count as dropped.
+struct Archive;
+
+impl Bolt for Archive {
+    fn declare(&self, _: &mut Declarer) {}
+
+    fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
         Ok(())
     }
 }
@@ -72,5 +89,6 @@ fn main() -> ExitCode {
     topology.config("squall.watermark_timeout", "1s");
     topology.spout("clock", Clock::default).parallelism(2);
     topology.bolt("store", Store::default).blocking().shuffle("clock");
+    topology.bolt("archive", || Archive).shuffle(("store", squall::REJECTED));
     squall::main(topology)
 }

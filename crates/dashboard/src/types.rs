@@ -6,7 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_api::model::{
-    Concern, Executor, Master, Move, Slot, SlotStatus, Status, TopologyMetrics, TopologySummary, Upgrade, Worker,
+    Concern, Executor, Guarantee, Master, Move, Slot, SlotStatus, Status, TopologyMetrics, TopologySummary, Upgrade,
+    Worker,
 };
 
 /// A request to sign in.
@@ -88,8 +89,10 @@ pub(crate) struct TopologyDetail {
     /// The time of the sample on the server's clock, in Unix milliseconds.
     pub at_ms: u64,
     pub summary: TopologySummary,
-    /// `at-least-once` or `at-most-once`.
+    /// The tracking of tuples: `at-least-once` or `at-most-once`. A sink's guarantee can be stronger or weaker.
     pub delivery: String,
+    /// The guarantee of each sink. Only topology files state them.
+    pub guarantees: Vec<Guarantee>,
     pub concerns: Vec<Concern>,
     pub graph: Graph,
     /// Null if no slot reports.
@@ -180,7 +183,7 @@ pub(crate) struct Checkpoints {
     pub pause_ms: u64,
     pub generation: u64,
     pub rollbacks: u64,
-    /// A task that delays the next checkpoint.
+    /// A sentence that says which checkpoint is late, and why.
     pub late_task: Option<String>,
 }
 

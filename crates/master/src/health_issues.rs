@@ -177,6 +177,15 @@ pub(crate) fn without_program(topology: &Deployed) -> Option<v1::Concern> {
     })
 }
 
+/// Returns the topology that an issue is about. A worker begins the issues of its slots with `slot NUMBER of TOPOLOGY`.
+pub(crate) fn topology_of(concern: &v1::Concern) -> Option<&str> {
+    if !concern.subject.starts_with("worker ") {
+        return concern.subject.strip_prefix("topology ");
+    }
+    let (number, rest) = concern.cause.strip_prefix("slot ")?.split_once(" of ")?;
+    number.parse::<u16>().ok().and(rest.split([':', ' ']).next())
+}
+
 pub(crate) fn amber(
     subject: String,
     code: Code,

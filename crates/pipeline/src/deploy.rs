@@ -124,6 +124,9 @@ impl Pipeline {
         let params: Vec<_> = secrets.clone().into_iter().chain(paths).collect();
         let mut topology = portable.build(&params)?.topology().clone();
         topology.config.insert(CONFIG_KEY.to_owned(), serde_json::json!(portable));
+        let guarantees: BTreeMap<_, _> =
+            self.components.iter().filter_map(|it| Some((&it.id, self.guarantee(it)?))).collect();
+        topology.config.insert(squall::GUARANTEES_SETTING.to_owned(), serde_json::json!(guarantees));
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
         }

@@ -1,7 +1,9 @@
-//! Names, limits and validation of taps and views that slots and masters share.
+//! Names, limits and validation of taps, views and health metrics that slots and masters share.
+
+use std::collections::BTreeSet;
 
 use squall_types::topology::Checked;
-use squall_types::{Code, Retry, codes, nearest};
+use squall_types::{Code, Retry, StreamId, codes, nearest};
 
 use crate::{Failure, v1};
 
@@ -20,6 +22,12 @@ pub const MAX_ALERTS: usize = 1_000;
 /// The text metric that holds the reason for a component's latest rejected record.
 pub const REJECTION_METRIC: &str = "squall.last_rejection";
 
+/// The gauge that holds the rows of a completed checkpoint that a sink has not committed yet.
+pub const STAGED_METRIC: &str = "staged_rows";
+
+/// The topology setting that holds the guarantee of each sink, as `{"SINK": {"level": "…", "reasons": ["…"]}}`.
+pub const GUARANTEES_SETTING: &str = "squall.guarantees";
+
 /// The rate of a tap that requests none, in rows per second.
 pub const DEFAULT_TAP_RATE: u32 = 20;
 
@@ -37,6 +45,28 @@ pub fn view_components(topology: &Checked) -> impl Iterator<Item = usize> {
 /// Returns the indices of the components that are `alert` bolts.
 pub fn alert_components(topology: &Checked) -> impl Iterator<Item = usize> {
     (0..topology.components().len()).filter(|index| topology.component(*index).config.contains_key(ALERT_SETTING))
+}
+
+/// Returns `true` if a component's stream leads to a bolt that is not a view and that passes on no results.
+pub fn reaches_sink(topology: &Checked, component: usize, stream: &str) -> bool {
+    let readers = |component, stream: &StreamId| -> Vec<usize> {
+        topology.consumers(component, stream).iter().map(|it| it.component).collect()
+    };
+    let mut queue = readers(component, &stream.into());
+    let mut seen = BTreeSet::new();
+    while let Some(index) = queue.pop() {
+        let bolt = topology.component(index);
+        if !seen.insert(index) || bolt.config.contains_key(VIEW_SETTING) {
+            continue;
+        }
+        let results = bolt.streams.iter().filter(|it| !matches!(it.id.as_str(), "rejected" | "late"));
+        let next: Vec<_> = results.flat_map(|it| readers(index, &it.id)).collect();
+        if next.is_empty() {
+            return true;
+        }
+        queue.extend(next);
+    }
+    false
 }
 
 /// Returns the name of a task's alert list on the views stream.

@@ -38,6 +38,22 @@ impl v1::EventTime {
     }
 }
 
+impl v1::ComponentStats {
+    /// Returns a source's unread records or bytes.
+    pub fn unread(&self) -> Option<u64> {
+        self.gauges.get("lag").filter(|_| self.is_spout).map(|lag| u64::try_from(*lag).unwrap_or(0))
+    }
+
+    /// Returns a source's unread input and uncommitted rows, or the rows of a checkpoint that a sink has yet to commit.
+    /// No row counts twice, so the sum over all components is the topology's lag.
+    pub fn lag(&self) -> Option<u64> {
+        if self.is_spout {
+            return self.unread().map(|unread| unread.saturating_add(self.pending));
+        }
+        self.gauges.get(crate::live::STAGED_METRIC).map(|rows| u64::try_from(*rows).unwrap_or(0))
+    }
+}
+
 impl v1::ComponentIssue {
     /// Returns the most severe issue of each code, most severe first.
     pub fn worst<'a>(issues: impl IntoIterator<Item = &'a Self>) -> Vec<&'a Self> {

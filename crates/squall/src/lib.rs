@@ -44,7 +44,7 @@ pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
 pub use squall_runtime::live::View;
 #[doc(hidden)]
-pub use squall_runtime::live::{ALERT_SETTING, AlertList};
+pub use squall_runtime::live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING};
 pub use squall_runtime::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
     DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,

@@ -413,6 +413,14 @@ codes! {
     WORKER_BEHIND = Code::new(8027);
     /// A program is built for another operating system or CPU architecture.
     WRONG_PLATFORM = Code::new(8028);
+    /// A slot of a topology sends no metrics.
+    NO_METRICS = Code::new(8029);
+    /// A source's lag keeps growing.
+    LAG_GROWS = Code::new(8030);
+    /// A topology has dropped rows.
+    ROWS_DROPPED = Code::new(8031);
+    /// A slot was killed because it ran out of memory.
+    SLOT_OUT_OF_MEMORY = Code::new(8032);
 }
 
 #[cfg(test)]

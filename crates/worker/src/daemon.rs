@@ -224,12 +224,13 @@ impl Daemon {
             self.slots.remove(number);
         }
         if let Event::Exited { number, incarnation, exit } = &event {
-            self.parts.metrics.failures.inc();
             tracing::info!("slot {number}, incarnation {incarnation}: {}", exit.how);
             self.slots.remove(number);
         }
         let may_change_neighbours = matches!(event, Event::Desired(_) | Event::Leave);
+        let failed_before = self.core.failed_exits();
         let effects = self.core.handle(self.started_at.elapsed(), self.parts.random.number(), event);
+        self.parts.metrics.failures.inc_by(self.core.failed_exits() - failed_before);
         // Persist first, so that the next daemon does not repeat these effects.
         self.persist().await;
         for effect in effects {

@@ -46,6 +46,8 @@ pub struct Concern {
     pub cause: String,
     /// A command or action that fixes it.
     pub next_step: String,
+    /// The issue follows from the nearest earlier one in its list that is not a consequence itself.
+    pub consequence: bool,
 }
 
 impl From<&v1::Concern> for Concern {
@@ -56,6 +58,7 @@ impl From<&v1::Concern> for Concern {
             code: it.code.clone(),
             cause: it.cause.clone(),
             next_step: it.next_step.clone(),
+            consequence: it.consequence,
         }
     }
 }
@@ -99,7 +102,7 @@ pub struct Status {
     pub slots: u32,
     /// The number of slots with a running process.
     pub slots_running: u32,
-    /// Health issues, most severe first.
+    /// Health issues: the most severe first, and each cause before its consequences.
     pub concerns: Vec<Concern>,
 }
 

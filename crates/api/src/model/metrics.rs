@@ -7,7 +7,7 @@ use serde::Serialize;
 use squall_proto::v1;
 use squall_types::{Mark, Spread};
 
-use super::all;
+use super::{Health, all};
 use crate::names::watermark;
 use crate::rates;
 
@@ -72,6 +72,26 @@ impl From<&v1::TaskProblem> for TaskProblem {
     }
 }
 
+/// An issue that a working task has raised, such as dropped rows.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct ComponentIssue {
+    /// The severity.
+    pub health: Health,
+    /// The error code.
+    pub code: String,
+    /// The description of the issue.
+    pub cause: String,
+    /// A command or action that fixes it.
+    pub next_step: String,
+}
+
+impl From<&v1::ComponentIssue> for ComponentIssue {
+    fn from(it: &v1::ComponentIssue) -> Self {
+        let (cause, next_step) = (it.cause.clone(), it.next_step.clone());
+        Self { health: it.severity().into(), code: it.code_name(), cause, next_step }
+    }
+}
+
 /// A component's metrics over all slots.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ComponentMetrics {
@@ -119,8 +139,10 @@ pub struct ComponentMetrics {
     pub watermark: Option<String>,
     /// The component does not hold back event time.
     pub idle: bool,
-    /// A source's unread records or bytes.
+    /// A source's unread input plus its pending rows, or the rows of a checkpoint that a sink has yet to commit.
     pub lag: Option<i64>,
+    /// A source's unread records or bytes.
+    pub unread: Option<i64>,
     /// Records rejected since its processes started.
     pub rejected: u64,
     /// Bad records skipped since its processes started.
@@ -129,6 +151,8 @@ pub struct ComponentMetrics {
     pub late: u64,
     /// The most severe problem that a task reports.
     pub problem: Option<TaskProblem>,
+    /// The issues that its tasks have raised recently, most severe first.
+    pub issues: Vec<ComponentIssue>,
 }
 
 impl From<&rates::Component> for ComponentMetrics {
@@ -158,10 +182,12 @@ impl From<&rates::Component> for ComponentMetrics {
             watermark: it.mark().and_then(Mark::watermark).map(watermark),
             idle: matches!(it.mark(), Some(Mark::Idle(_))),
             lag: it.lag(),
+            unread: it.unread(),
             rejected: count("rejected"),
             skipped: count("skipped"),
             late: count("late"),
             problem: it.problem.as_ref().map(TaskProblem::from),
+            issues: all(&it.issues),
         }
     }
 }

@@ -5,8 +5,8 @@ mod metrics;
 mod topology;
 
 pub use cluster::{Concern, Event, Health, Master, Resources, Status, Worker};
-pub use metrics::{ComponentMetrics, EdgeMetrics, Percentiles, Queue, TaskProblem, TopologyMetrics};
-pub use topology::{Executor, Move, Slot, SlotStatus, TopologySummary, Upgrade, Version, Versions};
+pub use metrics::{ComponentIssue, ComponentMetrics, EdgeMetrics, Percentiles, Queue, TaskProblem, TopologyMetrics};
+pub use topology::{Executor, Guarantee, Move, Slot, SlotStatus, TopologySummary, Upgrade, Version, Versions};
 
 /// Converts each item of a list to its JSON type.
 pub fn all<'a, T: 'a, U: From<&'a T>>(items: impl IntoIterator<Item = &'a T>) -> Vec<U> {

@@ -55,6 +55,23 @@ impl From<&v1::TopologySummary> for TopologySummary {
     }
 }
 
+/// The effect of a crash on a sink's output.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Guarantee {
+    /// The sink's name.
+    pub sink: String,
+    /// `exactly once`, `at least once` or `best effort`.
+    pub level: String,
+    /// The reasons for the level, and its limits.
+    pub reasons: Vec<String>,
+}
+
+impl From<&v1::SinkGuarantee> for Guarantee {
+    fn from(it: &v1::SinkGuarantee) -> Self {
+        Self { sink: it.sink.clone(), level: it.level.clone(), reasons: it.reasons.clone() }
+    }
+}
+
 /// A slot on a worker.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Slot {

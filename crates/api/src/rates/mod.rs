@@ -73,6 +73,10 @@ pub struct Component {
     pub marks: Vec<Option<Mark>>,
     /// The most severe problem that a task reports.
     pub problem: Option<v1::TaskProblem>,
+    /// The most severe issue of each code that a task has raised.
+    pub issues: Vec<v1::ComponentIssue>,
+    /// The sum of the slots' [lag](v1::ComponentStats::lag).
+    pub behind: Option<u64>,
 }
 
 /// Rows that wait.
@@ -207,6 +211,8 @@ impl Component {
         self.texts.extend(now.texts.clone());
         self.marks.push(now.event_time.as_ref().and_then(v1::EventTime::mark));
         self.problem = self.problem.iter().chain(&now.problem).min_by_key(|it| !it.fatal).cloned();
+        self.issues = v1::ComponentIssue::worst(self.issues.iter().chain(&now.issues)).into_iter().cloned().collect();
+        self.behind = self.behind.into_iter().chain(now.lag()).reduce(u64::saturating_add);
     }
 
     /// Returns the component's watermark or idle mark over all slots.
@@ -214,8 +220,13 @@ impl Component {
         Mark::combine(self.marks.iter().copied()).filter(|_| !self.marks.is_empty())
     }
 
-    /// Returns a source's unread records or bytes.
+    /// Returns a source's unread input plus its pending rows, or the rows that a sink has yet to commit.
     pub fn lag(&self) -> Option<i64> {
+        self.behind.map(|lag| i64::try_from(lag).unwrap_or(i64::MAX))
+    }
+
+    /// Returns a source's unread records or bytes.
+    pub fn unread(&self) -> Option<i64> {
         self.gauges.get("lag").copied().filter(|_| self.is_spout)
     }
 }
@@ -281,5 +292,21 @@ mod tests {
             let found = topologies(&history);
             assert_eq!(found[0].components.iter().map(|it| it.id.as_str()).collect::<Vec<_>>(), ["z", "b", "m", "a"]);
         }
+    }
+
+    #[test]
+    fn lag_includes_the_rows_that_were_read_but_not_committed() {
+        let with = |gauge: &str, value, it| v1::ComponentStats { gauges: [(gauge.to_owned(), value)].into(), ..it };
+        let source = || with("lag", 5, v1::ComponentStats { is_spout: true, pending: 100, ..component("s", 0, 0) });
+        let sink = with(squall_proto::live::STAGED_METRIC, 70, component("out", 0, 0));
+        let mut history = History::default();
+        history.take(vec![
+            slot(0, 1, vec![source(), sink]),
+            slot(1, 1, vec![source(), with("lag", 9, component("b", 0, 0))]),
+        ]);
+        let found = topologies(&history);
+        let of =
+            |id: &str| found[0].components.iter().find(|it| it.id == id).map(|it| (it.lag(), it.unread())).unwrap();
+        assert_eq!(["s", "out", "b"].map(of), [(Some(210), Some(10)), (Some(70), None), (None, None)]);
     }
 }

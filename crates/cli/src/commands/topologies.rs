@@ -222,6 +222,9 @@ impl View for Described {
         counts.sort();
         text += &counts.concat();
         text += &it.options.as_ref().map_or_else(String::new, placement);
+        for sink in &it.guarantees {
+            text += &format!("sink       {}: {}: {}\n", sink.sink, sink.level, sink.reasons.join("; "));
+        }
         let beside = it.beside.as_ref().filter(|beside| !beside.slots.is_empty());
         let beside = beside.map(|it| format!("standby version {}:\n{}", it.version, processes(&it.slots)));
         text + &views::concerns(&it.concerns)
@@ -252,6 +255,7 @@ impl View for Described {
             "executors": it.executors.iter().map(executor).collect::<Vec<_>>(),
             "concerns": it.concerns.iter().map(views::concern).collect::<Vec<_>>(), "stale": it.stale,
             "upgrade": it.beside.as_ref().map(model::Upgrade::from), "listeners": self.1,
+            "guarantees": it.guarantees.iter().map(model::Guarantee::from).collect::<Vec<_>>(),
         })
     }
 

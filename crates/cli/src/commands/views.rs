@@ -35,10 +35,16 @@ pub fn concern(concern: &v1::Concern) -> Value {
     json!(model::Concern::from(concern))
 }
 
-/// Concerns as lines, the worst first.
-pub fn concerns(concerns: &[v1::Concern]) -> String {
-    let line = |it: &v1::Concern| {
+/// Formats health issues in the order given. A consequence is one indented line under its cause.
+pub fn concerns<'a>(concerns: &'a [v1::Concern]) -> String {
+    let mut cause_subject = "";
+    let line = |it: &'a v1::Concern| {
         let code = if it.code.is_empty() { String::new() } else { format!(" [{}]", it.code) };
+        if it.consequence {
+            let subject = if it.subject == cause_subject { String::new() } else { format!("{}: ", it.subject) };
+            return format!("       as a result: {subject}{}{code}\n", it.cause);
+        }
+        cause_subject = &it.subject;
         let next = if it.next_step.is_empty() { String::new() } else { format!("       next: {}\n", it.next_step) };
         format!("{:<6} {}: {}{code}\n{next}", crate::output::health(it.health), it.subject, it.cause)
     };
@@ -58,4 +64,24 @@ const STALE: &str =
 /// A line that says that an answer may be old.
 pub fn stale(stale: bool) -> &'static str {
     if stale { STALE } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consequences_are_folded_under_their_cause() {
+        let concern = |subject: &str, cause: &str, consequence| v1::Concern {
+            health: v1::Health::Red.into(),
+            subject: subject.to_owned(),
+            code: "SQ1".to_owned(),
+            cause: cause.to_owned(),
+            next_step: "act".to_owned(),
+            consequence,
+        };
+        let text = concerns(&[concern("a", "down", false), concern("a", "late", true), concern("b", "slow", true)]);
+        let lines = ["red    a: down [SQ1]", "next: act", "as a result: late [SQ1]", "as a result: b: slow [SQ1]"];
+        assert_eq!(text, lines.join("\n       ") + "\n");
+    }
 }

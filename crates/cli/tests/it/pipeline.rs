@@ -185,6 +185,24 @@ fn the_live_examples_print_results_and_report_open_windows_on_ctrl_c() {
 }
 
 #[test]
+fn the_summary_names_an_open_problem_before_the_error_that_it_caused() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let sink = format!("type = 'http'\ninput = 'numbers'\nurl = 'http://{}/'", server.local_addr().unwrap());
+    let file = format!("name = 't'\n[spout.numbers]\ntype = 'file'\npath = 'in.jsonl'\nfields = {{ n = 'int' }}\n");
+    let folder = Folder::with(&[("t.toml", &format!("{file}[sink.out]\n{sink}")), ("in.jsonl", &numbers(1..=3))]);
+    let mut command = folder.command("run t.toml --drain-timeout 100ms");
+    let mut running = Running(command.stderr(Stdio::piped()).spawn().unwrap());
+    drop(server.accept().unwrap());
+    let mut lines = BufReader::new(running.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("has a problem")));
+    kill_process(Pid::from_child(&running.0), Signal::INT).unwrap();
+    let lines: Vec<_> = lines.collect();
+    let place =
+        |start: &str| lines.iter().position(|line| line.starts_with(start)).unwrap_or_else(|| panic!("{lines:?}"));
+    assert!(place("warning[SQ8024]: component out: ") < place("error[SQ2702]"), "{lines:?}");
+}
+
+#[test]
 fn a_file_keeps_its_order_on_several_cores() {
     let folder = Folder::with(&[("copy.toml", COPY), ("in.jsonl", &numbers(1..=60_000).replace('}', PADDING))]);
     let (_, stderr) = folder.run("-o json run copy.toml --cores 3", 0);

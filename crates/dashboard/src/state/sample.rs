@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use squall_proto::live::reaches_sink;
 use squall_proto::v1;
+use squall_types::topology::{Checked, Topology};
 use tonic::{Request, Response};
 
 use crate::backend::{Backend, Channel, Credentials, LocalRun};
@@ -64,9 +66,11 @@ impl Sample {
         let slots: Vec<_> =
             run.stats().map(|it| v1::SlotStats { topology: summary.name.clone(), ..it }).into_iter().collect();
         let components = slots.iter().flat_map(|slot| &slot.components);
-        topology.concerns = components.flat_map(|component| concerns(&summary.name, component)).collect();
+        let checked = serde_json::from_str::<Topology>(&topology.description).ok().and_then(|it| it.validate().ok());
+        topology.concerns = components.flat_map(|it| concerns(&summary.name, checked.as_ref(), it)).collect();
         topology.concerns.sort_by_key(|concern| -concern.health);
-        summary.health = topology.concerns.first().map_or(v1::Health::Green.into(), |worst| worst.health);
+        let without_issues = if slots.is_empty() { v1::Health::Unspecified } else { v1::Health::Green };
+        summary.health = topology.concerns.first().map_or(without_issues.into(), |worst| worst.health);
         let status = v1::StatusResponse {
             health: summary.health,
             concerns: topology.concerns.clone(),
@@ -100,9 +104,23 @@ async fn topologies(channel: &Channel) -> Result<Vec<v1::Topology>, Failure> {
 }
 
 /// Returns the health issues of a component in a local run, as a master would.
-fn concerns(topology: &str, component: &v1::ComponentStats) -> Vec<v1::Concern> {
+fn concerns(topology: &str, checked: Option<&Checked>, component: &v1::ComponentStats) -> Vec<v1::Concern> {
     let issues = component.issues.iter().map(|issue| issue.concern(topology, &component.component));
-    problem(topology, component).into_iter().chain(issues).collect()
+    let rejected = checked.and_then(|checked| lost_rejects(checked, component));
+    problem(topology, component).into_iter().chain(issues).chain(rejected).collect()
+}
+
+fn lost_rejects(topology: &Checked, component: &v1::ComponentStats) -> Option<v1::Concern> {
+    let (id, count) = (&component.component, component.counters.get("rejected").filter(|count| **count > 0)?);
+    let index = topology.index_of(&id.as_str().into())?;
+    (!reaches_sink(topology, index, "rejected")).then(|| v1::Concern {
+        health: v1::Health::Amber.into(),
+        subject: format!("topology {}", topology.topology().name),
+        code: squall_types::codes::ROWS_DROPPED.to_string(),
+        cause: format!("{id} has rejected {count} record(s) that reach no sink"),
+        next_step: "send its stream `rejected` to a sink; the terminal's output has the first reasons".to_owned(),
+        consequence: false,
+    })
 }
 
 fn problem(topology: &str, component: &v1::ComponentStats) -> Option<v1::Concern> {

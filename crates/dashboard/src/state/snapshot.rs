@@ -46,6 +46,7 @@ impl Snapshot {
                 at_ms,
                 summary: summary.into(),
                 delivery,
+                guarantees: all(&topology.guarantees),
                 concerns: all(&topology.concerns),
                 graph,
                 metrics: rates.map(TopologyMetrics::from),

@@ -35,6 +35,7 @@ test("a local run shows its graph, its bottleneck and a tap", async ({ page, clu
     await page.goto(`http://${address}`);
     await expect(page).toHaveURL(/#\/topologies\/flood$/);
     await expect(page.getByRole("link", { name: /^slow: .*Bottleneck/ })).toBeVisible();
+    await expect(card(page, "Guarantees")).toContainText(/slow.*Best effort.*no --state/);
     await expect(page.getByRole("link", { name: /Workers|Logs/ })).toHaveCount(0);
     await expect(page.getByRole("button", { name: /Kill|Sign out/ })).toHaveCount(0);
 

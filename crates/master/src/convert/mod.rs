@@ -13,7 +13,7 @@ use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, Role, SlotId, TopologyName, UnixMillis};
 use squall_types::codes;
 
-use crate::health_issues::{failing, is_failing, runs_nowhere, without_program};
+use crate::health_issues::{failing, is_failing, runs_nowhere, topology_of, without_program};
 use crate::soft_state::SlotReports;
 
 /// A number that is small by nature, in the width that the protos have for it.
@@ -110,11 +110,10 @@ pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::Topolo
     }
 }
 
-/// A topology is no better than the worst that is said of it.
+/// Lowers a topology's health to that of its worst issue.
 pub(crate) fn judged(mut summary: v1::TopologySummary, concerns: &[v1::Concern]) -> v1::TopologySummary {
-    let subject = format!("topology {}", summary.name);
-    let said = concerns.iter().filter(|concern| concern.subject == subject).map(v1::Concern::health);
-    summary.health = said.chain([summary.health()]).max().unwrap_or_default().into();
+    let own = concerns.iter().filter(|concern| topology_of(concern) == Some(&summary.name)).map(v1::Concern::health);
+    summary.health = own.chain([summary.health()]).max().unwrap_or_default().into();
     summary
 }
 
@@ -191,7 +190,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         beside: None,
         moving: false,
         unapplied: Vec::new(),
-        guarantees: Vec::new(),
+        guarantees: settings::guarantees(topology),
     }
 }
 

@@ -1,10 +1,12 @@
-//! Redacts a topology's settings before they are shown.
+//! Prepares a topology's settings for display.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
-use squall_control::Version;
+use squall_control::{Deployed, Version};
 use squall_daemon::redact::Redaction;
+use squall_proto::live::GUARANTEES_SETTING;
+use squall_proto::v1;
 
 /// Returns a version's description with its settings redacted.
 pub(super) fn description(version: &Version, redaction: Redaction) -> String {
@@ -16,4 +18,15 @@ pub(super) fn description(version: &Version, redaction: Redaction) -> String {
 /// Returns the redacted settings that override those in a version's description.
 pub(super) fn overrides(version: &Version, redaction: Redaction) -> HashMap<String, String> {
     version.config.iter().map(|(name, value)| (name.clone(), redaction.setting(name, value))).collect()
+}
+
+/// Returns the guarantees that a topology's description states for its sinks.
+pub(super) fn guarantees(topology: &Deployed) -> Vec<v1::SinkGuarantee> {
+    let stated = topology.shape().checked().topology().config.get(GUARANTEES_SETTING).and_then(Value::as_object);
+    let text = |value: &Value| Some(value.as_str()?.replace(char::is_control, " "));
+    let guarantee = |(sink, it): (&String, &Value)| {
+        let reasons = it["reasons"].as_array()?.iter().filter_map(text).collect();
+        Some(v1::SinkGuarantee { sink: sink.replace(char::is_control, " "), level: text(&it["level"])?, reasons })
+    };
+    stated.into_iter().flatten().filter_map(guarantee).collect()
 }

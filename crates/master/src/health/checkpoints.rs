@@ -10,11 +10,11 @@ use crate::health_issues::{amber, red};
 use crate::soft_state::View;
 
 /// A checkpoint is overdue.
-const LATE: Code = Code::new(2903);
+pub(super) const LATE: Code = Code::new(2903);
 /// The topology has rolled back and has committed nothing since, or keeps failing between commits.
-const ROLLED_BACK: Code = Code::new(2902);
+pub(super) const ROLLED_BACK: Code = Code::new(2902);
 /// The next generation cannot start.
-const WAITING: Code = Code::new(2921);
+pub(super) const WAITING: Code = Code::new(2921);
 
 /// The number of failures without a commit at which a topology counts as failing.
 pub(crate) const FAILING: u32 = 3;

@@ -35,14 +35,9 @@ pub(crate) fn concerns(state: &State, view: &View, only: Option<&TopologyName>) 
     concerns
 }
 
-/// Explains a topology's component issues and names the tasks that hold its watermarks, one line each.
+/// Names the tasks that hold a topology's watermarks without being an issue, one line each.
 pub(crate) fn explain(state: &State, view: &View, name: &TopologyName) -> Vec<String> {
     let mut lines = Vec::new();
-    for concern in [concerns(state, view, Some(name)), super::progress::tuples(state, view, Some(name))].concat() {
-        let color = if concern.health() == v1::Health::Red { "red" } else { "amber" };
-        lines.push(format!("{color}: {} [{}]", concern.cause, concern.code));
-        lines.push(format!("next: {}", concern.next_step));
-    }
     for (topology, reports) in by_version(state, view, Some(name)) {
         let is_active = topology.lifecycle() == Lifecycle::Active;
         let holds = holds(topology.shape().checked(), &reports);
@@ -239,7 +234,7 @@ mod tests {
         let cause = "event time has stopped: the watermark of count is held by task 2 of spout words in slot w1/0, \
                      which has sent no watermark in 12 s; task 1 of spout words in slot w1/0 is at 1970-01-01T00:01:00Z";
         assert_eq!((concerns.len(), concerns[0].health(), &*concerns[0].cause), (1, v1::Health::Amber, cause));
-        assert_eq!(lines[0], format!("amber: {cause} [SQ8023]"));
+        assert_eq!(lines, [""; 0]);
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
+pub(crate) mod causes;
 pub(crate) mod checkpoints;
 pub(crate) mod components;
+mod dropped;
 pub(crate) mod progress;
+mod silence;
 pub(crate) mod uncommitted;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +19,7 @@ use squall_types::codes;
 
 use crate::convert::{self, count};
 use crate::core::Me;
-use crate::health_issues::{amber, failing, last_failure, recent, red, without_program};
+use crate::health_issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
 use crate::platforms;
 use crate::soft_state::{View, WorkerView};
 
@@ -35,6 +38,29 @@ pub(crate) struct ClusterSnapshot<'a> {
 
 /// How far a member may be behind before it is a concern.
 const FAR_BEHIND: u64 = 5_000;
+
+/// Returns the issues of all topologies, or of one, apart from failing processes and unplaced executors.
+pub(crate) fn of_topologies(
+    state: &State,
+    view: &View,
+    now: UnixMillis,
+    only: Option<&TopologyName>,
+) -> Vec<v1::Concern> {
+    let is_selected = |name: &str| only.is_none_or(|only| only.as_str() == name);
+    let of_slots = view.concerns.values().flatten().filter(|it| topology_of(it).is_some_and(is_selected));
+    let mut concerns: Vec<_> = of_slots.cloned().collect();
+    concerns.extend(components::concerns(state, view, only));
+    concerns.extend(progress::tuples(state, view, only));
+    for topology in state.topologies().values().filter(|it| is_selected(it.name().as_str())) {
+        concerns.extend(silence::concern(topology, view));
+        if let Some(measured) = view.progress_of(topology) {
+            concerns.extend(dropped::concerns(topology, measured));
+            concerns.extend(progress::lag(topology, measured));
+        }
+    }
+    concerns.extend(recent(state, now, only));
+    concerns
+}
 
 impl ClusterSnapshot<'_> {
     pub(crate) fn status(&self) -> v1::StatusResponse {
@@ -84,7 +110,7 @@ impl ClusterSnapshot<'_> {
         self.slots().filter(is_up).count()
     }
 
-    /// Slots whose process doesn't stay up or can't be started, and what workers say of themselves.
+    /// Reports slots whose process keeps failing or cannot start, and the workers' own issues.
     fn of_slots(&self) -> Vec<v1::Concern> {
         let Some(view) = self.view else { return Vec::new() };
         // Slots of one version that fail with the same error share an issue.
@@ -105,13 +131,14 @@ impl ClusterSnapshot<'_> {
             }
             Some(concern)
         };
-        self.slots().filter_map(failing).chain(view.concerns.values().flatten().cloned()).collect()
+        let of_workers = view.concerns.values().flatten().filter(|it| topology_of(it).is_none());
+        self.slots().filter_map(failing).chain(of_workers.cloned()).collect()
     }
 
-    /// Reports tuples that fail or never complete, changes that workers do not apply, and wrong clocks.
+    /// Reports the issues of running topologies, changes that workers do not apply, and wrong clocks.
     fn of_progress(&self) -> Vec<v1::Concern> {
-        let Some(view) = self.view else { return Vec::new() };
-        [progress::tuples(self.state, view, None), progress::workers_behind(view), view.clocks.clone()].concat()
+        let Some(view) = self.view else { return recent(self.state, self.now, None) };
+        [of_topologies(self.state, view, self.now, None), progress::workers_behind(view), view.clocks.clone()].concat()
     }
 
     pub(crate) fn masters(&self) -> v1::MastersResponse {
@@ -146,23 +173,20 @@ impl ClusterSnapshot<'_> {
         v1::WorkersResponse { workers, revision: self.state.revision().get(), stale: self.stale }
     }
 
-    /// What there is that isn't as it should be, the worst first.
+    /// Returns all health issues: the most severe first, and each cause before its consequences.
     pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
         let mut concerns = self.of_masters();
         concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
         concerns.extend(self.of_workers());
         concerns.extend(self.of_slots());
-        concerns.extend(self.view.into_iter().flat_map(|view| components::concerns(self.state, view, None)));
         concerns.extend(self.of_progress());
-        concerns.extend(recent(self.state, self.now, None));
         concerns.extend(self.of_executors());
         concerns.extend(self.state.topologies().values().filter_map(without_program));
         concerns.extend(self.of_lost_blobs());
         concerns.extend(self.of_blobs());
         concerns.extend(self.of_plans());
         concerns.extend(self.of_drains());
-        concerns.sort_by_key(|concern| std::cmp::Reverse(concern.health));
-        concerns
+        causes::order(Some(self.state), concerns)
     }
 
     fn is_alive(&self, id: RaftId) -> bool {

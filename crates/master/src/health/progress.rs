@@ -1,4 +1,4 @@
-//! Health issues about work that is not getting done: tuples that never complete, and changes that never apply.
+//! Health issues about work that is not getting done: tuples that never complete, lag that grows, and changes that never apply.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use squall_types::topology::Delivery;
 
 use super::components::printable;
 use crate::health_issues::{amber, failing_tuples, red};
-use crate::soft_state::{ComponentProgress, Outcomes, VersionProgress, View};
+use crate::soft_state::{ComponentProgress, Count, Outcomes, Trend, VersionProgress, View};
 
 /// A component is failing once it has had failures and no success for this long.
 const FAILING: Duration = Duration::from_secs(3);
@@ -31,7 +31,8 @@ pub(crate) fn tuples(state: &State, view: &View, only: Option<&TopologyName>) ->
     let issue = |topology: &Deployed| {
         let name = topology.name();
         let progress = view.progress_of(topology).filter(|_| topology.lifecycle() == Lifecycle::Active);
-        match progress.and_then(|progress| failing(progress).or_else(|| blocked(topology, progress))) {
+        let cause = |it| failing(it).or_else(|| blocked(topology, it)).or_else(|| stuck(topology, it));
+        match progress.and_then(cause) {
             Some(cause) => {
                 let next_step = format!("squall top {name} shows where tuples stop; squall logs {name} shows errors");
                 Some(red(format!("topology {name}"), codes::NO_PROGRESS, cause, next_step))
@@ -61,16 +62,59 @@ fn failing(progress: &VersionProgress) -> Option<String> {
     })
 }
 
-/// Reports a component that rejects all its input. Its tuples succeed, but it produces no results.
+/// Reports a component that rejects or skips all its input. Its tuples succeed, but it produces no results.
 fn rejecting(topology: &TopologyName, progress: &VersionProgress) -> Option<v1::Concern> {
-    let (name, it) = progress.components.iter().find(|(_, it)| {
-        let Outcomes { finished, failed } = it.records.recent;
-        failed >= MIN_REJECTED && failed == finished && it.since_rejection.is_some_and(|since| since < IDLE)
-    })?;
-    let (name, count) = (printable(name), it.records.recent.failed);
-    let cause = format!("{name} has rejected all of its last {count} records{}", after_colon(&it.last_rejection));
-    let next_step = format!("squall tap {topology} {name} --stream rejected shows the records and the reasons");
-    Some(amber(format!("topology {topology}"), codes::TUPLES_FAIL, cause, next_step))
+    let all = |trend: Trend, count: Count| {
+        let Outcomes { finished, failed } = trend.recent;
+        (failed >= MIN_REJECTED && failed == finished && count.since.is_some_and(|since| since < IDLE))
+            .then_some(failed)
+    };
+    progress.components.iter().find_map(|(name, it)| {
+        let (name, reason) = (printable(name), after_colon(&it.last_rejection));
+        let (verb, count, next_step) = match all(it.records, it.rejected) {
+            Some(count) => (
+                "rejected",
+                count,
+                format!("squall tap {topology} {name} --stream rejected shows the records and the reasons"),
+            ),
+            None => ("skipped", all(it.skips, it.skipped)?, "check that its format and query fit its input".to_owned()),
+        };
+        let cause = format!("{name} has {verb} all of its last {count} records{reason}");
+        Some(amber(format!("topology {topology}"), codes::TUPLES_FAIL, cause, next_step))
+    })
+}
+
+/// Describes the last bolt that takes none of its queued rows, in a version that has no acks to show a stall.
+fn stuck(version: &Deployed, progress: &VersionProgress) -> Option<String> {
+    let checked = Some(version.shape().checked()).filter(|_| ack_deadline(version).is_none())?;
+    let deadline = checked.topology().message_timeout.max(MIN_PENDING);
+    if waits_for_slow_sink(progress, deadline) {
+        return None;
+    }
+    checked.topological_order().iter().rev().find_map(|index| {
+        let name = &checked.component(*index).id;
+        let stuck_for = Some(progress.components.get(name.as_str())?.stuck_for).filter(|it| *it >= deadline)?;
+        Some(format!("bolt {name} has rows queued, and has taken none for {} s", stuck_for.as_secs()))
+    })
+}
+
+/// Returns `true` if a slow sink is still working through its queue.
+fn waits_for_slow_sink(progress: &VersionProgress, deadline: Duration) -> bool {
+    progress.components.values().any(|it| it.since_slow_write.is_some_and(|since| since < deadline))
+}
+
+/// Reports the sources of an active topology whose lag keeps growing.
+pub(super) fn lag(topology: &Deployed, progress: &VersionProgress) -> Vec<v1::Concern> {
+    let name = topology.name();
+    let concern = |(spout, it): (&String, &ComponentProgress)| {
+        let growth = it.lag_growth.filter(|_| topology.lifecycle() == Lifecycle::Active)?;
+        let (spout, from, to) = (printable(spout), growth.from, growth.to);
+        let cause = format!("spout {spout} is falling behind: its lag has grown from {from} to {to} in about a minute");
+        let next_step =
+            format!("squall top {name} shows the bottleneck; give it more executors, or speed up its target");
+        Some(amber(format!("topology {name}"), codes::LAG_GROWS, cause, next_step))
+    };
+    progress.components.iter().filter_map(concern).collect()
 }
 
 /// Formats a component's message as the end of a sentence.
@@ -92,8 +136,7 @@ pub(crate) fn ack_deadline(version: &Deployed) -> Option<Duration> {
 /// Describes a spout that has had pending roots and no ack for the message timeout.
 pub(crate) fn blocked(version: &Deployed, progress: &VersionProgress) -> Option<String> {
     let deadline = ack_deadline(version)?;
-    // The acks are only waiting for a slow sink, which is still working through its queue.
-    if progress.components.values().any(|it| it.since_slow_write.is_some_and(|since| since < deadline)) {
+    if waits_for_slow_sink(progress, deadline) {
         return None;
     }
     let (name, it) = progress.components.iter().find(|(_, it)| it.pending_for.min(it.since_success) >= deadline)?;
@@ -197,6 +240,43 @@ mod tests {
             let issues: Vec<_> = issues.into_iter().map(|it| (it.health(), it.cause)).collect();
             assert_eq!(issues, Vec::from_iter(cause.map(|cause| (v1::Health::Amber, cause))), "{case}");
         }
+    }
+
+    #[test]
+    fn a_component_that_skips_all_its_input_or_falls_behind_is_amber() {
+        let history = running();
+        let progress = VersionProgress::replay_with(&slot("w", 0), &[(); 61], |spout, ()| {
+            spout.acked += 10;
+            spout.counters.extend(["records", "skipped"].map(|name| (name.to_owned(), spout.acked)));
+            *spout.gauges.entry("lag".to_owned()).or_default() += 100;
+        });
+        let lag = lag(history.state.topology(&topology("words")).unwrap(), &progress);
+        let view = View { progress: [(("words".to_owned(), 1), progress)].into(), ..View::default() };
+        let causes: Vec<_> =
+            [tuples(&history.state, &view, None), lag].concat().into_iter().map(|it| it.cause).collect();
+        let behind = "spout words is falling behind: its lag has grown from 100 to 6100 in about a minute";
+        assert_eq!(causes, ["words has skipped all of its last 300 records", behind]);
+    }
+
+    #[test]
+    fn without_acks_a_bolt_that_takes_none_of_its_queued_rows_is_red() {
+        let (mut history, name) = (running(), topology("words"));
+        let description = &history.state.topology(&name).unwrap().current().description;
+        let description = description.replace("at-least-once", "at-most-once").into();
+        let (package, config, options) = (Some(blob(1)), [].into(), squall_control::Options::default());
+        let submit =
+            squall_control::Submit { name, description, package, config, options, inactive: false, update: true };
+        history.done(Command::Submit(Box::new(submit)));
+        let causes = |taken: u64, queued: u64| {
+            let progress = VersionProgress::replay_with(&slot("w", 0), &[(); 31], |bolt, ()| {
+                (bolt.component, bolt.is_spout) = ("count".to_owned(), false);
+                (bolt.executed, bolt.queued_rows) = (bolt.executed + taken, queued);
+            });
+            let view = View { progress: [(("words".to_owned(), 2), progress)].into(), ..View::default() };
+            tuples(&history.state, &view, None).into_iter().map(|it| it.cause).collect::<String>()
+        };
+        let stuck = "bolt count has rows queued, and has taken none for 30 s";
+        assert_eq!([causes(0, 9), causes(1, 9), causes(0, 0)], [stuck, "", ""]);
     }
 
     #[test]

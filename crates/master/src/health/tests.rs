@@ -9,7 +9,7 @@ use squall_types::cluster::{ClusterId, Revision};
 
 use super::*;
 use crate::health_issues::{losses, undone};
-use crate::soft_state::{Roots, SlotReports};
+use crate::soft_state::{Roots, SlotReports, VersionProgress};
 use crate::testing::{History, blob, id, leading, slot, topology, voters, worker};
 
 fn me() -> Me {
@@ -26,6 +26,15 @@ fn view(workers: &[(&str, WorkerStatus)]) -> View {
     };
     let workers: BTreeMap<_, _> = workers.iter().map(|(name, standing)| (worker(name), seen(*standing))).collect();
     View { workers, ..View::default() }
+}
+
+/// Returns a view in which `words` runs in slot 0 of a worker and has recent metrics.
+fn reporting(name: &str, mut view: View) -> View {
+    let (topology, state) = ("words".to_owned(), v1::SlotState::Running.into());
+    view.reported.take(&worker(name), &[v1::SlotReport { topology, topology_version: 1, state, ..Default::default() }]);
+    view.tickets.insert(worker(name), String::new());
+    view.progress.insert(("words".to_owned(), 1), VersionProgress::replay(&slot(name, 0), &[(0, 0, 0)]));
+    view
 }
 
 /// Everything that is said: how bad, about what, under which code.
@@ -49,8 +58,50 @@ fn a_cluster_in_which_all_is_well_is_green() {
     history.stores(blob(1), &[1, 2, 3]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w1", 0)]);
-    let well = view(&[("w1", WorkerStatus::Open)]);
+    let well = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
     assert_eq!(said(&history, &leading(&voters(3)), Some(&well), false), []);
+}
+
+#[test]
+fn a_topology_without_recent_metrics_of_its_current_process_is_not_green() {
+    let mut history = History::new(1);
+    history.registers("w1", 1, "w1:7500");
+    history.stores(blob(1), &[1]);
+    history.submits("words", Some(blob(1)));
+    history.assigns("words", &[slot("w1", 0)]);
+    let well = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
+    let mut restarted = well.clone();
+    let report = v1::SlotReport { incarnation: 2, ..well.reported.at(&slot("w1", 0)).unwrap().clone() };
+    restarted.reported.take(&worker("w1"), &[report]);
+    for (view, reason) in [
+        (View { progress: BTreeMap::new(), ..well.clone() }, "its process is running"),
+        (restarted, "its process is running"),
+        (View { tickets: BTreeMap::new(), ..well.clone() }, "its worker is not connected"),
+        (View { reported: SlotReports::default(), ..well }, "its worker has not started it yet"),
+        (View::default(), "no leader has heard from its worker"),
+    ] {
+        let concerns = of_topologies(&history.state, &view, history.now, None);
+        let summary = convert::summary(history.state.topology(&topology("words")).unwrap(), &view.reported);
+        assert_eq!(convert::judged(summary, &concerns).health(), v1::Health::Amber, "{reason}");
+        assert_eq!(concerns[0].cause, format!("slot w1/0 sends no metrics, so its state is unknown: {reason}"));
+    }
+}
+
+#[test]
+fn the_issue_of_a_slot_is_listed_once_and_counts_for_its_topology() {
+    let mut history = History::new(1);
+    history.registers("w1", 1, "w1:7500");
+    history.stores(blob(1), &[1]);
+    history.submits("words", Some(blob(1)));
+    history.assigns("words", &[slot("w1", 0)]);
+    let mut seen = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
+    let issue = amber("worker w1".to_owned(), codes::SLOT_OUT_OF_MEMORY, "slot 0 of words was killed", "wait");
+    seen.concerns.insert(worker("w1"), vec![issue]);
+    let expected = concern(v1::Health::Amber, "worker w1", "SQ8032");
+    assert_eq!(said(&history, &leading(&voters(1)), Some(&seen), false), [expected]);
+    let concerns = of_topologies(&history.state, &seen, history.now, Some(&topology("words")));
+    let summary = convert::summary(history.state.topology(&topology("words")).unwrap(), &seen.reported);
+    assert_eq!(convert::judged(summary, &concerns).health(), v1::Health::Amber);
 }
 
 #[test]
@@ -60,7 +111,7 @@ fn a_topology_of_whose_tuples_many_fail_is_amber() {
     history.stores(blob(1), &[1, 2, 3]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w1", 0)]);
-    let mut seen = view(&[("w1", WorkerStatus::Open)]);
+    let mut seen = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
     for (ended, failed, is_amber) in [(0, 0, false), (1_000, 99, false), (1_000, 100, true), (1, 1, true)] {
         seen.roots = [("words".to_owned(), Roots { ended, failed })].into();
         let concerns = said(&history, &leading(&voters(3)), Some(&seen), false);
@@ -141,7 +192,11 @@ fn each_worker_that_is_not_well_is_amber_and_one_that_left_only_while_it_has_wor
         ("w4", WorkerStatus::CutOff),
     ]);
     let amber = |name: &str| concern(v1::Health::Amber, name, "SQ6518");
-    assert_eq!(said(&history, &leading(&voters(1)), Some(&seen), false), [amber("worker w3"), amber("worker w4")]);
+    let silent = concern(v1::Health::Amber, "topology words", "SQ8029");
+    assert_eq!(
+        said(&history, &leading(&voters(1)), Some(&seen), false),
+        [amber("worker w3"), silent, amber("worker w4")]
+    );
 }
 
 #[test]

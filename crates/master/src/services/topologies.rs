@@ -15,8 +15,7 @@ use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, state_m
 use crate::convert;
 use crate::core::{Core, ProposalMeta};
 use crate::fault::{Answer, Fault};
-use crate::health::{components, progress};
-use crate::health_issues::recent;
+use crate::health::{self, causes, progress};
 use crate::packages;
 use crate::soft_state::View;
 use crate::trial::{self, Verdict};
@@ -199,11 +198,6 @@ impl TopologiesService {
     }
 }
 
-/// Returns the health issues of all topologies, or of one, that their slots' states do not show.
-fn issues(state: &State, view: &View, now: UnixMillis, only: Option<&TopologyName>) -> Vec<v1::Concern> {
-    [recent(state, now, only), components::concerns(state, view, only), progress::tuples(state, view, only)].concat()
-}
-
 /// Describes the standby version of a topology that is being upgraded.
 fn standby(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Option<v1::Beside> {
     let standby = state.beside(name)?;
@@ -264,8 +258,8 @@ impl Topologies for TopologiesService {
         };
         let now = self.0.cluster_time();
         let state = self.0.read();
-        let recent = issues(&state, &view, now, None);
-        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &view.reported), &recent);
+        let issues = health::of_topologies(&state, &view, now, None);
+        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &view.reported), &issues);
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
     }
@@ -285,7 +279,7 @@ impl Topologies for TopologiesService {
                 unapplied: progress::unapplied(topology, &view),
                 ..v1::Topology::default()
             };
-            (topology.clone(), progress, issues(state, &view, now, Some(name)))
+            (topology.clone(), progress, health::of_topologies(state, &view, now, Some(name)))
         };
         let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
         // Redacting a large description takes long enough to delay heartbeats.
@@ -294,7 +288,7 @@ impl Topologies for TopologiesService {
             let mut shown = convert::topology(&topology, &view.reported, redaction);
             shown.parallelism.extend(overrides::parallelism(&topology));
             shown.summary = shown.summary.take().map(|summary| convert::judged(summary, &issues));
-            shown.concerns.extend(issues);
+            shown.concerns = causes::order(None, [shown.concerns, issues].concat());
             v1::Topology { stale, moving, beside, unapplied, ..shown }
         };
         Ok(Response::new(self.0.env.aside(show).await))

@@ -1,4 +1,4 @@
-//! Explains an executor's placement, or why it is unplaced.
+//! Explains a topology's health and the placement of its executors.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use squall_types::nearest;
 use crate::convert;
 use crate::fault::{Answer, Fault};
 use crate::health::{ClusterSnapshot, components};
+use crate::health_issues::topology_of;
 use crate::leader::planner_input;
 use crate::soft_state::Flows;
 
@@ -33,6 +34,7 @@ pub(crate) fn why(
     }
     let executors = ids.iter().map(|id| convert::executor(topology, *id)).collect();
     let mut lines = vec![lifecycle(topology)];
+    lines.extend(issues(known, name));
     lines.extend(decision(topology));
     let explained = match ids[..] {
         [id] => explain(known, name, id, now),
@@ -52,6 +54,21 @@ pub(crate) fn why(
     lines.extend(flows.waits());
     let considered = explained.map(considered).unwrap_or_default();
     Ok(v1::WhyResponse { executors, lines, stale: known.stale, considered })
+}
+
+/// Lists a topology's health issues, each with its consequences and its next step. A cause may be a worker's issue.
+fn issues(known: &ClusterSnapshot<'_>, name: &TopologyName) -> Vec<String> {
+    let (concerns, mut lines) = (known.concerns(), Vec::new());
+    let is_own = |it: &&v1::Concern| topology_of(it) == Some(name.as_str());
+    for group in concerns.chunk_by(|_, next| next.consequence).filter(|group| group.iter().any(|it| is_own(&it))) {
+        let (cause, color) = (&group[0], if group[0].health() == v1::Health::Red { "red" } else { "amber" });
+        let subject = if cause.subject.starts_with("worker ") { format!("{}: ", cause.subject) } else { String::new() };
+        lines.push(format!("{color}: {subject}{} [{}]", cause.cause.replace('\n', " | "), cause.code));
+        lines.push(format!("  next: {}", cause.next_step));
+        let consequences = group[1..].iter().filter(is_own);
+        lines.extend(consequences.map(|it| format!("  as a result: {} [{}]", it.cause.replace('\n', " | "), it.code)));
+    }
+    lines
 }
 
 fn nobody(topology: &Deployed, wanted: &str) -> Fault {

@@ -8,6 +8,8 @@ use squall_proto::v1;
 use squall_types::cluster::SlotId;
 use tokio::time::Instant;
 
+use super::lag::{Growth, LagHistory};
+
 /// The number of samples with finished tuples that make up the recent failure rate. Slots send one a second.
 const RECENT_SAMPLES: usize = 30;
 
@@ -25,10 +27,10 @@ impl Outcomes {
         Self { finished: if stats.is_spout { stats.acked.saturating_add(failed) } else { stats.executed }, failed }
     }
 
-    /// Reads the cumulative counts of input records, with the rejected ones as failures.
-    fn of_records(stats: &v1::ComponentStats) -> Self {
+    /// Reads the cumulative counts of input records, with those of the counter `bad` as failures.
+    fn of_records(stats: &v1::ComponentStats, bad: &str) -> Self {
         let count = |name| stats.counters.get(name).copied().unwrap_or_default();
-        Self { finished: if stats.is_spout { count("records") } else { stats.executed }, failed: count("rejected") }
+        Self { finished: if stats.is_spout { count("records") } else { stats.executed }, failed: count(bad) }
     }
 
     fn since(self, earlier: Self) -> Self {
@@ -91,6 +93,40 @@ impl Samples {
     }
 }
 
+/// A counter since the start of the running processes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Count {
+    pub total: u64,
+    /// The time since it last rose.
+    pub since: Option<Duration>,
+}
+
+impl Count {
+    fn merge(&mut self, other: Self) {
+        self.total = self.total.saturating_add(other.total);
+        self.since = self.since.into_iter().chain(other.since).min();
+    }
+}
+
+/// Turns a cumulative counter into a [`Count`].
+#[derive(Debug, Default)]
+struct Tally {
+    total: u64,
+    rose_at: Option<Instant>,
+}
+
+impl Tally {
+    fn add(&mut self, now: Instant, total: u64) {
+        if total > std::mem::replace(&mut self.total, total) {
+            self.rose_at = Some(now);
+        }
+    }
+
+    fn count(&self, now: Instant) -> Count {
+        Count { total: self.total, since: self.rose_at.map(|at| now.duration_since(at)) }
+    }
+}
+
 /// A component's progress over all slots of one topology version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ComponentProgress {
@@ -98,8 +134,19 @@ pub(crate) struct ComponentProgress {
     pub tuples: Trend,
     /// Input records, with the rejected ones as failures. A rejected record's tuple succeeds.
     pub records: Trend,
-    /// The time since the last rejected record.
-    pub since_rejection: Option<Duration>,
+    /// Input records, with the skipped ones as failures.
+    pub skips: Trend,
+    pub rejected: Count,
+    pub skipped: Count,
+    pub late: Count,
+    /// A bolt's failed tuples.
+    pub failed: Count,
+    /// A spout's failed roots that it does not replay.
+    pub abandoned: Count,
+    /// The rise of a source's lag, in the slots where it keeps growing.
+    pub lag_growth: Option<Growth>,
+    /// The longest time for which a bolt has had rows queued in a slot without taking one.
+    pub stuck_for: Duration,
     /// The reason for the last rejected record.
     pub last_rejection: String,
     /// The time since the last success, or since the first sample.
@@ -125,7 +172,17 @@ pub(crate) struct ComponentProgress {
 impl ComponentProgress {
     fn merge(&mut self, other: Self) {
         (self.tuples, self.records) = (self.tuples.plus(other.tuples), self.records.plus(other.records));
-        self.since_rejection = self.since_rejection.into_iter().chain(other.since_rejection).min();
+        self.skips = self.skips.plus(other.skips);
+        self.rejected.merge(other.rejected);
+        self.skipped.merge(other.skipped);
+        self.late.merge(other.late);
+        self.failed.merge(other.failed);
+        self.abandoned.merge(other.abandoned);
+        self.lag_growth = self.lag_growth.into_iter().chain(other.lag_growth).reduce(|one, other| Growth {
+            from: one.from.saturating_add(other.from),
+            to: one.to.saturating_add(other.to),
+        });
+        self.stuck_for = self.stuck_for.max(other.stuck_for);
         if self.last_rejection.is_empty() {
             self.last_rejection = other.last_rejection;
         }
@@ -147,6 +204,8 @@ impl ComponentProgress {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VersionProgress {
     pub components: BTreeMap<String, ComponentProgress>,
+    /// The slots that have a recent sample, with the incarnation that sent it.
+    pub reporting: BTreeMap<SlotId, u64>,
     /// The slots that have sent several samples, with the incarnation that sent them.
     pub steady: BTreeMap<SlotId, u64>,
 }
@@ -155,7 +214,15 @@ pub(crate) struct VersionProgress {
 struct ComponentHistory {
     tuples: Samples,
     records: Samples,
-    rejected_at: Option<Instant>,
+    skips: Samples,
+    rejected: Tally,
+    skipped: Tally,
+    late: Tally,
+    failed: Tally,
+    abandoned: Tally,
+    lag: LagHistory,
+    /// The rows that a bolt has taken, and the last time at which that count rose or its queue was empty.
+    taken: (u64, Instant),
     succeeded_at: Instant,
     /// The first and last failure since `succeeded_at`.
     failing: Option<(Instant, Instant)>,
@@ -167,11 +234,19 @@ struct ComponentHistory {
 
 impl ComponentHistory {
     fn new(now: Instant) -> Self {
-        let (tuples, records, written, slow_write_at) = Default::default();
+        let (tuples, records, skips, written, slow_write_at) = Default::default();
+        let (rejected, skipped, late, failed, abandoned) = Default::default();
         Self {
             tuples,
             records,
-            rejected_at: None,
+            skips,
+            rejected,
+            skipped,
+            late,
+            failed,
+            abandoned,
+            lag: LagHistory::new(now),
+            taken: (0, now),
             succeeded_at: now,
             failing: None,
             pending_since: None,
@@ -181,8 +256,17 @@ impl ComponentHistory {
     }
 
     fn add(&mut self, now: Instant, stats: &v1::ComponentStats) {
-        if self.records.add(Outcomes::of_records(stats)).failed > 0 {
-            self.rejected_at = Some(now);
+        let count = |name| stats.counters.get(name).copied().unwrap_or_default();
+        self.records.add(Outcomes::of_records(stats, "rejected"));
+        self.skips.add(Outcomes::of_records(stats, "skipped"));
+        self.rejected.add(now, count("rejected"));
+        self.skipped.add(now, count("skipped"));
+        self.late.add(now, count("late"));
+        self.failed.add(now, stats.failed);
+        self.abandoned.add(now, stats.given_up);
+        self.lag.add(now, stats);
+        if stats.queued_rows == 0 || stats.executed != self.taken.0 {
+            self.taken = (stats.executed, now);
         }
         let new = self.tuples.add(Outcomes::of(stats));
         if new.finished > new.failed {
@@ -191,7 +275,6 @@ impl ComponentHistory {
             self.failing = Some((self.failing.map_or(now, |(first, _)| first), now));
         }
         self.pending_since = (stats.is_spout && stats.pending > 0).then(|| self.pending_since.unwrap_or(now));
-        let count = |name| stats.counters.get(name).copied().unwrap_or_default();
         let written = count("written").saturating_sub(std::mem::replace(&mut self.written, count("written")));
         let queued =
             ["written", "rejected", "skipped"].map(count).into_iter().fold(stats.executed, u64::saturating_sub);
@@ -205,7 +288,14 @@ impl ComponentHistory {
             is_spout: stats.is_spout,
             tuples: self.tuples.trend(),
             records: self.records.trend(),
-            since_rejection: self.rejected_at.map(|at| now.duration_since(at)),
+            skips: self.skips.trend(),
+            rejected: self.rejected.count(now),
+            skipped: self.skipped.count(now),
+            late: self.late.count(now),
+            failed: self.failed.count(now),
+            abandoned: self.abandoned.count(now),
+            lag_growth: self.lag.growth(stats),
+            stuck_for: now.duration_since(self.taken.1),
             last_rejection: stats.texts.get(REJECTION_METRIC).cloned().unwrap_or_default(),
             since_success: now.duration_since(self.succeeded_at),
             failing_for: self.failing.map_or(Duration::ZERO, |(first, last)| last.duration_since(first)),
@@ -243,6 +333,7 @@ impl SlotHistory {
 
     /// Adds this slot's share to a version's progress. `stats` is the latest sample.
     pub(crate) fn report(&self, now: Instant, slot: &SlotId, stats: &v1::SlotStats, to: &mut VersionProgress) {
+        to.reporting.insert(slot.clone(), stats.incarnation);
         if self.samples > 1 {
             to.steady.insert(slot.clone(), stats.incarnation);
         }
@@ -285,7 +376,8 @@ impl VersionProgress {
         })
     }
 
-    fn replay_with<T>(slot: &SlotId, seconds: &[T], update: impl Fn(&mut v1::ComponentStats, &T)) -> Self {
+    /// Replays samples of the spout `words`, each of which `update` derives from the one before.
+    pub(crate) fn replay_with<T>(slot: &SlotId, seconds: &[T], update: impl Fn(&mut v1::ComponentStats, &T)) -> Self {
         let (mut history, mut now, mut progress) = (SlotHistory::default(), Instant::now(), Self::default());
         let spout =
             v1::ComponentStats { component: "words".to_owned(), is_spout: true, tasks: 1, ..Default::default() };

@@ -204,7 +204,7 @@ impl Participant {
             let is_idle = lane.inbox.as_ref().is_some_and(|inbox| inbox.rest().idle);
             let (state, indirect) = match (lane.blocked.load(Ordering::Relaxed), lane.saving.load(Ordering::Relaxed)) {
                 (true, _) => ("is blocked by a slow receiver", true),
-                (_, true) => ("is still saving its state, flushing its output or waiting for its tokens", false),
+                (_, true) => ("has not finished saving its state or writing its output", false),
                 _ if is_idle => ("is waiting for the barrier", true),
                 _ => ("has not reached the barrier", false),
             };

@@ -307,6 +307,7 @@ impl Lane<SinkHead> {
             health: metrics.health(info),
             rejecter,
             written: metrics.counter("written"),
+            committing: metrics.summed_gauge(squall_proto::live::STAGED_METRIC, info.task),
             progress: Default::default(),
             input_ended: Default::default(),
             checkpoints: self.checkpoints.as_ref().map(|checkpoints| SinkCheckpoints {

@@ -19,7 +19,7 @@ use squall_types::{Retry, codes};
 use tokio::time::{Instant, sleep};
 
 pub use alerts::AlertList;
-pub use squall_proto::live::{ALERT_SETTING, VIEW_SETTING};
+pub use squall_proto::live::{ALERT_SETTING, GUARANTEES_SETTING, VIEW_SETTING};
 pub(crate) use taps::Taps;
 pub use view::{View, ViewBolt};
 

@@ -124,7 +124,9 @@ impl Driver {
         mut rows: Open,
     ) -> Result<bool, Stopped> {
         let (began, mut rejects) = (tokio::time::Instant::now(), Rejects::default());
+        self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
         retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
+        self.link.committing.set(0);
         self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
         self.link.written.add(rows.rows.saturating_sub(rows.refused) as u64);
         let has_rejected = !rows.rejected.is_empty();

@@ -16,7 +16,7 @@ use crate::api::reject::{Rejecter, row_json};
 use crate::api::{BoltContext, Boxed, HealthReporter, OnError, Result};
 use crate::checkpoint::LaneReport;
 use crate::checkpoint::format::Section;
-use crate::metrics::Counter;
+use crate::metrics::{Counter, Gauge};
 use crate::source::nanos;
 use crate::token::Notify;
 
@@ -98,6 +98,8 @@ pub(crate) struct Link {
     pub health: HealthReporter,
     pub rejecter: Rejecter,
     pub written: Counter,
+    /// The rows of a completed checkpoint that are being committed. Their sources no longer count them as pending.
+    pub committing: Gauge,
     pub progress: Mutex<Progress>,
     /// Whether the lane has received the final watermark.
     pub input_ended: AtomicBool,

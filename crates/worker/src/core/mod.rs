@@ -194,16 +194,18 @@ struct Slot {
     disk_full: Option<String>,
     /// The number of starts since the daemon started.
     restarts: u32,
+    /// The time at which the program was last killed for its memory.
+    out_of_memory_at: Option<Duration>,
 }
 
 impl Slot {
     fn new(state: ProcessState) -> Self {
-        Self { state, failures: Failures::default(), disk_full: None, restarts: 0 }
+        Self { state, failures: Failures::default(), disk_full: None, restarts: 0, out_of_memory_at: None }
     }
 
     /// Clears the failures and the backoff, because a different program is assigned to the slot.
     fn reset_backoff(&mut self, now: Duration) {
-        (self.failures, self.disk_full) = (Failures::default(), None);
+        (self.failures, self.disk_full, self.out_of_memory_at) = (Failures::default(), None, None);
         if let ProcessState::Empty { not_before } = &mut self.state {
             *not_before = now.min(*not_before);
         }
@@ -226,6 +228,8 @@ pub struct Core {
     /// The time of this daemon's last contact with a master.
     last_master_contact: Option<Duration>,
     refused: Option<String>,
+    /// The number of processes that have exited without being asked to, or were killed for hanging.
+    failed_exits: u64,
     leaving: bool,
     dirty: bool,
     #[cfg(feature = "planted")]
@@ -253,6 +257,7 @@ impl Core {
             last_tick: now,
             last_master_contact: None,
             refused: None,
+            failed_exits: 0,
             leaving: false,
             dirty: true,
             #[cfg(feature = "planted")]

@@ -86,6 +86,11 @@ pub struct Exit {
     pub stderr: String,
 }
 
+impl Exit {
+    /// The end of [`how`](Self::how) if the kernel killed the process for its memory.
+    pub const OUT_OF_MEMORY: &str = "out of memory (slots.memory)";
+}
+
 /// The lifecycle phase of a running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {

@@ -110,20 +110,23 @@ impl Core {
         let stops = beat.as_ref().is_some_and(|beat| beat.activity == Activity::Stopping);
         let status = beat.map(|beat| beat.text).filter(|text| !text.is_empty());
         let slot = self.slot(number, now);
-        let wait = match phase {
+        if exit.how.ends_with(Exit::OUT_OF_MEMORY) {
+            slot.out_of_memory_at = Some(now);
+        }
+        let failure = match phase {
             Phase::Stopping { .. } => {
                 slot.failures = Failures::default();
-                Duration::ZERO
+                None
             }
             // The process chose to stop, for example because its executors moved away. An immediate stop still counts
             // as a failure.
-            Phase::Started | Phase::Connected if stops && uptime > RETRY_INTERVAL => Duration::ZERO,
-            Phase::Started | Phase::Connected => {
-                slot.failures.add(uptime, failure_reason(&exit, status.as_deref()), random)
-            }
-            Phase::Killing { why, .. } => slot.failures.add(uptime, why.to_owned(), random),
+            Phase::Started | Phase::Connected if stops && uptime > RETRY_INTERVAL => None,
+            Phase::Started | Phase::Connected => Some(failure_reason(&exit, status.as_deref())),
+            Phase::Killing { why, .. } => Some(why.to_owned()),
         };
-        slot.state = ProcessState::Empty { not_before: now + wait };
+        let wait = failure.map(|why| slot.failures.add(uptime, why, random));
+        slot.state = ProcessState::Empty { not_before: now + wait.unwrap_or_default() };
+        self.failed_exits += u64::from(wait.is_some());
     }
 
     /// Discounts a stall of this daemon, so that its processes do not time out because of it.

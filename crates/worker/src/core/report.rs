@@ -9,6 +9,9 @@ use super::desired::{DesiredSlot, Program};
 use super::process::{Activity, HealthIssue, Phase, Process, ProcessState};
 use super::{Core, Slot};
 
+/// A kill for memory is reported for this long. The restarted process looks healthy until it has grown again.
+const OUT_OF_MEMORY_SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
+
 /// A slot's reported state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -141,7 +144,8 @@ impl Core {
         }
     }
 
-    /// Returns the worker's health issues.
+    /// Returns the worker's health issues. The masters attribute one that begins with `slot NUMBER of TOPOLOGY` to that
+    /// topology.
     pub fn health_issues(&self) -> Vec<HealthIssue> {
         let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,
@@ -159,8 +163,27 @@ impl Core {
             .chain(packages)
             .chain(self.unreachable_issues())
             .chain(self.kept_issues())
+            .chain(self.memory_issues())
             .chain(self.slot_issues())
             .collect()
+    }
+
+    /// Returns the number of processes that have failed. Requested stops do not count.
+    pub const fn failed_exits(&self) -> u64 {
+        self.failed_exits
+    }
+
+    /// Returns an issue for each slot that was recently killed for its memory.
+    fn memory_issues(&self) -> impl Iterator<Item = HealthIssue> {
+        self.slots.iter().filter_map(|(number, slot)| {
+            slot.out_of_memory_at.filter(|at| self.last_tick.saturating_sub(*at) < OUT_OF_MEMORY_SHOWN_FOR)?;
+            let topology = &self.persisted.wanted.get(number)?.program.topology;
+            Some(HealthIssue {
+                code: codes::SLOT_OUT_OF_MEMORY,
+                cause: format!("slot {number} of {topology} was killed because it ran out of memory"),
+                next_step: "raise slots.memory, spread the topology over more slots, or reduce its state".to_owned(),
+            })
+        })
     }
 
     /// Returns the problems that slots have reported themselves.

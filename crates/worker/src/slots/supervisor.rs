@@ -460,11 +460,8 @@ impl Supervisor {
         self.process.kill();
         strays::kill_all(self.context.folder.clone()).await;
         let stderr = process::last_lines(&self.context.folder, self.stderr);
-        let how = if self.context.oom_kills() > self.oom_kills {
-            format!("{how}: out of memory (slots.memory)")
-        } else {
-            how
-        };
+        let how =
+            if self.context.oom_kills() > self.oom_kills { format!("{how}: {}", Exit::OUT_OF_MEMORY) } else { how };
         let how = self.incompatibility.take().unwrap_or(how);
         let exit = Exit { how, stderr };
         send_event(

@@ -27,6 +27,7 @@ async fn status_names_a_stalled_task_and_a_failing_component_and_turns_green_aga
         (None, "amber", "the watermark of store is held by task 2 of spout clock"),
         (Some("problem"), "amber", "has a problem: connection refused"),
         (Some("fatal"), "red", "failed: wrong password"),
+        (Some("issue"), "red", "component store: most rows are useless"),
     ] {
         text.into_iter().for_each(|text| std::fs::write(&mood, text).unwrap());
         shows(&cluster, &["status"], &[&format!(r#""health":"{color}""#), cause]).await;
@@ -40,13 +41,32 @@ async fn status_names_a_stalled_task_and_a_failing_component_and_turns_green_aga
         let top = cluster.json(&["top", "moody", "--once"])?;
         let [clock, store] = [0, 1].map(|index| &top["topologies"][0]["components"][index]);
         let has_time = clock["watermark"].is_string() && store["watermark"].is_string();
-        if has_time && clock["lag"] == 42 && store["rejected"].as_u64() > Some(0) {
+        if has_time && clock["unread"] == 42 && store["rejected"].as_u64() > Some(0) {
             Ok(())
         } else {
             Err(top.to_string())
         }
     };
     until("top shows the lag, the watermarks and the rejected rows", SOON, look).await;
+}
+
+#[tokio::test]
+async fn a_topology_file_shows_its_guarantee_and_the_rejected_rows_that_reach_no_sink() {
+    let cluster = Whole::start(1, 1);
+    let (folder, file) = (cluster.folder().display().to_string(), cluster.folder().join("orders.toml"));
+    std::fs::write(cluster.folder().join("in.jsonl"), "{\"n\":1}\nbad\nworse\n").unwrap();
+    let text = format!(
+        "name = 'orders'\nparallelism = 1\n[checkpoints]\n\
+         [spout.in]\ntype = 'file'\npath = '{folder}/in.jsonl'\nfollow = true\nfields = {{ n = 'int' }}\n\
+         [sink.out]\ntype = 'file'\ninput = 'in'\npath = '{folder}/out.jsonl'\n"
+    );
+    std::fs::write(&file, text).unwrap();
+    cluster.json(&["submit", &file.display().to_string()]).unwrap();
+    let dropped = "in has rejected 2 record(s) that reach no sink";
+    shows(&cluster, &["status"], &[r#""health":"amber""#, dropped]).await;
+    let described = cluster.json(&["describe", "orders"]).unwrap();
+    assert_eq!(described["summary"]["health"], "amber");
+    assert_eq!([&described["guarantees"][0]["sink"], &described["guarantees"][0]["level"]], ["out", "exactly once"]);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use squall_types::duration;
 
 use super::progress::Progress;
 use super::summary::Summary;
-use super::ui::Ui;
+use super::ui::{Ui, guarantees};
 use super::{FileArgs, load};
 use crate::client::Output;
 use crate::commands::checkpoints::FromArgs;
@@ -58,7 +58,8 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     let resumes = args.state.is_some() || args.from.path().is_some();
     let program = pipeline.local(options.cores, resumes)?.build().map_err(PipelineError::Topology)?;
     args.from.check(program.topology())?;
-    let ui = args.ui.then(|| Ui::start(&program, args.ui_port)).transpose()?;
+    let ui =
+        args.ui.then(|| Ui::start(&program, guarantees(&outline, args.state.is_some()), args.ui_port)).transpose()?;
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
     if let Some(folder) = &args.state {

@@ -24,6 +24,8 @@ struct Counts {
     written: u64,
     rejected: u64,
     skipped: u64,
+    /// Messages without a value that a source has passed over.
+    tombstones: u64,
     late: u64,
     open_windows: u64,
 }
@@ -39,6 +41,7 @@ impl<'a> Summary<'a> {
                 written: count("written"),
                 rejected: count("rejected"),
                 skipped: count("skipped"),
+                tombstones: count("tombstones"),
                 late: count("late"),
                 open_windows: u64::try_from(open).unwrap_or(0),
             }
@@ -111,6 +114,7 @@ impl View for Summary<'_> {
                 (counts.written, "written", it.role == Role::Sink),
                 (counts.rejected, "rejected", false),
                 (counts.skipped, "skipped", false),
+                (counts.tombstones, "tombstone(s) skipped", false),
                 (counts.late, "late", false),
             ];
             let shown = all.into_iter().filter(|(count, _, always)| *always || *count > 0);

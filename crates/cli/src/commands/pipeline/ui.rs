@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use futures_util::stream::BoxStream;
 use squall::{Monitor, Program};
 use squall_dashboard::{Backend, Dashboard, LocalRun, Site};
+use squall_pipeline::{ComponentOutline, Outline};
 use squall_proto::v1;
 use squall_runtime::host::LiveSlot;
 use tokio::runtime::Runtime;
@@ -36,14 +37,15 @@ struct Run {
 
 impl Ui {
     /// Starts the server and prints its URL. It listens only on loopback, because it has no authentication.
-    pub fn start(program: &Program, port: Option<u16>) -> Result<Self, CliError> {
+    pub fn start(program: &Program, guarantees: Vec<v1::SinkGuarantee>, port: Option<u16>) -> Result<Self, CliError> {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = match port {
             Some(port) => bind(port).map_err(|source| PipelineError::UiPort { port, source })?,
             None => bind(DEFAULT_PORT).or_else(|_| bind(0)).map_err(failed)?,
         };
         let address = listener.local_addr().map_err(failed)?;
-        let run = Arc::new(Run { topology: describe(program), slot: LiveSlot::default(), finished: false.into() });
+        let topology = v1::Topology { guarantees, ..describe(program) };
+        let run = Arc::new(Run { topology, slot: LiveSlot::default(), finished: false.into() });
         let dashboard = Dashboard::new(Backend::Local(run.clone()), Site { port: address.port(), ..Site::default() });
         let server =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(failed)?;
@@ -76,6 +78,21 @@ impl Ui {
         })
         .map(drop)
     }
+}
+
+/// Returns the guarantee of each sink in a local run. Those of the file hold only with a state folder.
+pub(super) fn guarantees(outline: &Outline, has_state: bool) -> Vec<v1::SinkGuarantee> {
+    let guarantee = |it: &ComponentOutline| {
+        let stated = it.guarantee.as_ref()?;
+        let (level, reasons) = match has_state {
+            true => (stated.level, stated.reasons.clone()),
+            false => {
+                ("best effort", vec!["this run has no --state, so it saves no checkpoints or positions".to_owned()])
+            }
+        };
+        Some(v1::SinkGuarantee { sink: it.name.clone(), level: level.to_owned(), reasons })
+    };
+    outline.components.iter().filter_map(guarantee).collect()
 }
 
 fn failed(source: io::Error) -> CliError {

@@ -7,7 +7,7 @@ use squall_api::rates::{Component, Edge, Queue, Topology};
 use squall_proto::v1;
 use squall_types::{Mark, Spread};
 
-use crate::output::{Grouped, Micros, Table, View, slot};
+use crate::output::{Grouped, Micros, Table, View, health, slot};
 
 /// The metrics shown in one refresh.
 pub struct Metrics {
@@ -81,6 +81,10 @@ fn one(topology: &Topology, wide: bool) -> String {
     for (it, problem) in topology.components.iter().filter_map(|it| Some((it, it.problem.as_ref()?))) {
         let cause: String = problem.cause.chars().filter(|letter| !letter.is_control()).take(200).collect();
         text += &format!("{}: {}: {cause}\n", it.id, if problem.fatal { "failed" } else { "problem" });
+    }
+    for (it, issue) in topology.components.iter().flat_map(|it| it.issues.iter().map(move |issue| (it, issue))) {
+        let cause: String = issue.cause.chars().filter(|letter| !letter.is_control()).take(200).collect();
+        text += &format!("{}: {}: {cause} [{}]\n", it.id, health(issue.severity().into()), issue.code_name());
     }
     for it in topology.components.iter().filter(|it| it.errors > 0) {
         let last: String = it.last_error.chars().filter(|letter| !letter.is_control()).take(200).collect();

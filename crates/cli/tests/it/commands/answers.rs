@@ -231,7 +231,11 @@ pub fn topology(mood: Mood) -> v1::Topology {
         package: PACKAGE.to_owned(),
         config: [("topology.debug".to_owned(), "true".to_owned())].into(),
         assignment_version: 7,
-        guarantees: Vec::new(),
+        guarantees: Vec::from_iter((mood != Mood::Stale).then(|| v1::SinkGuarantee {
+            sink: "count".to_owned(),
+            level: "exactly once".to_owned(),
+            reasons: vec!["rows are visible after each checkpoint".to_owned()],
+        })),
         concerns: executors.iter().filter_map(|executor| executor.reason.clone()).collect(),
         executors,
         stops_at_ms: if killed { THEN + 30_000 } else { 0 },

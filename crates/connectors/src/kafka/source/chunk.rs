@@ -87,6 +87,11 @@ impl Chunk {
         self.messages.len() >= MAX_MESSAGES || self.data.len() + self.extra_bytes >= MAX_BYTES
     }
 
+    /// Returns the number of tombstones that [`decode`](Self::decode) skips.
+    pub(super) fn skipped_tombstones(&self) -> u64 {
+        self.messages.iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count() as u64
+    }
+
     /// Returns the offset after the last message.
     pub(super) fn next_offset(&self) -> Option<i64> {
         self.messages.last().map(|entry| entry.offset + 1)

@@ -170,6 +170,7 @@ impl Reader<'_> {
             return;
         }
         self.partitions.entry(number).and_modify(|partition| partition.next = next);
+        self.monitor.shared.tombstones.add(chunk.skipped_tombstones());
         // This fails only when the task stops, which the main loop notices.
         self.jobs.submit(chunk.bytes(), move || {
             let (batch, offsets) = chunk.decode();

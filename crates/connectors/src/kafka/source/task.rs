@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use squall::metrics::Counter;
 use squall::{
     Discovery, HealthReporter, Logger, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle,
     SpoutContext, SpoutWaker,
@@ -61,6 +62,8 @@ pub(super) struct Shared {
     /// Disconnects when the threads must stop.
     pub stop: Receiver<()>,
     pub logger: Logger,
+    /// The tombstones that were skipped.
+    pub tombstones: Counter,
     /// Each kind of problem has its own reporter, so that the end of one does not hide another.
     pub connection_health: HealthReporter,
     pub commit_health: HealthReporter,
@@ -206,6 +209,7 @@ impl Source for KafkaSource {
             stalled: AtomicBool::new(false),
             stop: stop_signal,
             logger: context.logger(),
+            tombstones: context.counter("tombstones"),
             connection_health: context.health(),
             commit_health: context.health(),
             fetch_health: context.health(),

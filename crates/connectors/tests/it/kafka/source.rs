@@ -101,6 +101,7 @@ pub fn tombstones_differ_from_empty_values(kafka: &Kafka) {
     let mut job = Job::reading(connector(kafka, "tombstones", json!({ "bounded": true, "format": "text" })));
     job.run().unwrap();
     assert_eq!((job.rows(), job.rejected()), (vec![json!({ "line": "" }), json!({ "line": "x" })], vec![]));
+    assert_eq!(job.metric("source.tombstones"), Some(1));
 }
 
 pub fn commits_only_acked_offsets_and_resumes_from_the_group(kafka: &Kafka) {

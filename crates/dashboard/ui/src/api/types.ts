@@ -68,7 +68,7 @@ export interface Checkpoints {
   bytes: number;
   duration_ms: number;
   generation: number;
-  /** A task that delays the next checkpoint. */
+  /** A sentence that says which checkpoint is late, and why. */
   late_task: string | null;
   number: number;
   /** The time for which processing paused. */
@@ -85,6 +85,18 @@ export interface Cluster {
   status: Status;
   topologies: TopologyOverview[];
   workers: Worker[];
+}
+
+/** An issue that a working task has raised, such as dropped rows. */
+export interface ComponentIssue {
+  /** The description of the issue. */
+  cause: string;
+  /** The error code. */
+  code: string;
+  /** The severity. */
+  health: Health;
+  /** A command or action that fixes it. */
+  next_step: string;
 }
 
 /** A component's metrics over all slots. */
@@ -117,7 +129,9 @@ export interface ComponentMetrics {
   idle: boolean;
   /** The component is a spout. */
   is_spout: boolean;
-  /** A source's unread records or bytes. */
+  /** The issues that its tasks have raised recently, most severe first. */
+  issues: ComponentIssue[];
+  /** A source's unread input plus its pending rows, or the rows of a checkpoint that a sink has yet to commit. */
   lag: number | null;
   /** The latest error, or empty. */
   last_error: string;
@@ -141,6 +155,8 @@ export interface ComponentMetrics {
   tasks: number;
   /** User-defined text metrics. */
   texts: { [key: string]: string };
+  /** A source's unread records or bytes. */
+  unread: number | null;
   /** The watermark in RFC 3339, or `end`. */
   watermark: string | null;
 }
@@ -151,6 +167,8 @@ export interface Concern {
   cause: string;
   /** The error code, or empty. */
   code: string;
+  /** The issue follows from the nearest earlier one in its list that is not a consequence itself. */
+  consequence: boolean;
   /** The severity. */
   health: Health;
   /** A command or action that fixes it. */
@@ -274,6 +292,16 @@ export interface GraphNode {
 export interface GraphStream {
   fields: string[];
   name: string;
+}
+
+/** The effect of a crash on a sink's output. */
+export interface Guarantee {
+  /** `exactly once`, `at least once` or `best effort`. */
+  level: string;
+  /** The reasons for the level, and its limits. */
+  reasons: string[];
+  /** The sink's name. */
+  sink: string;
 }
 
 /** The health of a cluster or one of its parts. */
@@ -463,7 +491,7 @@ export interface Status {
   answered_by: string;
   /** The cluster's ID. */
   cluster_id: string;
-  /** Health issues, most severe first. */
+  /** Health issues: the most severe first, and each cause before its consequences. */
   concerns: Concern[];
   /** The cluster epoch, which increases with each restore. */
   epoch: number;
@@ -537,12 +565,14 @@ export interface TopologyDetail {
   /** Null if the topology takes no checkpoints. */
   checkpoints: Checkpoints | null;
   concerns: Concern[];
-  /** `at-least-once` or `at-most-once`. */
+  /** The tracking of tuples: `at-least-once` or `at-most-once`. A sink's guarantee can be stronger or weaker. */
   delivery: string;
   /** Most recent first. */
   errors: ErrorGroup[];
   executors: Executor[];
   graph: Graph;
+  /** The guarantee of each sink. Only topology files state them. */
+  guarantees: Guarantee[];
   /** Null if no slot reports. */
   metrics: TopologyMetrics | null;
   /** Executors are migrating. */

@@ -27,9 +27,11 @@ interface NoticeProps {
   code?: string;
   alert?: boolean;
   children?: ComponentChildren;
+  /** Content below the text. */
+  footer?: ComponentChildren;
 }
 
-export function Notice({ tone, title, code, alert, children }: NoticeProps) {
+export function Notice({ tone, title, code, alert, children, footer }: NoticeProps) {
   return (
     <div class={`notice tone-${tone}`} role={alert ? "alert" : undefined}>
       <Icon name={ICONS[tone]} />
@@ -41,6 +43,7 @@ export function Notice({ tone, title, code, alert, children }: NoticeProps) {
         )}
         <strong>{title}</strong>
         {children && <p>{children}</p>}
+        {footer}
       </div>
     </div>
   );
@@ -55,7 +58,41 @@ export function FailureNotice({ failure }: { failure: Failure | null | undefined
   );
 }
 
-function ConcernNotice({ concern, own }: { concern: Concern; own: boolean }) {
+/** A problem and the problems that follow from it. */
+interface Group {
+  concern: Concern;
+  consequences: Concern[];
+}
+
+function grouped(concerns: Concern[]): Group[] {
+  const groups: Group[] = [];
+  for (const concern of concerns) {
+    const cause = concern.consequence ? groups.at(-1) : undefined;
+    if (cause) cause.consequences.push(concern);
+    else groups.push({ concern, consequences: [] });
+  }
+  return groups;
+}
+
+function Consequences({ concern, consequences }: Group) {
+  if (consequences.length === 0) return null;
+  return (
+    <details class="consequences">
+      <summary>{plural(consequences.length, "consequence")}</summary>
+      <ul>
+        {consequences.map((it, index) => (
+          <li key={index}>
+            <Message text={sentence(it.subject === concern.subject ? it.cause : `${it.subject}: ${it.cause}`)} /> (
+            {it.code})
+          </li>
+        ))}
+      </ul>
+    </details>
+  );
+}
+
+function ConcernNotice({ group, own }: { group: Group; own: boolean }) {
+  const { concern } = group;
   const link = subjectHref(concern.subject);
   const subject = sentence(concern.subject);
   const title = own ? (
@@ -68,7 +105,7 @@ function ConcernNotice({ concern, own }: { concern: Concern; own: boolean }) {
     </>
   );
   return (
-    <Notice tone={concern.health} title={title} code={concern.code}>
+    <Notice tone={concern.health} title={title} code={concern.code} footer={<Consequences {...group} />}>
       {concern.next_step && (
         <>
           Next step: <Message text={concern.next_step} />
@@ -78,19 +115,17 @@ function ConcernNotice({ concern, own }: { concern: Concern; own: boolean }) {
   );
 }
 
-/** Lists problems, worst first. Those of `subject`, which the page is about, do not repeat its name. */
+/** Lists problems, worst first, with their consequences folded. Those of `subject` do not repeat its name. */
 export function Concerns({ concerns, subject }: { concerns: Concern[]; subject?: string }) {
   const [all, setAll] = useState(false);
   if (concerns.length === 0) return null;
-  const hidden = concerns.length - CONCERNS_SHOWN;
+  const groups = grouped(concerns).toSorted((a, b) => worstFirst(a.concern, b.concern));
+  const hidden = groups.length - CONCERNS_SHOWN;
   return (
     <section class="concerns" aria-label="Problems">
-      {concerns
-        .toSorted(worstFirst)
-        .slice(0, all ? undefined : CONCERNS_SHOWN)
-        .map((concern, index) => (
-          <ConcernNotice key={index} concern={concern} own={concern.subject === subject} />
-        ))}
+      {groups.slice(0, all ? undefined : CONCERNS_SHOWN).map((group, index) => (
+        <ConcernNotice key={index} group={group} own={group.concern.subject === subject} />
+      ))}
       {hidden > 0 && (
         <button type="button" class="button" onClick={() => setAll(!all)}>
           {all ? "Show fewer" : `Show ${plural(hidden, "more problem")}`}

@@ -20,6 +20,8 @@ export interface Mark {
 /** Returns the most important condition of a component, if it has one. */
 export function markOf(metrics: ComponentMetrics | undefined, bottleneck: boolean): Mark | null {
   if (metrics?.problem) return { text: "Failing", tone: "red" };
+  const issue = metrics?.issues[0];
+  if (issue) return { text: "Has an issue", tone: issue.health === "red" ? "red" : "amber" };
   if (bottleneck) return { text: "Bottleneck", tone: "red" };
   return metrics && metrics.blocked >= BLOCKED ? { text: "Back-pressure", tone: "amber" } : null;
 }

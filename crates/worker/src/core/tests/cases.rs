@@ -486,6 +486,28 @@ fn a_slot_that_is_cleaning_up_is_killed_only_when_it_goes_silent() {
 }
 
 #[test]
+fn only_an_exit_that_was_not_requested_counts_as_a_failure() {
+    let exited = || Event::Exited { number: 0, incarnation: slot_incarnation(1_000), exit: exit("exit code 0") };
+    let (mut crashed, mut stopped) = (running(), running());
+    crashed.handle(ms(30), 0, exited());
+    stopped.handle(ms(20), 0, Event::Desired(desired(1, 99, &[])));
+    stopped.handle(ms(30), 0, exited());
+    assert_eq!([crashed.failed_exits(), stopped.failed_exits()], [1, 0]);
+}
+
+#[test]
+fn a_kill_for_memory_is_an_issue_for_ten_minutes() {
+    let (mut core, exit) = (running(), exit(&format!("killed by signal 9: {}", Exit::OUT_OF_MEMORY)));
+    core.handle(ms(30), 0, Event::Exited { number: 0, incarnation: slot_incarnation(1_000), exit });
+    let mut causes = |at| {
+        core.handle(ms(at), 0, Event::Tick);
+        core.health_issues().into_iter().map(|it| it.cause).collect::<String>()
+    };
+    assert_eq!(causes(599_000), "slot 0 of t1 was killed because it ran out of memory");
+    assert_eq!(causes(601_000), "");
+}
+
+#[test]
 fn a_slots_issues_become_the_workers() {
     let mut core = running();
     let issue =

@@ -3,10 +3,10 @@
 import type { ComponentChildren } from "preact";
 import type { ComponentMetrics, GraphNode, Percentiles, TopologyDetail } from "../../api/types";
 import { Facts } from "../../components/layout";
-import { Notice } from "../../components/notice";
+import { Message, Notice } from "../../components/notice";
 import { Badge, LiveBadge } from "../../components/status";
 import { type Column, Table } from "../../components/table";
-import { clock, dateTime, millis, NONE, nanos, number, percent, plural, rate } from "../../format";
+import { clock, dateTime, millis, NONE, nanos, number, percent, plural, rate, sentence } from "../../format";
 import { topologyHref } from "../../router";
 import { useIsLocal } from "../../shell/session";
 import { ErrorTable } from "./errors";
@@ -41,7 +41,7 @@ function factsOf(metrics: ComponentMetrics): Fact[] {
   const ofSpout: Fact[] = [
     ["Pending", number(metrics.pending)],
     ["Oldest pending", millis(metrics.oldest_pending_ms)],
-    ["Lag", number(metrics.lag)],
+    ["Unread", number(metrics.unread)],
   ];
   const ofBolt: Fact[] = [
     ["Queue", queue.bound > 0 ? `${number(queue.rows)} of ${number(queue.bound)}` : "None (chained)"],
@@ -52,6 +52,7 @@ function factsOf(metrics: ComponentMetrics): Fact[] {
     ["Acked", rate(metrics.acked_per_s)],
     ["Failed", rate(metrics.failed_per_s)],
     ...(metrics.is_spout ? ofSpout : ofBolt),
+    ...(metrics.lag === null ? [] : [["Lag", number(metrics.lag)] satisfies Fact]),
     ["Capacity", percent(metrics.busy)],
     ["Blocked", percent(metrics.blocked)],
     ["Watermark", watermarkText(metrics)],
@@ -78,6 +79,13 @@ function Measurements({ metrics }: { metrics: ComponentMetrics }) {
           </Notice>
         </div>
       )}
+      {metrics.issues.map((issue) => (
+        <div key={issue.code} class="card-body">
+          <Notice tone={issue.health} title={<Message text={sentence(issue.cause)} />} code={issue.code}>
+            <Message text={sentence(issue.next_step)} />
+          </Notice>
+        </div>
+      ))}
       <Facts facts={factsOf(metrics)} />
       <Table label="Latency" columns={LATENCY_COLUMNS} rows={latencies} />
       {own.length > 0 && (

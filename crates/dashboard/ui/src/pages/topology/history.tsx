@@ -52,7 +52,7 @@ const CHARTS: ChartSpec[] = [
       ["Blocked", "blocked", "--series-2"],
     ],
   },
-  { title: "Source lag", format: compact, lines: [["Lag", "lag", "--series-1"]] },
+  { title: "Lag", format: compact, lines: [["Lag", "lag", "--series-1"]] },
 ];
 
 export function ComponentSelect({ detail, value }: { detail: TopologyDetail; value: string }) {

@@ -71,6 +71,13 @@ function Progress({ detail: { upgrade, moving, stops_at, summary } }: { detail: 
   return moving ? <Notice tone="accent" title="Executors are migrating" /> : null;
 }
 
+/** Summarises the sinks' guarantees. Without them, only the way in which tuples are tracked is known. */
+function deliveryText({ guarantees, checkpoints, delivery }: TopologyDetail): string {
+  const levels = [...new Set(guarantees.map((it) => it.level))];
+  if (levels.length > 1) return "guarantees differ by sink";
+  return levels[0] ?? (checkpoints ? "with checkpoints" : delivery.replaceAll("-", " "));
+}
+
 export function Topology(props: TopologyProps) {
   const { detail, tab } = props;
   const { name, health, state, version, submitted_at, submitted_by } = detail.summary;
@@ -90,7 +97,7 @@ export function Topology(props: TopologyProps) {
   );
   const note = (
     <>
-      {local ? "Local run" : `Version ${version}`} · {detail.delivery.replaceAll("-", " ")} ·{" "}
+      {local ? "Local run" : `Version ${version}`} · {deliveryText(detail)} ·{" "}
       {plural(detail.summary.executors, "executor")} · {local ? "started" : "submitted"}{" "}
       <Ago at={submitted_at} now={detail.at_ms} />
       {!local && submitted_by && ` by ${submitted_by}`}

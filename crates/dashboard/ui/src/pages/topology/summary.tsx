@@ -1,10 +1,11 @@
 // The Graph tab: totals, the live graph, the selected component or edge, and all components.
 
-import type { Checkpoints, ComponentMetrics, TopologyDetail } from "../../api/types";
+import type { Checkpoints, ComponentMetrics, Guarantee, TopologyDetail } from "../../api/types";
 import { Card, Empty, Facts, Stat, useDrawn } from "../../components/layout";
+import { Message } from "../../components/notice";
 import { Badge, Meter } from "../../components/status";
 import { type Column, numberColumn, Table } from "../../components/table";
-import { bytes, compact, millis, nanos, number, percent, plural, rate } from "../../format";
+import { bytes, compact, millis, nanos, number, percent, plural, rate, sentence } from "../../format";
 import { TopologyGraph } from "../../graph/graph";
 import { edgeKey } from "../../graph/layout";
 import { markOf, throughput } from "../../graph/shapes";
@@ -34,21 +35,25 @@ function Totals({ detail }: { detail: TopologyDetail }) {
       ),
     );
   const failed = sum(spouts, (it) => it.failed_per_s);
-  const lag = sum(spouts, (it) => it.lag);
+  const lag = sum(all, (it) => it.lag);
   const busiest = all.toSorted((a, b) => b.busy - a.busy)[0];
   return (
     <dl class="stats">
       <Stat
         label="Throughput"
         value={rate(sum(spouts, (it) => it.emitted_per_s))}
-        note={lag === null ? `${compact(sum(spouts, (it) => it.pending))} pending` : `Lag: ${compact(lag)}`}
+        note={
+          spouts.every((it) => it.lag === null)
+            ? `${compact(sum(spouts, (it) => it.pending))} pending`
+            : `Lag: ${compact(lag)}`
+        }
       />
       <Stat label="Latency p99" value={latency("p99")} note={`p50: ${latency("p50")}`} />
       <Stat
         label="Failed"
         value={rate(failed)}
         bad={!!failed}
-        note={`${compact(sum(all, (it) => it.rejected))} rejected in total`}
+        note={`${compact(sum(all, (it) => it.rejected))} rejected, ${compact(sum(all, (it) => it.late))} late in total`}
       />
       <Stat
         label="Highest capacity"
@@ -64,7 +69,17 @@ function CheckpointsCard({ checkpoints }: { checkpoints: Checkpoints }) {
   const { late_task } = checkpoints;
   const latest = checkpoints.number > 0 ? checkpoints : undefined;
   return (
-    <Card title="Checkpoints" note={late_task && <Badge tone="amber">Waiting for {late_task}</Badge>}>
+    <Card
+      title="Checkpoints"
+      note={
+        late_task && (
+          <>
+            <Badge tone="amber">Late</Badge>
+            {sentence(late_task)}
+          </>
+        )
+      }
+    >
       <Facts
         facts={[
           ["Latest", latest ? `#${latest.number}` : "None yet"],
@@ -79,6 +94,12 @@ function CheckpointsCard({ checkpoints }: { checkpoints: Checkpoints }) {
     </Card>
   );
 }
+
+const GUARANTEE_COLUMNS: Column<Guarantee>[] = [
+  { title: "Sink", cell: (it) => it.sink },
+  { title: "Guarantee", cell: (it) => sentence(it.level) },
+  { title: "Reason", cell: (it) => <Message text={sentence(it.reasons.join("; "))} />, kind: "text" },
+];
 
 function columns({ summary, bottleneck }: TopologyDetail): Column<ComponentMetrics>[] {
   const name = (it: ComponentMetrics) => {
@@ -106,10 +127,11 @@ function columns({ summary, bottleneck }: TopologyDetail): Column<ComponentMetri
     numberColumn("Blocked", (it) => it.blocked, percent, "Share of time waiting for downstream components"),
     numberColumn("p50", (it) => latencyOf(it).p50, nanos, latency),
     numberColumn("p99", (it) => latencyOf(it).p99, nanos, latency),
-    numberColumn("Lag", (it) => it.lag, compact),
+    numberColumn("Lag", (it) => it.lag, compact, "Input that is unread, or read but not yet committed"),
     { title: "Watermark", cell: watermarkText, kind: "number" },
     numberColumn("Errors", (it) => it.errors, compact),
     numberColumn("Rejected", (it) => it.rejected, compact),
+    numberColumn("Late", (it) => it.late, compact),
   ];
 }
 
@@ -125,6 +147,11 @@ export function Summary({ detail, query }: { detail: TopologyDetail; query: URLS
       {node && <ComponentPanel key={node.component} detail={detail} node={node} />}
       {edge && <Tap key={edgeKey(edge)} detail={detail} edge={edge} />}
       {detail.checkpoints && <CheckpointsCard checkpoints={detail.checkpoints} />}
+      {detail.guarantees.length > 0 && (
+        <Card title="Guarantees" note="After a crash">
+          <Table label="Sinks" columns={GUARANTEE_COLUMNS} rows={detail.guarantees} rowKey={(it) => it.sink} />
+        </Card>
+      )}
       <Card title="Components" class="deferred" note={plural(nodes.length, "component")}>
         {detail.metrics ? (
           <Table

@@ -1,0 +1,139 @@
+//! Orders health issues so that each cause comes directly before its consequences.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use squall_control::State;
+use squall_proto::v1;
+use squall_types::{Code, codes};
+
+use super::checkpoints::{LATE, ROLLED_BACK, WAITING};
+use crate::health_issues::topology_of;
+
+/// The issues of a topology that can explain others, or be explained. An issue can only follow from an earlier one.
+/// Losses of data are not listed, so that they are never folded away.
+const CHAIN: [Code; 15] = [
+    codes::SLOT_OUT_OF_MEMORY,
+    codes::SLOT_FAILING,
+    codes::NO_PROGRAM,
+    codes::UNPLACED,
+    codes::SLOT_UNREACHED,
+    codes::NO_METRICS,
+    codes::COMPONENT_PROBLEM,
+    codes::COMPONENT_FAILED,
+    ROLLED_BACK,
+    WAITING,
+    LATE,
+    codes::NO_PROGRESS,
+    codes::TUPLES_FAIL,
+    codes::WATERMARK_HELD,
+    codes::LAG_GROWS,
+];
+
+/// Returns `true` if `effect` can follow from `cause`, which is earlier in [`CHAIN`].
+fn explains(cause: Code, effect: Code) -> bool {
+    match effect {
+        codes::SLOT_FAILING | codes::NO_METRICS => cause == codes::SLOT_OUT_OF_MEMORY,
+        // A component that is retrying causes no rollback.
+        ROLLED_BACK => cause != codes::COMPONENT_PROBLEM,
+        WAITING | LATE | codes::NO_PROGRESS | codes::TUPLES_FAIL | codes::WATERMARK_HELD | codes::LAG_GROWS => true,
+        _ => false,
+    }
+}
+
+/// Sorts issues by severity, and puts each one's consequences behind it. A cause is as severe as its worst consequence.
+///
+/// With `state`, a lost worker also explains the silence of its slots.
+pub(crate) fn order(state: Option<&State>, concerns: Vec<v1::Concern>) -> Vec<v1::Concern> {
+    let link = |it: &v1::Concern| CHAIN.iter().position(|code| it.code.parse() == Ok(*code));
+    let links: Vec<_> = concerns.iter().map(|it| topology_of(it).zip(link(it))).collect();
+    let mut by_topology = BTreeMap::<_, Vec<_>>::new();
+    for (index, (topology, link)) in links.iter().enumerate().filter_map(|(index, it)| Some((index, (*it)?))) {
+        by_topology.entry(topology).or_default().push((Reverse(link), index));
+    }
+    let lost_worker = |topology: &str| {
+        let slots = state?.topology(&topology.parse().ok()?)?.slots();
+        let workers: BTreeSet<_> = slots.map(|slot| format!("worker {}", slot.worker)).collect();
+        concerns.iter().position(|it| it.code.parse() == Ok(codes::WORKER_AMBER) && workers.contains(&it.subject))
+    };
+    // The nearest explanation wins: a late checkpoint is more likely due to a sink's problem than to an earlier crash.
+    let parent = |index: usize| {
+        let (topology, effect) = links[index]?;
+        let is_cause = |(Reverse(cause), _): &&(_, _)| *cause < effect && explains(CHAIN[*cause], CHAIN[effect]);
+        let nearest = by_topology.get(topology)?.iter().filter(is_cause).min().map(|(_, index)| *index);
+        if CHAIN[effect] == codes::NO_METRICS { lost_worker(topology).or(nearest) } else { nearest }
+    };
+    let root = |index| std::iter::successors(Some(index), |index| parent(*index)).last().unwrap_or(index);
+    let roots: Vec<_> = (0..concerns.len()).map(root).collect();
+    let mut worst: Vec<_> = concerns.iter().map(|it| it.health).collect();
+    concerns.iter().zip(&roots).for_each(|(it, root)| worst[*root] = worst[*root].max(it.health));
+    let key =
+        |index: usize| (Reverse(worst[roots[index]]), roots[index], index != roots[index], link(&concerns[index]));
+    let keys: Vec<_> = (0..concerns.len()).map(key).collect();
+    let mut keyed: Vec<_> = keys.into_iter().zip(concerns).collect();
+    keyed.sort_by_key(|(key, _)| *key);
+    let finish = |((Reverse(worst), _, consequence, _), it): ((_, _, bool, _), v1::Concern)| v1::Concern {
+        health: if consequence { it.health } else { worst },
+        consequence,
+        ..it
+    };
+    keyed.into_iter().map(finish).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health_issues::{amber, red};
+    use crate::testing::{History, slot};
+
+    fn ordered(concerns: Vec<v1::Concern>) -> Vec<String> {
+        let mut history = History::new(1);
+        history.registers("w", 1, "w:7500");
+        history.submits("a", None);
+        history.assigns("a", &[slot("w", 0)]);
+        let line =
+            |it: v1::Concern| format!("{}{:?} {}", if it.consequence { "> " } else { "" }, it.health(), it.cause);
+        order(Some(&history.state), concerns).into_iter().map(line).collect()
+    }
+
+    #[test]
+    fn an_unreachable_server_leads_its_consequences_but_not_a_loss_or_another_topology() {
+        let of = |name: &str| format!("topology {name}");
+        let concerns = vec![
+            amber(of("a"), codes::ROWS_DROPPED, "dropped", ""),
+            amber(of("b"), LATE, "late in b", ""),
+            red(of("a"), codes::NO_PROGRESS, "pending", ""),
+            amber(of("a"), LATE, "late", ""),
+            amber("worker w".to_owned(), codes::SLOT_OUT_OF_MEMORY, "slot 0 of a: memory", ""),
+            amber(of("a"), codes::COMPONENT_PROBLEM, "cannot connect", ""),
+        ];
+        let expected =
+            ["Red cannot connect", "> Amber late", "> Red pending", "Amber dropped", "Amber late in b"].into_iter();
+        assert_eq!(ordered(concerns), Vec::from_iter(expected.chain(["Amber slot 0 of a: memory"])));
+    }
+
+    #[test]
+    fn a_lost_worker_explains_only_the_silence_of_its_own_slots() {
+        let concerns = |worker: &str| {
+            ordered(vec![
+                amber("topology a".to_owned(), WAITING, "waiting", ""),
+                amber("topology a".to_owned(), codes::NO_METRICS, "silent", ""),
+                amber(format!("worker {worker}"), codes::WORKER_AMBER, "cut off", ""),
+            ])
+        };
+        assert_eq!(concerns("w"), ["Amber cut off", "> Amber silent", "> Amber waiting"]);
+        assert_eq!(concerns("other"), ["Amber silent", "> Amber waiting", "Amber cut off"]);
+    }
+
+    #[test]
+    fn the_issues_of_a_slot_are_about_its_topology() {
+        for (cause, topology) in [
+            ("slot 3 of word-count: state was lost", Some("word-count")),
+            ("slot 0 of a cannot reach w/1", Some("a")),
+            ("slot 0 runs a@2 from epoch 1, one of many", None),
+            ("the worker is dead", None),
+        ] {
+            assert_eq!(topology_of(&amber("worker w".to_owned(), codes::WORKER_AMBER, cause, "")), topology);
+        }
+    }
+}

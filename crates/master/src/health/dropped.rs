@@ -1,0 +1,137 @@
+//! Reports components that have recently dropped rows for good.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use squall_control::Deployed;
+use squall_proto::live::reaches_sink;
+use squall_proto::v1;
+use squall_types::codes;
+use squall_types::topology::Checked;
+
+use super::progress::{ack_deadline, after_colon};
+use crate::health_issues::amber;
+use crate::soft_state::{ComponentProgress, Count, VersionProgress};
+
+/// Dropped rows are reported for this long after the last one.
+const SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
+
+/// Returns an issue for each component and each way in which it has dropped rows.
+pub(super) fn concerns(topology: &Deployed, progress: &VersionProgress) -> Vec<v1::Concern> {
+    let subject = format!("topology {}", topology.name());
+    let drops = drops(topology.shape().checked(), ack_deadline(topology).is_some(), progress);
+    drops.into_iter().map(|(cause, next_step)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step)).collect()
+}
+
+/// Returns the cause and the next step of each issue. `replays` is `false` if failed tuples never reach their spout.
+fn drops(topology: &Checked, replays: bool, progress: &VersionProgress) -> Vec<(String, String)> {
+    let (name, mut drops) = (&topology.topology().name, Vec::new());
+    let recent = |count: Count| count.since.filter(|since| *since < SHOWN_FOR).map(|_| count.total);
+    for (index, component) in topology.components().iter().enumerate() {
+        let Some(it) = progress.components.get(component.id.as_str()) else { continue };
+        let ComponentProgress { rejected, late, abandoned, failed, .. } = *it;
+        let (id, streams) = (&component.id, component.streams.iter().map(|it| it.id.as_str()).collect::<BTreeSet<_>>());
+        let is_lost = |stream: &str| streams.contains(stream) && !reaches_sink(topology, index, stream);
+        if let Some(count) = recent(rejected).filter(|_| is_lost("rejected")) {
+            let reason = after_colon(&it.last_rejection);
+            drops.push((
+                format!("{id} has rejected {count} record(s) that reach no sink{reason}"),
+                format!(
+                    "send its stream `rejected` to a sink, or set on_error = \"skip\" to drop such records on purpose; \
+                     squall tap {name} {id} --stream rejected shows new ones"
+                ),
+            ));
+        }
+        // A component that raises issues describes its late rows itself.
+        if let Some(count) = recent(late).filter(|_| it.is_spout && it.issues.is_empty() && is_lost("late")) {
+            drops.push((
+                format!("{id} has dropped {count} late row(s) that reach no sink"),
+                "raise its max_delay, or send its stream `late` to a sink".to_owned(),
+            ));
+        }
+        if let Some(count) = recent(abandoned).filter(|_| it.is_spout) {
+            drops.push((
+                format!("spout {id} has abandoned {count} failed tuple(s), which are not replayed"),
+                format!("squall logs {name} shows the errors; wrap the spout in squall::Replay to retry failed tuples"),
+            ));
+        }
+        if let Some(count) = recent(failed).filter(|_| !it.is_spout && !replays) {
+            let error = after_colon(&it.last_error);
+            drops.push((
+                format!("bolt {id} has failed {count} tuple(s), which at-most-once delivery does not replay{error}"),
+                format!("squall logs {name} shows the errors; use at-least-once delivery to retry failed tuples"),
+            ));
+        }
+    }
+    drops
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use squall_types::topology::Topology;
+
+    use super::*;
+
+    /// Builds `in -> out`, and a chain of further bolts behind one of the spout's streams. `view` is a view.
+    fn topology(stream: &str, chain: &[&str]) -> Checked {
+        let component = |id: &str, from: Option<(&str, &str)>| {
+            let declare = |id| json!({"id": id, "fields": ["n"], "direct": false});
+            let input = |(from, stream)| json!({"from": from, "stream": stream, "grouping": "shuffle", "chain": true});
+            json!({
+                "id": id, "kind": if from.is_some() { "bolt" } else { "spout" }, "execution": "sync",
+                "parallelism": 1, "tasks": 1, "streams": (["default", "rejected", "late"].map(declare)), "tags": [],
+                "config": if id == "view" { json!({"squall.view": {}}) } else { json!({}) },
+                "inputs": from.into_iter().map(input).collect::<Vec<_>>(),
+                "resources": {"cpu_percent": 10, "memory_mib": 64},
+            })
+        };
+        let mut components: Vec<Value> = vec![component("in", None), component("out", Some(("in", "default")))];
+        let mut from = ("in", stream);
+        for id in chain {
+            components.push(component(id, Some(std::mem::replace(&mut from, (id, "default")))));
+        }
+        let description = json!({
+            "name": "words", "delivery": "at-least-once", "key_groups": 128, "message_timeout": "30s",
+            "max_spout_pending": 1000, "config": {}, "components": components,
+        });
+        serde_json::from_value::<Topology>(description).unwrap().validate().unwrap()
+    }
+
+    fn causes(topology: &Checked, replays: bool, id: &str, it: ComponentProgress) -> Vec<String> {
+        let components = [(id.to_owned(), ComponentProgress { is_spout: id == "in", ..it })].into();
+        let progress = VersionProgress { components, ..VersionProgress::default() };
+        drops(topology, replays, &progress).into_iter().map(|(cause, _)| cause).collect()
+    }
+
+    const SEVEN: Count = Count { total: 7, since: Some(Duration::from_secs(60)) };
+
+    #[test]
+    fn rejected_records_are_reported_for_a_while_unless_they_reach_a_sink() {
+        let rejecting = |rejected| ComponentProgress { rejected, last_rejection: "bad".into(), ..Default::default() };
+        for (chain, count, is_reported) in [
+            (&[][..], SEVEN, true),
+            (&["view"], SEVEN, true),
+            (&["filter", "view"], SEVEN, true),
+            (&["archive"], SEVEN, false),
+            (&["filter", "archive"], SEVEN, false),
+            (&[], Count { since: Some(SHOWN_FOR), ..SEVEN }, false),
+            (&[], Count::default(), false),
+        ] {
+            let expected = Vec::from_iter(is_reported.then_some("in has rejected 7 record(s) that reach no sink: bad"));
+            assert_eq!(causes(&topology("rejected", chain), true, "in", rejecting(count)), expected, "{chain:?}");
+        }
+    }
+
+    #[test]
+    fn late_abandoned_and_unreplayed_rows_are_reported() {
+        let (plain, none) = (topology("late", &[]), ComponentProgress::default);
+        let late = || ComponentProgress { late: SEVEN, ..none() };
+        assert_eq!(causes(&plain, true, "in", late()), ["in has dropped 7 late row(s) that reach no sink"]);
+        assert_eq!(causes(&topology("late", &["archive"]), true, "in", late()), [""; 0]);
+        let abandoned = causes(&plain, true, "in", ComponentProgress { abandoned: SEVEN, ..none() });
+        assert_eq!(abandoned, ["spout in has abandoned 7 failed tuple(s), which are not replayed"]);
+        let failed = |replays| causes(&plain, replays, "out", ComponentProgress { failed: SEVEN, ..none() }).len();
+        assert_eq!([failed(true), failed(false)], [0, 1]);
+    }
+}
