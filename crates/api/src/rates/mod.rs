@@ -9,33 +9,33 @@ use squall_types::{Mark, Spread};
 
 pub use history::History;
 
-/// A topology's figures.
+/// A topology's metrics.
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
     /// The name.
     pub name: String,
-    /// Processes that are heard.
+    /// The number of reporting slots.
     pub slots: usize,
-    /// Times that one of them has lost another, or the way to it, since it was started.
+    /// The number of times that a slot has lost a peer since it started.
     pub slots_lost: u64,
-    /// Slots and streams that they didn't let in, or not any more.
+    /// The number of peers and streams that the slots rejected or disconnected.
     pub refused: u64,
-    /// From the sources on: whoever takes from others comes after them, and those as far on by name.
+    /// The components, by their distance from the sources and then by name.
     pub components: Vec<Component>,
     /// By receiver.
     pub edges: Vec<Edge>,
 }
 
-/// A component's figures. Rates are a second's.
+/// A component's metrics. Rates are per second.
 #[derive(Clone, Debug, Default)]
 pub struct Component {
     /// The name.
     pub id: String,
     /// Whether it is a spout.
     pub is_spout: bool,
-    /// Tasks that are heard of.
+    /// The number of reporting tasks.
     pub tasks: u64,
-    /// Rows taken.
+    /// Rows received.
     pub executed: f64,
     /// Rows emitted.
     pub emitted: f64,
@@ -43,11 +43,11 @@ pub struct Component {
     pub acked: f64,
     /// Rows failed; for a spout, roots that failed, timed out or were lost.
     pub failed: f64,
-    /// How much of their time its tasks spend in its code.
+    /// The share of time that its tasks spend in its code.
     pub busy: f64,
-    /// How much of their time its lanes wait for room elsewhere.
+    /// The share of time that its lanes are blocked by back-pressure.
     pub blocked: f64,
-    /// Nanoseconds in `execute`, a row.
+    /// Nanoseconds in `execute` per row.
     pub execute: Spread,
     /// Nanoseconds from the hand-over of a row to its ack.
     pub process: Spread,
@@ -55,19 +55,19 @@ pub struct Component {
     pub complete: Spread,
     /// Its queues.
     pub queue: Queue,
-    /// Roots pending, and for how many milliseconds the oldest has been.
+    /// The number of pending roots.
     pub pending: u64,
-    /// See `pending`.
+    /// The age of the oldest pending root.
     pub oldest_ms: u64,
     /// Errors and panics since the processes' starts.
     pub errors: u64,
-    /// What the last of them said.
+    /// The latest error.
     pub last_error: String,
-    /// The component's own, added up.
+    /// User-defined counters, summed over slots.
     pub counters: BTreeMap<String, u64>,
-    /// The component's own, added up.
+    /// User-defined gauges, summed over slots.
     pub gauges: BTreeMap<String, i64>,
-    /// The component's own: one slot's, if several say something.
+    /// User-defined text metrics. If several slots set one, the last slot wins.
     pub texts: BTreeMap<String, String>,
     /// The watermark or idle mark in each slot.
     pub marks: Vec<Option<Mark>>,
@@ -79,33 +79,33 @@ pub struct Component {
     pub behind: Option<u64>,
 }
 
-/// Rows that wait.
+/// A component's input queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Queue {
-    /// How many do.
+    /// The number of queued rows.
     pub rows: u64,
-    /// How many may. 0: there is none, rows are handed over by reference.
+    /// The capacity, or 0 if the component is chained and has no queue.
     pub bound: u64,
-    /// How many senders wait for room, on average.
+    /// The average number of blocked senders.
     pub waiting: f64,
 }
 
 /// A stream from one component to another.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Edge {
-    /// Who emits it.
+    /// The emitting component.
     pub from: String,
-    /// Which of its streams.
+    /// The stream.
     pub stream: String,
-    /// Who takes it.
+    /// The receiving component.
     pub to: String,
-    /// Rows a second.
+    /// Rows per second.
     pub rows: f64,
     /// The receiver's queues.
     pub queue: Queue,
 }
 
-/// The figures of all topologies that are heard.
+/// Returns the metrics of all reporting topologies.
 pub fn topologies(history: &History) -> Vec<Topology> {
     let mut found: Vec<Topology> = Vec::new();
     for (id, reports) in history.slots() {
@@ -126,7 +126,7 @@ pub fn topologies(history: &History) -> Vec<Topology> {
     found
 }
 
-/// What has been added a second.
+/// Returns a counter's increase per second.
 fn rate(now: u64, then: u64, seconds: f64) -> f64 {
     now.saturating_sub(then) as f64 / seconds
 }
@@ -159,11 +159,11 @@ impl Topology {
         }
     }
 
-    /// Shares of time are known once all tasks are; edges have the queues of their receivers.
+    /// Sorts the components and edges, and gives each edge its receiver's queue.
     fn end(&mut self) {
         let mut depths: BTreeMap<String, usize> = BTreeMap::new();
         let most = self.components.len();
-        // The longest way from a source; a cycle ends where all have been passed.
+        // The depth is the longest path from a source. The number of components bounds it in a cycle.
         for _ in 0..most {
             for edge in &self.edges {
                 let depth = (depths.get(&edge.from).copied().unwrap_or(0) + 1).min(most);
@@ -184,7 +184,7 @@ impl Topology {
 impl Component {
     fn add(&mut self, now: &v1::ComponentStats, then: &v1::ComponentStats, seconds: f64) {
         let (had, tasks, lanes) = (self.tasks as f64, f64::from(now.tasks), f64::from(now.lanes.max(1)));
-        // Shares of a slot count as much as it has tasks.
+        // Each slot's share is weighted by its number of tasks.
         let mean = |old: f64, new: f64| if tasks > 0.0 { (old * had + new * tasks) / (had + tasks) } else { old };
         self.busy = mean(self.busy, rate(now.busy_ns, then.busy_ns, seconds) / 1e9 / tasks.max(1.0));
         self.blocked = mean(self.blocked, rate(now.blocked_ns, then.blocked_ns, seconds) / 1e9 / lanes);

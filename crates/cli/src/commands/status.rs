@@ -20,7 +20,7 @@ pub struct StatusArgs {
     check: bool,
 }
 
-/// The way out stands below, among what is wrong.
+/// The recovery steps follow in the list of issues.
 const STALE: &str = "stale: the masters have no quorum, so this data may be out of date\n";
 
 struct Status(v1::StatusResponse);

@@ -1,4 +1,4 @@
-//! `squall why`: explains the scheduler's placement decisions.
+//! `squall why`: explains a topology's health and placement.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ use crate::client::Session;
 use crate::error::CliError;
 use crate::output::{Table, View, slot};
 
-/// How many places, and how many workers that can't take an executor, are shown of a large cluster.
+/// The most candidate slots, and the most unsuitable workers, that are shown without `-o wide`.
 const SHOWN: usize = 10;
 
 /// What is asked about.
@@ -30,7 +30,7 @@ impl View for Why {
     fn text(&self, wide: bool) -> String {
         let it = &self.0;
         let lines: String = it.lines.iter().map(|line| format!("{line}\n")).collect();
-        // What is said of a single executor says it all.
+        // The explanation of a single executor already names its slot.
         if !it.considered.is_empty() {
             return format!("{lines}{}", considered(&it.considered, if wide { usize::MAX } else { SHOWN }));
         }
@@ -54,7 +54,7 @@ impl View for Why {
     }
 }
 
-/// The places, the best first, and the workers that can't take it, at most so many of each.
+/// Lists the candidate slots, best first, and then the unsuitable workers, at most `most` of each.
 fn considered(all: &[v1::Considered], most: usize) -> String {
     let (places, refused): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.slot.is_some());
     let mut table = Table::new(["RANK", "SLOT", "NOTE", "REASON"]);
@@ -80,7 +80,7 @@ fn considered(all: &[v1::Considered], most: usize) -> String {
     table.text("no workers") + &more
 }
 
-/// Asks and shows.
+/// Runs `squall why`.
 pub async fn run(args: &WhyArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let (topology, executor) = args.what.split_once('/').unwrap_or((&args.what, ""));
     let call = |link| {

@@ -28,7 +28,7 @@ pub(crate) struct ClusterSnapshot<'a> {
     pub me: &'a Me,
     pub state: &'a State,
     pub raft: &'a Status,
-    /// What the leader knows of workers; none on another master.
+    /// The leader's soft state, or `None` on another master.
     pub view: Option<&'a View>,
     /// Whether there was no leader to ask.
     pub stale: bool,
@@ -36,7 +36,7 @@ pub(crate) struct ClusterSnapshot<'a> {
     pub now: UnixMillis,
 }
 
-/// How far a member may be behind before it is a concern.
+/// A member that is more log entries behind than this is reported.
 const FAR_BEHIND: u64 = 5_000;
 
 /// Returns the issues of all topologies, or of one, apart from failing processes and unplaced executors.
@@ -88,17 +88,17 @@ impl ClusterSnapshot<'_> {
             feature_level: self.state.level().get(),
             slots: count(self.state.slots().len()),
             slots_running: count(self.slots_running()),
-            // What isn't known of a state: the service adds it.
+            // The service adds the clock and the release.
             ..v1::StatusResponse::default()
         }
     }
 
-    /// The slots that topologies have, each with the version that is to run there.
+    /// Returns the assigned slots, each with the version that should run there.
     fn slots(&self) -> impl Iterator<Item = (&SlotId, &Deployed)> {
         self.state.slots().iter().filter_map(|(slot, name)| Some((slot, self.state.version_in(slot, name)?)))
     }
 
-    /// Those whose process is up. Those of workers that haven't been heard since an election are, until their lease is over.
+    /// Counts running slots. After an election, those of a worker that has not reconnected count until its lease expires.
     fn slots_running(&self) -> usize {
         let Some(view) = self.view else { return 0 };
         let unheard =
@@ -125,7 +125,7 @@ impl ClusterSnapshot<'_> {
             if !others.is_empty() {
                 concern.cause += &format!(" (the same in {} more of its slots)", others.len());
             }
-            // A new version that fails beside the one that runs does no harm yet.
+            // A standby version that fails does not affect the current one.
             if self.state.topology(version.name()).is_some_and(|it| it.current().version != version.current().version) {
                 concern.health = v1::Health::Amber.into();
             }
@@ -195,7 +195,7 @@ impl ClusterSnapshot<'_> {
             || self.raft.progress.iter().any(|it| it.id == id && it.recent_active)
     }
 
-    /// Entries that a member lacks of what is committed; none if this master doesn't know, as of one that hasn't answered yet.
+    /// Returns the number of committed entries that a member lacks, or `None` if it has not responded yet.
     fn lag(&self, id: RaftId) -> Option<u64> {
         let progress = self.raft.progress.iter().find(|it| it.id == id && it.matched > Revision::ZERO)?;
         Some(self.raft.commit.get().saturating_sub(progress.matched.get()))
@@ -204,7 +204,7 @@ impl ClusterSnapshot<'_> {
     fn of_masters(&self) -> Vec<v1::Concern> {
         let mut concerns = Vec::new();
         if self.raft.role == Role::Removed {
-            concerns.push(self.of_one_that_was_removed());
+            concerns.push(self.of_removed_master());
         } else if self.stale || self.raft.leader.is_none() {
             let cause =
                 "the masters have no leader: changes and rescheduling are unavailable; running topologies continue";
@@ -257,7 +257,7 @@ impl ClusterSnapshot<'_> {
         concerns
     }
 
-    fn of_one_that_was_removed(&self) -> v1::Concern {
+    fn of_removed_master(&self) -> v1::Concern {
         let Me { name, address, .. } = self.me;
         let cause =
             "this master is no longer a member of its cluster: it was removed, or the cluster was recovered without it";
@@ -311,7 +311,7 @@ impl ClusterSnapshot<'_> {
         view.workers.iter().filter_map(concern).chain(turned_away).collect()
     }
 
-    /// One concern for each topology and reason.
+    /// Reports unplaced executors, with one issue for each topology and reason.
     fn of_executors(&self) -> Vec<v1::Concern> {
         let mut concerns = Vec::new();
         for topology in self.state.topologies().values() {
@@ -335,7 +335,7 @@ impl ClusterSnapshot<'_> {
         concerns
     }
 
-    /// Packages that no master has: as after a restore, for backups have none.
+    /// Reports packages that no master has. This follows a restore, because backups contain no packages.
     fn of_lost_blobs(&self) -> Vec<v1::Concern> {
         let needed = self.state.lost_blobs().filter_map(|(id, blob)| Some((id, blob.used_by.first()?)));
         let concern = |(id, (name, version)): (squall_types::cluster::BlobId, &(TopologyName, TopologyVersion))| {
@@ -364,7 +364,7 @@ impl ClusterSnapshot<'_> {
         self.state.members().iter().filter_map(concern).collect()
     }
 
-    /// One concern for each worker that is being drained and for each reason why it can't be emptied.
+    /// Reports each reason why a draining worker cannot be emptied.
     fn of_drains(&self) -> Vec<v1::Concern> {
         let stuck = self.view.map_or(&[][..], |view| &view.stuck);
         let mut counts: BTreeMap<(&WorkerName, String), usize> = BTreeMap::new();

@@ -44,5 +44,9 @@ fn reason(slot: &SlotId, topology: &Deployed, view: &View) -> Option<String> {
     };
     let is_reporting = view.progress_of(topology).is_some_and(|it| it.reporting.get(slot) == Some(&report.incarnation));
     let is_running = report.state() == v1::SlotState::Running;
-    (!(is_reporting && is_running || is_failing(report))).then(|| printable(&convert::process(report)))
+    match is_running {
+        _ if is_failing(report) => None,
+        true => (!is_reporting).then(|| "its process has just started or is not responding".to_owned()),
+        false => Some(printable(&convert::process(report))),
+    }
 }

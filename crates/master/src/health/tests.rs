@@ -74,8 +74,8 @@ fn a_topology_without_recent_metrics_of_its_current_process_is_not_green() {
     let report = v1::SlotReport { incarnation: 2, ..well.reported.at(&slot("w1", 0)).unwrap().clone() };
     restarted.reported.take(&worker("w1"), &[report]);
     for (view, reason) in [
-        (View { progress: BTreeMap::new(), ..well.clone() }, "its process is running"),
-        (restarted, "its process is running"),
+        (View { progress: BTreeMap::new(), ..well.clone() }, "its process has just started or is not responding"),
+        (restarted, "its process has just started or is not responding"),
         (View { tickets: BTreeMap::new(), ..well.clone() }, "its worker is not connected"),
         (View { reported: SlotReports::default(), ..well }, "its worker has not started it yet"),
         (View::default(), "no leader has heard from its worker"),

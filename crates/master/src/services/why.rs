@@ -15,7 +15,7 @@ use crate::health_issues::topology_of;
 use crate::leader::planner_input;
 use crate::soft_state::Flows;
 
-/// What decided about the executors that are asked for: one as `count[3 5]`, those of a component, or all.
+/// Explains a topology's issues and the placement of `wanted`: an executor such as `count[3 5]`, a component, or all.
 pub(crate) fn why(
     known: &ClusterSnapshot<'_>,
     name: &TopologyName,
@@ -30,7 +30,7 @@ pub(crate) fn why(
     };
     let ids: Vec<_> = topology.shape().executors().keys().copied().filter(asked).collect();
     if ids.is_empty() {
-        return Err(nobody(topology, wanted));
+        return Err(unknown_executor(topology, wanted));
     }
     let executors = ids.iter().map(|id| convert::executor(topology, *id)).collect();
     let mut lines = vec![lifecycle(topology)];
@@ -71,7 +71,7 @@ fn issues(known: &ClusterSnapshot<'_>, name: &TopologyName) -> Vec<String> {
     lines
 }
 
-fn nobody(topology: &Deployed, wanted: &str) -> Fault {
+fn unknown_executor(topology: &Deployed, wanted: &str) -> Fault {
     let shape = topology.shape();
     let components = shape.checked().components().iter().map(|it| it.id.as_str());
     let executors: Vec<_> =
@@ -83,7 +83,7 @@ fn nobody(topology: &Deployed, wanted: &str) -> Fault {
     Fault::new(tonic::Code::NotFound, squall_types::codes::NO_SUCH_COMPONENT, cause, next_step)
 }
 
-/// The planner's word on one executor. Only the leader knows how workers are.
+/// Returns the planner's explanation for one executor, or `None` if this master is not the leader.
 fn explain(known: &ClusterSnapshot<'_>, name: &TopologyName, id: ExecutorId, now: UnixMillis) -> Option<Explanation> {
     plan::explain(&planner_input(known.state, &known.view?.workers, now), name, id)
 }
@@ -125,7 +125,7 @@ fn decision(topology: &Deployed) -> Option<String> {
     ))
 }
 
-/// The workers of these executors that aren't open, a line each.
+/// Describes the workers of these executors that accept no work, one line each.
 fn troubled(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
     let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
     let workers: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).map(|slot| &slot.worker).collect();
@@ -134,7 +134,7 @@ fn troubled(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]
     troubled.map(|(worker, standing)| format!("{worker} {}", standing.words())).collect()
 }
 
-/// The processes of these executors that don't run or fail, a line each.
+/// Describes the processes of these executors that are not running or have failed, one line each.
 fn failing(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
     let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
     let slots: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).collect();

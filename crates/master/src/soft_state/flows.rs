@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use squall_proto::v1;
 
-/// From this share of its time on a component's waiting is worth a word.
+/// A component that is blocked for this share of its time is reported.
 const WAITS: f64 = 0.1;
-/// A queue is as good as full where this share of it is taken.
+/// A queue counts as full at this share of its capacity.
 const FULL: f64 = 0.9;
 
-/// Where a slot's times stood.
+/// A slot's cumulative times and counts in one sample.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mark {
     at_ns: u64,
@@ -55,7 +55,7 @@ impl Mark {
         Self { at_ns: stats.at_ns, components }
     }
 
-    /// What has become of roots since, in all.
+    /// Returns the outcomes of all roots between this sample and `stats`.
     pub(crate) fn roots_since(&self, stats: &v1::SlotStats) -> Roots {
         stats.components.iter().fold(Roots::default(), |sum, it| {
             let (now, then) = (Roots::of(it), self.components.get(&it.component).copied().unwrap_or_default().roots);
@@ -67,17 +67,17 @@ impl Mark {
     }
 }
 
-/// How a component gets on, over all slots. Times are in seconds a second.
+/// A component's load over all slots. Times are in seconds per second.
 #[derive(Clone, Debug, Default)]
 struct Flow {
     is_spout: bool,
-    /// Calls since it was heard before.
+    /// Calls since the previous sample.
     executed: u64,
     tasks: f64,
     lanes: f64,
     busy: f64,
     blocked: f64,
-    /// How many senders wait for room here, on average.
+    /// The average number of senders that are blocked on this component.
     waiting: f64,
     queued: u64,
     bound: u64,
@@ -89,7 +89,7 @@ struct Flow {
 pub(crate) struct Flows(BTreeMap<String, Flow>);
 
 impl Flows {
-    /// Adds what a slot has said, and what it had said before; without that its times are since its start.
+    /// Adds the difference between a slot's latest sample and `before`, or its totals if there is no earlier sample.
     pub(crate) fn add(&mut self, stats: &v1::SlotStats, before: Option<&Mark>) {
         let nothing = Mark::default();
         let before = before.unwrap_or(&nothing);
@@ -111,7 +111,7 @@ impl Flows {
         }
     }
 
-    /// Who waits for whom, a line each.
+    /// Describes each edge with back-pressure, one line each.
     pub(crate) fn waits(&self) -> Vec<String> {
         let pairs = self.0.iter().flat_map(|(name, from)| self.takers(name).map(move |to| (name, from, to)));
         pairs.filter_map(|(name, from, (taker, to))| from.waits_for(name, taker, to)).collect()
@@ -127,7 +127,7 @@ impl Flow {
         self.bound > 0 && self.queued as f64 >= self.bound as f64 * FULL
     }
 
-    /// Whether it has something to do, and does nothing. A wait is counted once it is over, so one that lasts shows by this alone.
+    /// Returns `true` if it has input but made no call. Blocked time is counted only after a wait, so it misses a long one.
     const fn stands_still(&self) -> bool {
         self.executed == 0 && (self.is_spout || self.queued > 0)
     }

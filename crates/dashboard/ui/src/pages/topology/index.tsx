@@ -2,7 +2,7 @@
 
 import { useEffect, useRef } from "preact/hooks";
 import { ActionButton } from "../../actions/provider";
-import type { TopologyDetail } from "../../api/types";
+import type { TopologyDetail, Upgrade } from "../../api/types";
 import { Empty, PageHeader } from "../../components/layout";
 import { Concerns, Notice } from "../../components/notice";
 import { Ago, HealthBadge, StateBadge } from "../../components/status";
@@ -58,13 +58,24 @@ function Actions({ detail }: { detail: TopologyDetail }) {
   );
 }
 
+/** Describes an upgrade. Its version is the new one before the switch, and the old one after it. */
+function upgradeText({ stage, version }: Upgrade, current: number): string {
+  const stages: Record<string, string> = {
+    prepare: `Starting version ${version}`,
+    drain: `Finishing the rows in flight before switching to version ${version}`,
+    hand: `Transferring state to version ${version}`,
+    return: `Stopping version ${version} before version ${current} resumes`,
+  };
+  return stages[stage] ?? `Version ${version} is on standby in case version ${current} fails`;
+}
+
 /** Describes a change that is in progress. */
 function Progress({ detail: { upgrade, moving, stops_at, summary } }: { detail: TopologyDetail }) {
   if (stops_at) return <Notice tone="amber" title={`Stopping by ${clock(Date.parse(stops_at))}`} />;
   if (upgrade) {
     return (
-      <Notice tone="accent" title={`Deploying version ${upgrade.version}`}>
-        Stage: {upgrade.stage}. See <a href={topologyHref(summary.name, "placement")}>its placement</a>.
+      <Notice tone="accent" title={upgradeText(upgrade, summary.version)}>
+        See <a href={topologyHref(summary.name, "placement")}>the placement of both versions</a>.
       </Notice>
     );
   }
