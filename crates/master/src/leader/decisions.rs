@@ -12,8 +12,8 @@ pub(super) struct Decisions {
     pub now: BTreeMap<TopologyName, Assignment>,
     /// Assignments that migrate running executors.
     pub moves: BTreeMap<TopologyName, Assignment>,
-    /// Final assignments of topologies in which only the lost executors are reassigned immediately.
-    pub goals: BTreeMap<TopologyName, Assignment>,
+    /// An immediate assignment only handles lost executors, and a migration to the plan's goal must follow it.
+    pub interim: bool,
     /// Another plan is needed after this one.
     pub again: bool,
 }

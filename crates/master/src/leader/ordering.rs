@@ -11,7 +11,7 @@ use super::decisions::Decisions;
 ///
 /// Those that only wait for each other would wait forever, so they don't move: they begin anew where they are to be, at once.
 pub(super) fn in_turn(state: &State, decisions: Decisions) -> Decisions {
-    let Decisions { mut now, moves, goals, mut again } = decisions;
+    let Decisions { mut now, moves, interim, mut again } = decisions;
     let owners = |name: &TopologyName, goal: &Assignment| -> Vec<TopologyName> {
         let owners = goal.places.values().filter_map(|slot| state.slots().get(slot));
         owners.filter(|owner| *owner != name).cloned().collect()
@@ -26,7 +26,7 @@ pub(super) fn in_turn(state: &State, decisions: Decisions) -> Decisions {
         // Of what holds at once nothing calls for a plan.
         again |= !waiting.is_empty() && !now.is_empty();
     }
-    Decisions { now, moves, goals, again }
+    Decisions { now, moves, interim, again }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::backoff::MigrationBackoff;
 use super::decisions::Decisions;
 use super::ordering::in_turn;
-use super::rules::{allow, held_to_rules};
+use super::rules::{allow, fits_alone, held_to_rules};
 use crate::core::Core;
 use crate::fault::Answer;
 use crate::leader_handle::PlannerStatus;
@@ -81,15 +81,19 @@ impl Planning {
         (made, planned_at): (CheckedPlan, Revision),
         now: Duration,
     ) -> (Vec<Command>, bool) {
-        let CheckedPlan { input, plan, .. } = made;
-        let mut decisions = in_turn(state, decisions(state, seen, in_line(state, plan.assignments)));
+        let CheckedPlan { input, mut plan, .. } = made;
+        // The rules are checked against the input, so a topology whose placement has changed since needs a new plan.
+        let planned = plan.assignments.len();
+        plan.assignments.retain(|name, _| !is_outdated(state, &input, name));
+        let outdated = plan.assignments.len() < planned;
+        let mut decisions = in_turn(state, decisions(state, &input, seen, in_line(state, plan.assignments)));
         decisions.moves.retain(|name, _| !self.backoff.holds(name, now));
-        // Where only what is lost comes up, an even spread that was asked for is still to come.
-        let answered = if decisions.goals.is_empty() { planned_at } else { Revision::ZERO };
+        // An interim assignment does not fulfil a request for an even spread.
+        let answered = if decisions.interim { Revision::ZERO } else { planned_at };
         let Decisions { now, moves, again, .. } = held_to_rules(&input, decisions);
         let at_once = (!now.is_empty()).then_some(Command::Assign(Assign { planned_at: answered, assignments: now }));
         let moves = (!moves.is_empty()).then_some(Command::Prepare(Assign { planned_at, assignments: moves }));
-        (at_once.into_iter().chain(moves).collect(), again)
+        (at_once.into_iter().chain(moves).collect(), again || outdated)
     }
 }
 
@@ -240,9 +244,24 @@ const fn calls_for_a_plan(what: &EventKind) -> bool {
     }
 }
 
-/// What holds at once, and what is prepared: executors that are lost come up elsewhere at once, and those that run move.
+/// Returns `true` if a topology's placement has changed since `input` was read, for example by an undone migration.
+fn is_outdated(state: &State, input: &Input, name: &TopologyName) -> bool {
+    let (Some(topology), Some(planned)) = (state.topology(name), input.topologies.get(name)) else { return false };
+    let now = prepared(state, name).or(topology.assignment());
+    now.map(|it| &it.places) != planned.current.as_ref().map(|it| &it.places)
+}
+
+/// Returns the target of a topology's migration, while it is being prepared.
+fn prepared<'s>(state: &'s State, name: &TopologyName) -> Option<&'s Arc<Assignment>> {
+    state.change(name).filter(|change| change.step == Step::Prepare).map(|change| &change.other)
+}
+
+/// Splits a plan: lost executors are reassigned at once, and running ones migrate.
+///
+/// Invariant: failover never reassigns a surviving executor, because its slot would restart and lose its keyed state.
 fn decisions(
     state: &State,
+    input: &Input,
     seen: &BTreeMap<WorkerName, WorkerView>,
     assignments: BTreeMap<TopologyName, Assignment>,
 ) -> Decisions {
@@ -275,13 +294,19 @@ fn decisions(
         };
         if !moves {
             decisions.now.insert(name, goal);
-        } else if lost || step.is_some() {
+            continue;
+        }
+        let checked = topology.shape().checked();
+        let nowhere = Assignment { places: BTreeMap::new(), ..goal.clone() };
+        // Lost executors that fit only once the survivors have moved stay unplaced, and start in that migration.
+        let unplaced = || current.places.values().any(&is_gone).then(|| current.regained(checked, &nowhere, lives));
+        let restarted =
+            || Some(current.regained(checked, &goal, lives)).filter(|it| fits_alone(input, &name, it).is_ok());
+        if let Some(interim) = lost.then(|| restarted().or_else(unplaced)).flatten() {
             decisions.again |= step.is_none();
-            if lost {
-                decisions.now.insert(name.clone(), current.regained(topology.shape().checked(), &goal, lives));
-                decisions.goals.insert(name, goal);
-            }
-        } else if state.beside(&name).is_none() {
+            decisions.interim = true;
+            decisions.now.insert(name, interim);
+        } else if step.is_none() && state.beside(&name).is_none() {
             decisions.moves.insert(name, goal);
         }
     }
@@ -389,9 +414,8 @@ fn planned_topology(state: &State, topology: &Deployed) -> plan::Topology {
     let mut planned = planned_as_it_is(topology);
     planned.evenly = topology.evenly_since().is_some();
     // What is being prepared is as good as done: whoever plans goes on from there.
-    let change = state.change(topology.name()).filter(|change| change.step == Step::Prepare);
-    if let Some(change) = change {
-        planned.current = Some((*change.other).clone());
+    if let Some(target) = prepared(state, topology.name()) {
+        planned.current = Some((**target).clone());
         planned.evenly = false;
     }
     planned
@@ -420,6 +444,93 @@ mod tests {
 
     use super::*;
     use crate::testing::{History, slot, topology, worker};
+
+    type Seen = BTreeMap<WorkerName, WorkerView>;
+
+    fn seen(standings: &[(&str, WorkerStatus)]) -> Seen {
+        let view = |standing| WorkerView {
+            standing,
+            silent: Duration::ZERO,
+            lost: [].into(),
+            kept: [].into(),
+            leaving: false,
+        };
+        standings.iter().map(|(name, standing)| (worker(name), view(*standing))).collect()
+    }
+
+    fn make(history: &History, seen: &Seen, edit: impl Fn(&mut Input)) -> (CheckedPlan, Revision) {
+        let mut input = input(&history.state, seen, history.now);
+        edit(&mut input);
+        let made = CheckedPlan::of(input);
+        assert_eq!(made.broken, [""; 0]);
+        (made, history.state.revision())
+    }
+
+    /// Applies a plan, and returns `true` if another must follow. Fails if the slot of a live worker is reset.
+    fn apply(history: &mut History, seen: &Seen, made: (CheckedPlan, Revision)) -> bool {
+        let places = |history: &History| history.state.topology(&topology("a")).unwrap().assignment().cloned().unwrap();
+        let before = places(history);
+        let (commands, again) = Planning::default().propose(&history.state, seen, made, Duration::ZERO);
+        commands.into_iter().for_each(|command| history.done(command));
+        for (executor, slot) in before.places.iter().filter(|(_, slot)| seen[&slot.worker].standing.keeps()) {
+            assert_eq!(places(history).places.get(executor), Some(slot), "{slot} lost {executor} without a migration");
+        }
+        again
+    }
+
+    #[test]
+    fn a_plan_from_before_an_undone_migration_resets_no_surviving_slot() {
+        use WorkerStatus::{Dead, Open};
+        let (mut history, name) = (History::new(1), topology("a"));
+        ["w1", "w2"].iter().for_each(|name| history.registers(name, 1, "w:7500"));
+        history.submits("a", None);
+        let rebalance = |executors| {
+            let parallelism = [("count".into(), executors)].into();
+            Command::Rebalance(Rebalance { name: topology("a"), parallelism, max_slots: None, evenly: false })
+        };
+        // Four tasks in one executor, which the second rebalance splits.
+        [4, 1].into_iter().for_each(|executors| history.done(rebalance(executors)));
+        history.assigns("a", &[slot("w2", 0), slot("w1", 0)]);
+        history.done(rebalance(4));
+        let (alive, dead) = (seen(&[("w1", Open), ("w2", Open)]), seen(&[("w1", Open), ("w2", Dead)]));
+        let made = make(&history, &alive, |_| {});
+        apply(&mut history, &alive, made);
+        let outdated = make(&history, &dead, |_| {});
+        let parent = history.state.topology(&name).unwrap().parent();
+        history.done(Command::Advance { name: name.clone(), parent, to: Advance::Undo });
+
+        assert!(apply(&mut history, &dead, outdated));
+        for again in [true, false] {
+            let made = make(&history, &dead, |_| {});
+            assert_eq!(apply(&mut history, &dead, made), again);
+        }
+        assert_eq!(prepared(&history.state, &name).unwrap().places.len(), 5, "the executors are split by a migration");
+    }
+
+    #[test]
+    fn a_lost_executor_that_needs_a_survivors_room_starts_in_a_migration() {
+        use WorkerStatus::{Dead, Open};
+        let (mut history, name) = (History::new(1), topology("a"));
+        ["w1", "w2", "w3"].iter().for_each(|name| history.registers(name, 1, "w:7500"));
+        history.submits("a", None);
+        history.assigns("a", &[slot("w3", 0), slot("w1", 0)]);
+        // Each worker has room for one executor, and the tags send the lost one to the survivor's worker.
+        let constrain = |input: &mut Input| {
+            let planned = input.topologies.get_mut(&name).unwrap();
+            planned.options.hard_memory = true;
+            for (component, host) in planned.components.iter_mut().zip(["w1", "w2"]) {
+                let target = input.workers.get_mut(&worker(host)).unwrap();
+                (target.memory_mib, target.tags, component.tags) = (64, [host.into()].into(), [host.into()].into());
+            }
+        };
+        let seen = seen(&[("w1", Open), ("w2", Open), ("w3", Dead)]);
+        for again in [true, false] {
+            let made = make(&history, &seen, constrain);
+            assert_eq!(apply(&mut history, &seen, made), again);
+        }
+        let target: Vec<_> = prepared(&history.state, &name).unwrap().places.values().cloned().collect();
+        assert_eq!(target, [slot("w1", 0), slot("w2", 0)]);
+    }
 
     #[test]
     fn an_even_spread_is_still_to_come_once_only_what_was_lost_has_come_up() {

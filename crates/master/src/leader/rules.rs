@@ -47,19 +47,15 @@ pub(crate) fn fits_alone(input: &Input, name: &TopologyName, assignment: &Assign
     Err(fault.with_retry(Retry::Later))
 }
 
-/// What may be proposed of what was decided. Where executors that are lost can't come up beside those that have yet to move, all of their
-/// topology is where it is to be at once.
+/// Keeps the decisions that break no placement rule. The others wait for a later plan.
 pub(super) fn held_to_rules(input: &Input, decisions: Decisions) -> Decisions {
-    let Decisions { now, moves, mut goals, again } = decisions;
-    let (names, count): (Vec<_>, _) = (now.keys().cloned().collect(), now.len() + moves.len());
-    let mut now = fitting(input, &Assignments::new(), now);
-    goals.retain(|name, _| names.contains(name) && !now.contains_key(name));
-    let whole = fitting(input, &now, goals);
-    now.extend(whole);
+    let Decisions { now, moves, interim, again } = decisions;
+    let count = now.len() + moves.len();
+    let now = fitting(input, &Assignments::new(), now);
     let moves = fitting(input, &now, moves);
     // Of what holds at once nothing calls for a plan.
     let waits = now.len() + moves.len() < count;
-    Decisions { again: again || waits && !now.is_empty(), now, moves, goals: Assignments::new() }
+    Decisions { again: again || waits && !now.is_empty(), now, moves, interim }
 }
 
 /// Those of the proposed assignments that break no rule beside others that hold by then. What is broken already is no reason against them.
@@ -135,12 +131,10 @@ mod tests {
     #[test]
     fn what_is_lost_comes_up_first_only_where_there_is_room_beside_who_has_yet_to_move() {
         let (history, input) = lost();
-        let goals = places(&history, [slot("w2", 0), slot("w1", 0)]);
         let decided = |first: [SlotId; 2]| {
-            let now = places(&history, first);
-            held_to_rules(&input, Decisions { now, goals: goals.clone(), ..Decisions::default() }).now
+            held_to_rules(&input, Decisions { now: places(&history, first), ..Decisions::default() }).now
         };
-        assert_eq!(decided([slot("w1", 0), slot("w1", 0)]), goals, "both on w1 is too much for it");
+        assert_eq!(decided([slot("w1", 0), slot("w1", 0)]), Assignments::new(), "w1 has no room for both");
         let elsewhere = [slot("w1", 0), slot("w2", 0)];
         assert_eq!(decided(elsewhere.clone()), places(&history, elsewhere));
     }
