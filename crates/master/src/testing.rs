@@ -93,6 +93,21 @@ impl History {
 
     /// The same, with these tables of the bolt that counts.
     pub(crate) fn submits_keeping(&mut self, name: &str, package: Option<BlobId>, tables: &[&str]) {
+        self.submits_edited(name, package, tables, |_| {});
+    }
+
+    /// Like [`submits`](Self::submits), with checkpoints.
+    pub(crate) fn submits_with_checkpoints(&mut self, name: &str) {
+        self.submits_edited(name, None, &[], |it| it["checkpoints"] = serde_json::json!({ "interval": "1s" }));
+    }
+
+    fn submits_edited(
+        &mut self,
+        name: &str,
+        package: Option<BlobId>,
+        tables: &[&str],
+        edit: impl FnOnce(&mut serde_json::Value),
+    ) {
         let entry = || serde_json::json!({ "key": "str", "value": "i64" });
         let keeps: BTreeMap<_, _> = tables.iter().map(|table| (*table, entry())).collect();
         let component = |id: &str, kind: &str, streams: serde_json::Value, inputs: serde_json::Value| {
@@ -105,7 +120,7 @@ impl History {
         let input = serde_json::json!([{"from": "words", "stream": "default", "grouping": {"fields": ["word"]}, "chain": true}]);
         let mut count = component("count", "bolt", serde_json::json!([]), input);
         count["keeps"] = serde_json::json!(keeps);
-        let description = serde_json::json!({
+        let mut description = serde_json::json!({
             "name": name, "delivery": "at-least-once", "key_groups": 128, "message_timeout": "30s", "max_spout_pending": 1000,
             "config": {},
             "components": [
@@ -113,6 +128,7 @@ impl History {
                 count,
             ],
         });
+        edit(&mut description);
         self.done(Command::Submit(Box::new(Submit {
             name: topology(name),
             description: description.to_string().into(),

@@ -226,7 +226,11 @@ impl BareLeader {
         if !due {
             return Ok(Vec::new());
         }
-        let seen = if self.moves_cut_off { taken_for_dead(term) } else { term.monitored.seen(Instant::now()) };
+        let seen = if self.moves_cut_off {
+            taken_for_dead(term, &self.state)
+        } else {
+            term.monitored.seen(Instant::now(), &self.state)
+        };
         let made = CheckedPlan::of(input(&self.state, &seen, at));
         if !made.broken.is_empty() {
             return Err(made.broken);
@@ -257,7 +261,7 @@ impl BareLeader {
 
     fn view(&self) -> View {
         let Some(term) = &self.term else { return View::default() };
-        let workers = as_decided(&self.state, term.monitored.seen(Instant::now()), self.at());
+        let workers = as_decided(&self.state, term.monitored.seen(Instant::now(), &self.state), self.at());
         View { workers, reported: term.known.reported.clone(), ..View::default() }
     }
 
@@ -269,8 +273,8 @@ impl BareLeader {
 }
 
 /// Workers with the bug: those that are cut off are dead.
-fn taken_for_dead(term: &Term) -> BTreeMap<WorkerName, WorkerView> {
-    let mut seen = term.monitored.seen(Instant::now());
+fn taken_for_dead(term: &Term, state: &State) -> BTreeMap<WorkerName, WorkerView> {
+    let mut seen = term.monitored.seen(Instant::now(), state);
     let cut_off = seen.values_mut().filter(|seen| seen.standing == WorkerStatus::CutOff);
     cut_off.for_each(|seen| seen.standing = WorkerStatus::Dead);
     seen

@@ -22,6 +22,7 @@ mod rules;
 mod settings;
 mod slot_tracker;
 mod stats;
+mod stranded;
 mod term;
 mod upgrades;
 mod wait;

@@ -326,13 +326,14 @@ impl WorkerMonitor {
     }
 
     fn publish(&self) {
-        let seen = self.monitored.seen(Instant::now());
+        let seen = self.monitored.seen(Instant::now(), &self.core.read());
         self.seen.send_replace(Arc::new(seen));
     }
 
     fn view(&self) -> View {
         let now = self.core.cluster_time();
-        let workers = as_decided(&self.core.read(), self.monitored.seen(Instant::now()), now);
+        let seen = self.monitored.seen(Instant::now(), &self.core.read());
+        let workers = as_decided(&self.core.read(), seen, now);
         let (reported, concerns) = (self.known.reported.clone(), self.concerns.clone());
         let turned_away = self.turned_away.iter().map(|(name, (_, why))| (name.clone(), why.clone())).collect();
         let PlannerStatus { broken, stuck, .. } = self.planned.borrow().clone();

@@ -209,7 +209,7 @@ impl MonitoredWorkers {
         std::mem::take(&mut self.changed)
     }
 
-    pub(super) fn seen(&self, now: Instant) -> BTreeMap<WorkerName, WorkerView> {
+    pub(super) fn seen(&self, now: Instant, state: &State) -> BTreeMap<WorkerName, WorkerView> {
         let now = now.saturating_duration_since(self.began);
         let seen = |name: &WorkerName| {
             let (standing, silent) = (self.detector.standing(name)?, self.detector.silent(now, name)?);
@@ -217,7 +217,9 @@ impl MonitoredWorkers {
             let kept = self.kept.get(name).cloned().unwrap_or_default();
             Some((name.clone(), WorkerView { standing, silent, lost, kept, leaving }))
         };
-        self.detector.workers().filter_map(seen).collect()
+        let mut workers = self.detector.workers().filter_map(seen).collect();
+        super::stranded::mark_lost(state, &mut workers);
+        workers
     }
 }
 

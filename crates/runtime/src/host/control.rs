@@ -40,11 +40,16 @@ const LAST_WORDS: Duration = Duration::from_millis(500);
 /// After how long without its folder a slot ends. A daemon takes a folder away only when its slot is gone.
 const HOMELESS: Duration = Duration::from_secs(5);
 
+/// The time without a daemon after which the masters may have moved a topology with checkpoints.
+const STRANDED: Duration = Duration::from_secs(5);
+
 /// All that the process's first thread sees to.
 pub(super) struct Control<'a> {
     build: &'a Build<'a>,
     attached: mpsc::Receiver<Attached>,
     daemon: Option<Attached>,
+    /// The last time at which a daemon was attached.
+    attached_at: Instant,
     /// Whether the daemon that is attached has said hello.
     greeted: bool,
     /// The protocol level of the daemon that last said hello.
@@ -98,6 +103,7 @@ impl<'a> Control<'a> {
             build,
             attached,
             daemon: None,
+            attached_at: Instant::now(),
             greeted: false,
             daemon_level: 0,
             relay: Relay::new(),
@@ -171,7 +177,7 @@ impl<'a> Control<'a> {
             Event::Said(Some(Down::Stop(stop))) => return Ok(self.stop(Duration::from_millis(stop.drain_ms))),
             // It is gone, or speaks of what this build doesn't know: it will be back, or say the rest again.
             Event::Said(None) => {
-                self.daemon = None;
+                (self.daemon, self.attached_at) = (None, Instant::now());
                 self.relay.disconnect();
             }
             Event::Happened(happened) => match self.controller.take(happened)? {
@@ -204,7 +210,7 @@ impl<'a> Control<'a> {
                     return Err(HostError::Forgotten);
                 }
                 self.look_at_calls()?;
-                if self.is_homeless() || self.is_isolated() {
+                if self.is_homeless() || self.is_isolated() || self.is_stranded() {
                     return Ok(self.stop(Duration::ZERO));
                 }
             }
@@ -232,6 +238,23 @@ impl<'a> Control<'a> {
             tracing::warn!(%code, "no contact with a master for {:.1} s; stopping the slot", self.heard.elapsed().as_secs_f64());
         }
         isolated
+    }
+
+    /// Returns `true` if the topology cannot commit for lack of a daemon, and nothing else would stop this copy of it.
+    ///
+    /// A copy that the masters have replaced would repeat the output of at-least-once sinks. A slot on another worker
+    /// would end its sessions, and an external store would fence it.
+    fn is_stranded(&self) -> bool {
+        let is_unfenced = |orders: &Orders| {
+            orders.topology.checkpoints.as_ref().is_some_and(|it| it.store.url().is_none())
+                && orders.wanted.placement.slots.keys().all(|slot| slot.worker == orders.own.worker)
+        };
+        let is_alone = self.daemon.is_none() && self.attached_at.elapsed() > STRANDED;
+        let stranded = is_alone && self.controller.runs() && self.orders.as_ref().is_some_and(is_unfenced);
+        if stranded {
+            tracing::warn!("stopping the slot, because it cannot reach its checkpoints without the worker daemon");
+        }
+        stranded
     }
 
     /// Whether the folder has been taken away: no daemon will ever find this slot again, so nothing else would end it.
