@@ -395,8 +395,11 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
         )]);
     }
     wait::gone(session, &args.wait, &args.name).await?;
-    let what =
-        if args.wait.wait { "gone" } else { "killed; it stops when in-flight tuples finish or the wait time expires" };
+    let what = if args.wait.wait {
+        "gone"
+    } else {
+        "killed; it stops when in-flight tuples finish or the wait time expires, and any last checkpoint is committed"
+    };
     session.show(&Done::new(format!("{} is {what}", args.name), Some(applied)))
 }
 

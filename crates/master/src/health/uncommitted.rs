@@ -25,19 +25,10 @@ impl Uncommitted {
     /// Returns `None` if the topology has no checkpoint, or nothing is known to block its commits.
     pub(crate) fn of(state: &State, view: &View, topology: &Deployed) -> Option<Self> {
         let name = topology.name();
-        let has_started = state.topology_cell(name, LOCATION_KEY).is_some_and(|cell| {
-            // A topology whose store was refused or unreachable from the start has written nothing.
-            !serde_json::from_slice::<serde_json::Value>(&cell.value).is_ok_and(|it| it["started"] == false)
-        });
-        let mut reports = view.checkpoints.iter().filter(|it| topology.slots().any(|slot| *slot == it.slot));
-        // Before its first claim, a coordinator does not know the store's checkpoints.
-        let is_empty = reports.any(|it| it.stats.generation > 0 && it.stats.number == 0);
-        if !topology.has_checkpoints() || !has_started || is_empty {
+        if !may_have_output(state, topology) || has_no_checkpoint(view, topology) {
             return None;
         }
-        let blocker = bolt_problem(view, topology)
-            .or_else(|| super::checkpoints::concerns(state, view, Some(name)).pop().map(|it| it.cause))
-            .or_else(|| missing_slot(view, topology))?;
+        let blocker = blocker(state, view, topology)?;
         Some(Self {
             cause: format!("killing {name} could lose output that its sinks have not committed: {blocker}"),
             next_step: format!(
@@ -58,13 +49,39 @@ impl Uncommitted {
     }
 }
 
-/// Returns `true` if a killed topology must stay after its wait, because it is still trying to commit.
+/// Returns `true` if a topology has opened its checkpoint store.
+fn may_have_output(state: &State, topology: &Deployed) -> bool {
+    topology.has_checkpoints()
+        && state.topology_cell(topology.name(), LOCATION_KEY).is_some_and(|cell| {
+            // A topology whose store was refused or unreachable from the start has written nothing.
+            !serde_json::from_slice::<serde_json::Value>(&cell.value).is_ok_and(|it| it["started"] == false)
+        })
+}
+
+/// Returns `true` if the coordinator has reported that the store has no checkpoint.
+fn has_no_checkpoint(view: &View, topology: &Deployed) -> bool {
+    let mut reports = view.checkpoints.iter().filter(|it| topology.slots().any(|slot| *slot == it.slot));
+    // Before its first claim, a coordinator does not know the store's checkpoints.
+    reports.any(|it| it.stats.generation > 0 && it.stats.number == 0)
+}
+
+/// Describes a known obstacle to a topology's commits.
+fn blocker(state: &State, view: &View, topology: &Deployed) -> Option<String> {
+    bolt_problem(view, topology)
+        .or_else(|| super::checkpoints::concerns(state, view, Some(topology.name())).pop().map(|it| it.cause))
+        .or_else(|| missing_slot(view, topology))
+}
+
+/// Returns `true` if a killed topology must stay after its wait, because its last commit is not confirmed.
+///
+/// A sink that waits for a lock reports no problem, so the lack of one is no confirmation.
 pub(crate) fn delays_removal(state: &State, view: &View, topology: &Deployed) -> bool {
     let has_stopped = |slot: &SlotId| {
         view.reported.of_version(slot, topology).is_some_and(|report| report.upgraded >= topology.revision().get())
     };
     let is_at_rest = topology.slots().next().is_some() && topology.slots().all(has_stopped);
-    !is_at_rest && Uncommitted::of(state, view, topology).is_some()
+    let cannot_begin = || has_no_checkpoint(view, topology) && blocker(state, view, topology).is_some();
+    may_have_output(state, topology) && !is_at_rest && !cannot_begin()
 }
 
 /// Describes a problem of a bolt or sink. A source's problem blocks no commit.
@@ -153,7 +170,8 @@ mod tests {
         ] {
             let words = history.state.topology(&topology("words")).unwrap();
             let cause = Uncommitted::of(&history.state, &view, words).map(|it| it.cause);
-            assert_eq!(delays_removal(&history.state, &view, words), expected.is_some(), "{case}: {cause:?}");
+            assert_eq!(cause.is_some(), expected.is_some(), "{case}: {cause:?}");
+            assert_eq!(delays_removal(&history.state, &view, words), !case.starts_with("no checkpoint"), "{case}");
             assert!(expected.is_none_or(|text| cause.as_ref().unwrap().contains(text)), "{case}: {cause:?}");
         }
     }

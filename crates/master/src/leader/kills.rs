@@ -9,6 +9,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::wait::until;
 use crate::core::Core;
+use crate::health::uncommitted::delays_removal;
 use crate::health_issues::is_down;
 use crate::leader_handle::LeaderHandle;
 
@@ -26,11 +27,17 @@ pub(crate) async fn run(core: Arc<Core>, leading: Arc<LeaderHandle>) {
         let Ok(view) = leading.view().await else { continue };
         // Before the state is read: it looks there too, and who waits to write would stop both.
         let now = core.cluster_time();
-        let rested = rested(&core.read(), now, |slot, topology| {
-            let report = view.reported.of_version(slot, topology)?;
-            // What doesn't stay up has nothing under way.
-            Some(if is_down(report) { u64::MAX } else { report.upgraded })
-        });
+        let rested = {
+            let state = core.read();
+            // A topology that cannot take its first checkpoint never reports a last one, and has no output to lose.
+            let is_empty = |it: &&Deployed| it.has_checkpoints() && !delays_removal(&state, &view, it);
+            let empty: Vec<_> = waiting(&state, now).filter(is_empty).map(Deployed::name).collect();
+            rested(&state, now, |slot, topology| {
+                let report = view.reported.of_version(slot, topology)?;
+                // A process that does not stay up has no tuples in flight.
+                Some(if is_down(report) || empty.contains(&topology.name()) { u64::MAX } else { report.upgraded })
+            })
+        };
         for name in rested {
             let command = Command::Kill { name, wait: Some(Duration::ZERO) };
             if let Err(fault) = core.decide(core.own(), command).await {

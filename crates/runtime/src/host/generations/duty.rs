@@ -28,14 +28,6 @@ fn same_layout(one: &Placement, other: &Placement) -> bool {
     executors(one) == executors(other)
 }
 
-/// Returns the upgrade step or kill that asks for a last checkpoint, if there is one.
-pub(super) fn closing(wanted: &Wanted) -> Option<Revision> {
-    match wanted.part {
-        Some(Part::Close(step) | Part::Rest(step)) => Some(step),
-        Some(Part::Keep(_) | Part::Take(..)) | None => None,
-    }
-}
-
 /// The work of a slot that is not coordinating a generation yet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Duty<'a> {

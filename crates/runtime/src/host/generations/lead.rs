@@ -28,7 +28,7 @@ use crate::transport::Session;
 const HANDOVER: Duration = Duration::from_secs(15);
 /// The longest wait for slots to close their components after the last checkpoint.
 const CLOSING: Duration = Duration::from_secs(4);
-/// After this many failures without a commit, an upgrade or a kill goes ahead without a last checkpoint.
+/// After this many failures without a commit, an upgrade goes ahead without a last checkpoint.
 const FAILING: u32 = 3;
 
 /// The slot's latest orders, or `None` once its process is stopping.
@@ -72,7 +72,7 @@ impl Lead {
             closing_since = is_closing.then(|| closing_since.unwrap_or_else(Instant::now));
             let give_up_at = closing_since.map(|since| since + HANDOVER);
             let gives_up = give_up_at.is_some_and(|at| at <= Instant::now())
-                || wanted.part.is_some() && self.status.borrow().failures().count >= FAILING;
+                || is_closing && self.status.borrow().failures().count >= FAILING;
             let pause = match duty {
                 Duty::Run if !gives_up => self.run_generation(&wanted, &mut orders, give_up_at).await,
                 Duty::Run | Duty::Idle => {
@@ -128,9 +128,12 @@ impl Lead {
         self.status.send_modify(|status| status.end(outcome.as_ref().err().cloned()));
         match outcome {
             Ok(outcome) => {
-                let closing = orders.borrow().as_ref().and_then(duty::closing);
-                if closing.is_some() && outcome != Outcome::Abandoned {
-                    self.complete(closing);
+                let part = orders.borrow().as_ref().and_then(|wanted| wanted.part.clone());
+                // A kill deletes the checkpoints, so only a confirmed commit completes it.
+                if let (Some(Part::Close(step)), Outcome::AtRest | Outcome::TimedOut)
+                | (Some(Part::Rest(step)), Outcome::AtRest) = (part, outcome)
+                {
+                    self.complete(Some(step));
                 }
                 Some(Duration::ZERO)
             }
@@ -222,7 +225,7 @@ impl Lead {
                 match verdict {
                     Verdict::Abandon => return Outcome::Abandoned,
                     Verdict::Continue => {}
-                    // The masters enforce the wait of a kill.
+                    // A kill waits for the commit without a limit.
                     Verdict::Close if matches!(wanted.part, Some(Part::Rest(_))) => stop(),
                     Verdict::Close | Verdict::Move => {
                         deadline.get_or_insert_with(|| Instant::now() + HANDOVER);
