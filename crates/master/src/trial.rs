@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use squall_control::{Deployed, Stage, State};
+use squall_control::{CellScope, Command, Deployed, Stage, State, SwapCell};
 use squall_proto::v1;
-use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
+use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
+use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis};
 
 use crate::health::components::printable;
 use crate::health::progress::{ack_deadline, after_colon, blocked};
@@ -41,7 +42,7 @@ const RECORDS: Measure = |it| it.records;
 pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Verdict {
     let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait && !it.keeps().is_zero());
     let Some((standby, new)) = standby.zip(state.topology(name)) else { return Verdict::Passed };
-    if new.shape().checked().topology().config.get(SETTING).and_then(serde_json::Value::as_bool) == Some(false) {
+    if !is_compared(new) {
         return Verdict::Passed;
     }
     let old = standby.other();
@@ -56,7 +57,9 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     // In an outage that both versions suffer, the new one acks nothing either.
     let was_failing =
         before.components.iter().any(|(name, it)| it.is_spout && baseline(before, name, TUPLES) >= 1.0 - MARGIN);
-    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !was_failing)) {
+    // A held checkpoint delays all acks.
+    let is_excused = was_failing || old.has_checkpoints() && rejects_more(before, after);
+    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !is_excused)) {
         return Verdict::Worse(reason);
     }
     let is_steady = |slot: &SlotId| {
@@ -76,6 +79,58 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     } else {
         Verdict::Unproven
     }
+}
+
+fn is_compared(new: &Deployed) -> bool {
+    new.shape().checked().topology().config.get(SETTING).and_then(serde_json::Value::as_bool) != Some(false)
+}
+
+/// Returns the command that tells a topology's coordinator whether it may commit rejected records, if that has changed.
+///
+/// A rollback restores the newest checkpoint, so the old version never sees the records that one has covered.
+pub(crate) fn announce(state: &State, view: &View, topology: &Deployed, now: UnixMillis) -> Option<Command> {
+    let Some(standby) = state.beside(topology.name()) else { return announce_end(state, topology) };
+    let (old, new) = if standby.is_new() { (topology, standby.other()) } else { (standby.other(), topology) };
+    if !old.has_checkpoints() || standby.keeps().is_zero() || !is_compared(new) {
+        return None;
+    }
+    let holds = match standby.stage() {
+        Stage::Prepare | Stage::Drain | Stage::Hand => true,
+        Stage::Wait => {
+            let is_suspect = |after| view.progress_of(old).is_some_and(|before| rejects_more(before, after));
+            now.since(standby.since_at()) < OBSERVE || view.progress_of(new).is_none_or(is_suspect)
+        }
+        // The verdict also applies to the last checkpoint of the version that is rolled back.
+        Stage::Return => return None,
+    };
+    write_trial(state, topology, Trial { version: new.current().version.get(), holds }.encode())
+}
+
+/// Returns the command that ends the trial of a topology's current version, once its upgrade has finished.
+pub(crate) fn announce_end(state: &State, topology: &Deployed) -> Option<Command> {
+    let trial = Trial::decode(&state.topology_cell(topology.name(), TRIAL_KEY)?.value)?;
+    let has_passed = trial.version == topology.current().version.get() && state.beside(topology.name()).is_none();
+    has_passed.then(|| write_trial(state, topology, Vec::new())).flatten()
+}
+
+fn write_trial(state: &State, topology: &Deployed, value: Vec<u8>) -> Option<Command> {
+    let cell = state.topology_cell(topology.name(), TRIAL_KEY);
+    if cell.is_some_and(|cell| *cell.value == *value) {
+        return None;
+    }
+    // The state machine accepts a swap only in the name of a worker that runs the topology.
+    let worker = topology.slots().next()?.worker.clone();
+    let scope = CellScope { worker, topology: topology.name().clone(), store_id: topology.store_id() };
+    let expected = cell.map_or(Revision::ZERO, |cell| cell.version);
+    Some(Command::SwapCell(Box::new(SwapCell { scope, key: TRIAL_KEY.to_owned(), expected, value: value.into() })))
+}
+
+/// Returns `true` if a component rejects clearly more records than in the old version, or all that it has had so far.
+fn rejects_more(before: &VersionProgress, after: &VersionProgress) -> bool {
+    after.components.iter().any(|(name, it)| {
+        let (Outcomes { finished, failed }, baseline) = (it.records.recent, baseline(before, name, RECORDS));
+        exceeds(it.records, 0, baseline) || failed > 0 && failed == finished && baseline < 1.0 - MARGIN
+    })
 }
 
 /// Returns the longest time by which an undecided trial extends the standby period.
@@ -199,5 +254,33 @@ mod tests {
         ] {
             assert_eq!(verdict(&old, &new, VersionProgress::replay_records), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn checkpoints_are_held_while_a_version_rejects_more_and_until_its_trial_ends() {
+        let (mut history, name, mut view) = (History::new(1), topology("words"), View::default());
+        history.registers("w", 1, "w:7500");
+        history.submits_with_checkpoints("words");
+        history.assigns("words", &[slot("w", 0)]);
+        history.upgrades("words", &[slot("w", 1)]);
+        let holds = |history: &mut History, view: &View| {
+            let command =
+                announce(&history.state, view, history.state.topology(&name).unwrap(), history.now.plus(OBSERVE));
+            command.into_iter().for_each(|command| history.done(command));
+            Trial::decode(&history.state.topology_cell(&name, TRIAL_KEY).unwrap().value)
+                .map(|it| (it.version, it.holds))
+        };
+        assert_eq!(holds(&mut history, &view), Some((2, true)), "the new version knows of its trial when it starts");
+        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+            history.steps("words", step);
+        }
+        view.progress.insert(("words".to_owned(), 1), VersionProgress::replay_records(&slot("w", 0), &[(90, 10); 9]));
+        for (records, expected) in [((88, 12), false), ((50, 50), true), ((0, 1), true)] {
+            view.progress
+                .insert(("words".to_owned(), 2), VersionProgress::replay_records(&slot("w", 1), &[records; 3]));
+            assert_eq!(holds(&mut history, &view), Some((2, expected)), "{records:?}");
+        }
+        history.steps("words", UpgradeStep::Finish);
+        assert_eq!(holds(&mut history, &view), None);
     }
 }

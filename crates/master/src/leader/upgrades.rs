@@ -235,7 +235,8 @@ pub(crate) async fn run(core: Arc<Core>, leading: Arc<LeaderHandle>) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        until(&core, |state| state.upgrades().next().is_some()).await;
+        let has_ended = |state: &State| state.topologies().values().any(|it| trial::announce_end(state, it).is_some());
+        until(&core, |state| state.upgrades().next().is_some() || has_ended(state)).await;
         rounds.tick().await;
         // It ends with this.
         let Ok(view) = leading.view().await else { continue };
@@ -278,7 +279,8 @@ pub(super) fn steps(
         };
         Some(Command::StepUpgrade { name: name.clone(), since: beside.since(), to })
     };
-    state.upgrades().filter_map(step).collect()
+    let trials = state.topologies().values().filter_map(|topology| trial::announce(state, view, topology, now));
+    trials.chain(state.upgrades().filter_map(step)).collect()
 }
 
 fn told(report: &v1::SlotReport) -> SlotProgress {

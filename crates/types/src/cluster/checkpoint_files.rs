@@ -6,6 +6,8 @@ pub const HEAD_KEY: &str = "checkpoints/head";
 pub const LOCATION_KEY: &str = "checkpoints/location";
 /// The cell with the oldest topology version whose checkpoints may be restored, in decimal. Only the masters write it.
 pub const FIRST_VERSION_KEY: &str = "checkpoints/first-version";
+/// The cell in which the leader describes a version's [`Trial`]. It is empty or absent if there is none.
+pub const TRIAL_KEY: &str = "checkpoints/trial";
 /// The prefix of the empty files that keep a checkpoint from being deleted.
 pub const HOLD_PREFIX: &str = "hold-";
 /// The attachment in which `squall submit --from` ships a savepoint.
@@ -17,6 +19,28 @@ pub const MAX_FILE_BYTES: usize = 2 << 20;
 pub const MASTERS_CHECKPOINT_BYTES: u64 = 256 << 20;
 
 const MAX_NAME_BYTES: usize = 128;
+
+/// The trial of a topology version that may still be rolled back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Trial {
+    /// The version on trial.
+    pub version: u64,
+    /// Whether checkpoints that cover rejected records must wait.
+    pub holds: bool,
+}
+
+impl Trial {
+    /// Returns the value of the cell [`TRIAL_KEY`].
+    pub fn encode(self) -> Vec<u8> {
+        format!("{} {}", self.version, self.holds).into_bytes()
+    }
+
+    /// Parses the value of the cell [`TRIAL_KEY`].
+    pub fn decode(value: &[u8]) -> Option<Self> {
+        let (version, holds) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+        Some(Self { version: version.parse().ok()?, holds: holds.parse().ok()? })
+    }
+}
 
 /// Returns `true` if `name` has 1 to 128 lowercase ASCII letters, digits and hyphens. Such a name is safe in any path.
 pub fn is_valid_name(name: &str) -> bool {

@@ -14,10 +14,12 @@ mod tests;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
+
 pub use claim::{Claim, ClaimError};
 pub use hold::Hold;
 
-use crate::store::Store;
+use crate::store::{Store, StoreError};
 
 /// A store that outlives the topologies that use it, such as a prefix in an S3 bucket.
 #[derive(Clone)]
@@ -59,6 +61,12 @@ impl Storage {
     #[must_use]
     pub fn with_setup(self, setup: Setup) -> Self {
         Self { setup, ..self }
+    }
+
+    /// Returns the trial of a topology version, or `None` if it is not on trial.
+    pub(crate) async fn trial(&self, version: u64) -> Result<Option<Trial>, StoreError> {
+        let cell = self.home.get(TRIAL_KEY).await?;
+        Ok(cell.and_then(|cell| Trial::decode(&cell.value)).filter(|trial| trial.version == version))
     }
 
     /// Returns the store that holds the head and the files.

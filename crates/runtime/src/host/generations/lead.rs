@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::crew::{Receivers, Senders, gather};
 use super::duty::{self, Duty, Verdict};
 use super::gate::Gate;
+use super::held::{self, Held};
 use super::messages::{Down, Start, Up};
 use super::status::{Failure, Origin, Status};
 use super::{Context, takeover};
@@ -43,6 +44,15 @@ enum Outcome {
     TimedOut,
     /// New orders made the generation pointless.
     Abandoned,
+}
+
+/// A generation that has been claimed, and has its sessions.
+struct Started {
+    claim: Claim,
+    senders: Senders,
+    receivers: Receivers,
+    /// Whether this version may still be rolled back.
+    on_trial: bool,
 }
 
 /// The coordinator. It is idle in all slots but one.
@@ -122,7 +132,7 @@ impl Lead {
             started = self.start(&layout, wanted.placement.step() == Some(Step::Switch)) => started,
         };
         let outcome = match started {
-            Ok((claim, sessions)) => self.supervise(claim, sessions, &layout, orders).await,
+            Ok(started) => self.supervise(started, &layout, orders).await,
             Err(failure) => Err(failure),
         };
         self.status.send_modify(|status| status.end(outcome.as_ref().err().cloned()));
@@ -154,7 +164,7 @@ impl Lead {
     }
 
     /// Opens a session with every slot, and then claims the next generation.
-    async fn start(&self, layout: &Placement, is_moving: bool) -> Result<(Claim, (Senders, Receivers)), Failure> {
+    async fn start(&self, layout: &Placement, is_moving: bool) -> Result<Started, Failure> {
         let Context { setup, storage, .. } = &*self.context;
         let topology = setup.program.topology();
         if layout.slots.values().flat_map(Peer::tasks).count() < usize::from(topology.task_count()) {
@@ -163,22 +173,19 @@ impl Lead {
         }
         let since = self.status.borrow().waiting.as_ref().map_or_else(Instant::now, |(since, _)| *since);
         let patient_until = is_moving.then(|| since + HANDOVER);
-        let sessions = gather((&self.context, &self.gate), layout, patient_until, |slot| self.wait_for(slot)).await;
+        let (senders, receivers) =
+            gather((&self.context, &self.gate), layout, patient_until, |slot| self.wait_for(slot)).await;
         self.wait_for("the checkpoint store".to_owned());
         let token = u128::from(layout.version.get()) << 64 | u128::from(setup.membership.incarnation.get());
-        Ok((checkpoint::claim(storage, topology, token).await?, sessions))
+        let on_trial = takeover::retry(async || Ok(storage.trial(setup.version.get()).await?)).await?.is_some();
+        Ok(Started { claim: checkpoint::claim(storage, topology, token).await?, senders, receivers, on_trial })
     }
 
     /// Runs a claimed generation until it fails, or the orders end it.
-    async fn supervise(
-        &self,
-        claim: Claim,
-        (senders, mut receivers): (Senders, Receivers),
-        layout: &Placement,
-        orders: &mut Orders,
-    ) -> Result<Outcome, Failure> {
-        let setup = &self.context.setup;
-        let start = Start { generation: Generation::of(&claim), placement: layout.clone(), trial: false };
+    async fn supervise(&self, started: Started, layout: &Placement, orders: &mut Orders) -> Result<Outcome, Failure> {
+        let (Started { claim, senders, mut receivers, on_trial }, setup) = (started, &self.context.setup);
+        let (generation, placement) = (Generation::of(&claim), layout.clone());
+        let start = Start { generation, placement, trial: false, reports_rejections: on_trial };
         senders.broadcast(&Down::Start(Box::new(start))).await;
         let (reporter, reports) = mpsc::channel(Session::CAPACITY);
         let (commanders, commands) = layout.slots.iter().map(|_| mpsc::channel(Session::CAPACITY)).unzip();
@@ -253,18 +260,33 @@ impl Lead {
             None => self.status.send_modify(|status| status.waiting = None),
         };
         show(&starting);
+        let mut held = Held::new(&self.context.storage, self.context.setup.version.get());
         loop {
-            match receivers.next().await {
-                Ok((index, Up::Report(report))) => {
-                    if matches!(report, Report::Ready) {
-                        starting.remove(&index);
-                        show(&starting);
+            let reports: Vec<_> = tokio::select! {
+                biased;
+                message = receivers.next() => match message {
+                    Ok((index, Up::Report(report))) => {
+                        if matches!(report, Report::Ready) {
+                            starting.remove(&index);
+                            show(&starting);
+                        }
+                        held.filter(index, report).into_iter().collect()
                     }
-                    // The coordinator has returned if the sources have finished.
-                    let _ = reporter.send((index, report)).await;
-                }
-                Ok((_, Up::Leaving)) => stop(),
-                Err(failure) => return failure,
+                    Ok((index, Up::Rejected)) if held.begin() => {
+                        vec![(index, Report::Waiting { cause: held::CAUSE.to_owned(), indirect: false })]
+                    }
+                    Ok((_, Up::Rejected)) => continue,
+                    Ok((_, Up::Leaving)) => {
+                        stop();
+                        continue;
+                    }
+                    Err(failure) => return failure,
+                },
+                released = held.released() => released,
+            };
+            for report in reports {
+                // The coordinator has returned if the sources have finished.
+                let _ = reporter.send(report).await;
             }
         }
     }
@@ -286,7 +308,12 @@ impl Lead {
         let manifest = takeover::retry(async || Ok(storage.latest(setup.program.topology()).await?)).await?;
         layout.slots.values_mut().for_each(|peer| peer.address = None);
         let mut starting = layout.slots.len();
-        let start = Start { generation: Generation::trial(manifest), placement: layout, trial: true };
+        let start = Start {
+            generation: Generation::trial(manifest),
+            placement: layout,
+            trial: true,
+            reports_rejections: false,
+        };
         senders.broadcast(&Down::Start(Box::new(start))).await;
         while starting > 0 {
             starting -= usize::from(matches!(receivers.next().await?, (_, Up::Report(Report::Ready))));

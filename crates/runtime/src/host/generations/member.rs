@@ -1,5 +1,6 @@
 //! A slot's side of a control session: runs one [`Slot`] for each session, and stops it when the session ends.
 
+use std::cell::OnceCell;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::Context;
 use super::gate::{Admitted, Gate};
 use super::messages::{Down, Start, Up, encode, receive};
 use super::totals::Totals;
+use super::{Context, held};
 use crate::checkpoint::{Participant, Report};
 use crate::health::Stage;
 use crate::host::{Ended, HostError, Turn};
 use crate::transport::Session;
-use crate::{Membership, Slot};
+use crate::{Membership, Monitor, Slot};
 
 /// The time that lanes have to stop in a rollback. After that the process exits, and its worker starts another.
 const ROLLBACK_GRACE: Duration = Duration::from_secs(3);
@@ -167,7 +168,13 @@ impl Member {
         }
         let admitted = self.next.take()?;
         let ((joined, slots), (progress, watched)) = (mpsc::channel(1), watch::channel(Progress::Starting));
-        let run = Run { context: self.context.clone(), joined, progress, leaving: self.leaving.clone() };
+        let run = Run {
+            context: self.context.clone(),
+            joined,
+            progress,
+            leaving: self.leaving.clone(),
+            on_trial: OnceCell::new(),
+        };
         self.session = Some(Box::pin(run.serve(admitted)));
         (self.joined, self.progress) = (slots, watched);
         None
@@ -194,6 +201,8 @@ struct Run {
     joined: mpsc::Sender<Box<Slot>>,
     progress: watch::Sender<Progress>,
     leaving: CancellationToken,
+    /// The slot's metrics, if the coordinator must know of its rejected records.
+    on_trial: OnceCell<Monitor>,
 }
 
 impl Run {
@@ -207,7 +216,13 @@ impl Run {
         let work = async {
             let join = async { reporter.send(self.join(*start, participant.clone()).await).await };
             let report = async {
+                let mut reported = 0;
                 while let Some(report) = reports.recv().await {
+                    let monitor = self.on_trial.get().filter(|_| matches!(report, Report::Saved { .. }));
+                    if let Some(rejections) = monitor.map(held::rejections).filter(|count| *count > reported) {
+                        reported = rejections;
+                        let _ = sender.send(encode(&Up::Rejected)).await;
+                    }
                     // A session that fails also ends `obey`.
                     let _ = sender.send(encode(&Up::Report(report))).await;
                 }
@@ -249,6 +264,9 @@ impl Run {
             Ok(slot) => slot,
             Err(error) => return Report::Failed { cause: HostError::from(error).line() },
         };
+        if start.reports_rejections {
+            self.on_trial.get_or_init(|| slot.monitor());
+        }
         let linked = slot.linked();
         // The receiver lives longer than this future, and the channel is empty.
         let _ = self.joined.try_send(Box::new(slot));

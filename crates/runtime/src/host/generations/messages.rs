@@ -37,6 +37,8 @@ pub(super) struct Start {
     pub placement: Placement,
     /// Only tests the restore. The slot connects to no peer and is never started.
     pub trial: bool,
+    /// The version may still be rolled back, so the slot sends [`Up::Rejected`].
+    pub reports_rejections: bool,
 }
 
 /// A message to the coordinator.
@@ -45,6 +47,8 @@ pub(super) enum Up {
     Report(Report),
     /// The slot's process is stopping and asks for a last checkpoint.
     Leaving,
+    /// The slot has rejected records since its previous checkpoint. Its [`Report::Saved`] follows.
+    Rejected,
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Bytes {

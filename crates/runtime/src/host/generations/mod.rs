@@ -9,6 +9,7 @@
 mod crew;
 mod duty;
 mod gate;
+mod held;
 mod lead;
 mod member;
 mod messages;

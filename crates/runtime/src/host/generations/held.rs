@@ -1,0 +1,111 @@
+//! Holds back the checkpoints in which a version on trial has rejected records, until the leader has judged them.
+//!
+//! If the version is rolled back instead, its predecessor restores the checkpoint before and reads those records again.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::time::{Instant, sleep};
+
+use crate::Monitor;
+use crate::checkpoint::Report;
+use crate::checkpoint::storage::Storage;
+
+/// The time after which the leader has seen a rejection. Slots send their metrics once a second.
+const REPORTED_IN: Duration = Duration::from_millis(2_500);
+/// The interval at which the leader's verdict is read.
+const POLL: Duration = Duration::from_millis(200);
+
+/// The reason that status gives if a held checkpoint is late.
+pub(super) const CAUSE: &str = "the new version rejects records, so its output waits until its trial is decided";
+
+/// Returns the number of records that a slot has rejected in its generation.
+pub(super) fn rejections(monitor: &Monitor) -> u64 {
+    let totals = monitor.totals();
+    totals.components.iter().filter_map(|component| component.user.counters.get("rejected")).sum()
+}
+
+/// The reports that the coordinator must not receive yet.
+pub(super) struct Held<'a> {
+    storage: &'a Storage,
+    version: u64,
+    reports: Vec<(usize, Report)>,
+    /// Completes when the checkpoint may commit, with `true` if the trial is over.
+    verdict: Option<LocalBoxFuture<'a, bool>>,
+    is_over: bool,
+}
+
+impl<'a> Held<'a> {
+    pub(super) fn new(storage: &'a Storage, version: u64) -> Self {
+        Self { storage, version, reports: Vec::new(), verdict: None, is_over: false }
+    }
+
+    /// Holds the checkpoint in progress. Returns `false` if the trial is over.
+    pub(super) fn begin(&mut self) -> bool {
+        let (storage, version, began) = (self.storage, self.version, Instant::now());
+        let verdict = async move {
+            loop {
+                match storage.trial(version).await {
+                    Ok(None) => return true,
+                    Ok(Some(trial)) if !trial.holds && began.elapsed() >= REPORTED_IN => return false,
+                    Ok(Some(_)) | Err(_) => sleep(POLL).await,
+                }
+            }
+        };
+        if !self.is_over {
+            self.verdict = Some(Box::pin(verdict));
+        }
+        !self.is_over
+    }
+
+    /// Returns the report unless it would let a held checkpoint commit.
+    pub(super) fn filter(&mut self, index: usize, report: Report) -> Option<(usize, Report)> {
+        if self.verdict.is_none() || !matches!(report, Report::Saved { .. }) {
+            return Some((index, report));
+        }
+        self.reports.push((index, report));
+        None
+    }
+
+    /// Waits until the held checkpoint may commit, and returns its reports. Cancel safe.
+    pub(super) async fn released(&mut self) -> Vec<(usize, Report)> {
+        let Some(verdict) = &mut self.verdict else { return pending().await };
+        self.is_over = verdict.await;
+        self.verdict = None;
+        std::mem::take(&mut self.reports)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::store::{MemoryStore, Store};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_checkpoint_with_rejections_waits_for_the_leaders_verdict() {
+        let home = Arc::new(MemoryStore::default());
+        let storage = Storage::new(home.clone());
+        let write = async |value: Vec<u8>| {
+            let expected = home.get(TRIAL_KEY).await.unwrap().map(|cell| cell.version);
+            home.swap(TRIAL_KEY, expected, value.into()).await.unwrap();
+        };
+        let saved = || Report::Saved { checkpoint: 1, entries: Vec::new(), pause_ns: 0, all_assigned: true };
+        let mut held = Held::new(&storage, 2);
+        write(Trial { version: 2, holds: false }.encode()).await;
+        assert!(held.filter(0, saved()).is_some(), "a checkpoint without rejections does not wait");
+
+        assert!(held.begin() && held.filter(0, saved()).is_none() && held.filter(1, Report::Request).is_some());
+        assert!(timeout(Duration::from_secs(2), held.released()).await.is_err(), "the leader has no metrics yet");
+        write(Trial { version: 2, holds: true }.encode()).await;
+        assert!(timeout(Duration::from_secs(60), held.released()).await.is_err());
+        write(Vec::new()).await;
+        assert_eq!(held.released().await.len(), 1);
+        assert!(!held.begin() && held.filter(0, saved()).is_some());
+    }
+}
