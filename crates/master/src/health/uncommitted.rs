@@ -14,6 +14,8 @@ use crate::soft_state::View;
 
 /// A kill would lose output.
 const UNCOMMITTED: Code = Code::new(2923);
+/// A coordinator keeps the output of a removed sink.
+const OUTPUT_KEPT: Code = Code::new(2948);
 
 /// The reason why a topology cannot commit the output in its checkpoints now.
 pub(crate) struct Uncommitted {
@@ -70,6 +72,15 @@ fn blocker(state: &State, view: &View, topology: &Deployed) -> Option<String> {
     bolt_problem(view, topology)
         .or_else(|| super::checkpoints::concerns(state, view, Some(topology.name())).pop().map(|it| it.cause))
         .or_else(|| missing_slot(view, topology))
+        .or_else(|| kept_output(view, topology))
+}
+
+/// Describes the output that a topology keeps for a removed sink.
+pub(crate) fn kept_output(view: &View, topology: &Deployed) -> Option<String> {
+    // A worker puts the slot and its topology before the cause.
+    let (code, owner) = (OUTPUT_KEPT.to_string(), format!(" of {}: ", topology.name()));
+    let mut kept = view.concerns.values().flatten().filter(|it| it.code == code);
+    kept.find_map(|it| Some(it.cause.split_once(&owner)?.1.to_owned()))
 }
 
 /// Returns `true` if a killed topology must stay after its wait, because its last commit is not confirmed.

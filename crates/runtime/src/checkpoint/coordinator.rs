@@ -137,7 +137,7 @@ impl Coordinator {
             let age = Duration::from_millis(millis(clock.now()).saturating_sub(committed_ms));
             stats.committed_at = Instant::now().checked_sub(age);
             (stats.bytes, stats.duration) = (restored.bytes, Duration::from_millis(restored.duration_ms));
-            stats.warning = claim.size_warning();
+            (stats.warning, stats.kept) = (claim.size_warning(), claim.kept_warning());
         }
         let late_after = LATE_AFTER.max(interval.saturating_mul(3));
         Self {

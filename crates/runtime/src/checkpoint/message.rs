@@ -17,6 +17,8 @@ pub struct Generation {
     pub manifest: Option<Manifest>,
     /// Whether sinks must repeat the commits of the restored checkpoint.
     pub repeats_commits: bool,
+    /// Output that was kept while its sink was removed, each with its checkpoint's number. Sinks commit it first.
+    pub resumed: Vec<(u64, TaskEntry)>,
 }
 
 impl Generation {
@@ -24,12 +26,13 @@ impl Generation {
     pub fn of(claim: &Claim) -> Self {
         let (lineage, manifest) = (claim.lineage(), claim.restored().cloned());
         let is_own = manifest.as_ref().is_some_and(|manifest| manifest.id.lineage == lineage);
-        Self { lineage, number: claim.generation(), manifest, repeats_commits: is_own && !claim.is_at_rest() }
+        let (repeats_commits, resumed) = (is_own && !claim.is_at_rest(), claim.resumed().to_vec());
+        Self { lineage, number: claim.generation(), manifest, repeats_commits, resumed }
     }
 
     /// Returns a generation that only tests whether a checkpoint can be restored. It must never be started.
     pub fn trial(manifest: Option<Manifest>) -> Self {
-        Self { lineage: Lineage::new(0), number: 0, manifest, repeats_commits: false }
+        Self { lineage: Lineage::new(0), number: 0, manifest, repeats_commits: false, resumed: Vec::new() }
     }
 
     /// Returns the ID of one of this generation's checkpoints.

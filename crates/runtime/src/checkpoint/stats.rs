@@ -29,6 +29,8 @@ pub struct CheckpointStats {
     pub late: Option<String>,
     /// A warning that checkpoints approach the store's size limit.
     pub warning: Option<Issue>,
+    /// A warning that output is kept for a sink that was removed.
+    pub kept: Option<Issue>,
 }
 
 impl CheckpointStats {
@@ -36,6 +38,11 @@ impl CheckpointStats {
     pub fn issues(&self) -> Vec<Issue> {
         let next_step = "check the named task or store; output is not committed until the checkpoint completes";
         let late = self.late.clone().map(|cause| Issue { code: LATE, cause, next_step });
-        late.into_iter().chain(self.warning.clone()).collect()
+        late.into_iter().chain(self.warnings()).collect()
+    }
+
+    /// Returns the problems that do not concern the checkpoint in progress.
+    pub fn warnings(&self) -> impl Iterator<Item = Issue> {
+        [&self.warning, &self.kept].into_iter().flatten().cloned()
     }
 }

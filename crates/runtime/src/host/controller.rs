@@ -439,8 +439,8 @@ impl SlotController {
             failed_generations: 0,
         };
         if let State::Generations(generations) = &self.state {
-            let warning = generations.report(&mut beat);
-            beat.issues.extend(warning.map(issue));
+            let warnings = generations.report(&mut beat);
+            beat.issues.extend(warnings.into_iter().map(issue));
         }
         beat
     }

@@ -52,13 +52,19 @@ impl Driver {
         // A savepoint's output belongs to another topology.
         let own = generation.manifest.as_ref().filter(|manifest| manifest.id.lineage == generation.lineage);
         let Some(manifest) = own else { return Ok(()) };
-        let entries = manifest.tasks_of(info.component.as_str()).iter();
-        for entry in entries.filter(|entry| usize::from(entry.index) % info.tasks == info.index) {
+        let resumed = generation.resumed.iter().filter(|(_, entry)| entry.component == info.component.as_str());
+        let restored = manifest.tasks_of(info.component.as_str()).iter();
+        let entries: Vec<_> = resumed
+            .map(|(number, entry)| (*number, entry, true))
+            .chain(restored.map(|entry| (manifest.id.number, entry, generation.repeats_commits)))
+            .filter(|(_, entry, _)| usize::from(entry.index) % info.tasks == info.index)
+            .collect();
+        for (number, entry, repeats) in entries {
             let unreadable = |cause: String| Stopped::new(format!("cannot restore the staged output: {cause}"));
             let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
             let record = retry!(reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
             let Some((_, bytes)) = record else { continue };
-            if !generation.repeats_commits {
+            if !repeats {
                 // After a clean stop, an update may have given the name to another type of sink.
                 if let Ok(committed) = decode_value::<S::Staged>(&bytes) {
                     retry_call!(self, sink.verify(&committed));
@@ -66,7 +72,7 @@ impl Driver {
                 continue;
             }
             let staged = decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
-            let id = checkpoints.commit_id(entry.index.into(), manifest.id.number);
+            let id = checkpoints.commit_id(entry.index.into(), number);
             self.commit(sink, checkpoints, id, &staged, Open::default()).await?;
         }
         Ok(())

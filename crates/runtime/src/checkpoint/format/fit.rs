@@ -90,16 +90,21 @@ impl Manifest {
         names.filter(|name| self.components.iter().all(|old| old.name != *name)).collect()
     }
 
+    /// Returns the sinks that staged output in this checkpoint, and are not in `topology`.
+    pub(crate) fn removed_sinks(&self, topology: &Checked) -> Vec<String> {
+        let staged = self.tasks.iter().filter(|task| !task.staged.is_empty()).map(|task| &task.component);
+        let mut removed: Vec<_> = staged.filter(|sink| topology.index_of(&sink.as_str().into()).is_none()).collect();
+        removed.dedup();
+        removed.into_iter().cloned().collect()
+    }
+
     /// Checks that `topology` has every sink that staged output in this checkpoint.
     pub(crate) fn check_staged(&self, topology: &Checked) -> Result<(), StoreError> {
-        let is_removed = |task: &&TaskEntry| topology.index_of(&task.component.as_str().into()).is_none();
-        let Some(task) = self.tasks.iter().filter(|task| !task.staged.is_empty()).find(is_removed) else {
-            return Ok(());
-        };
+        let Some(sink) = self.removed_sinks(topology).into_iter().next() else { return Ok(()) };
         let message = format!(
-            "sink {:?} was removed or renamed, but may not have committed its output of checkpoint {}; run a version \
+            "sink {sink:?} was removed or renamed, but may not have committed its output of checkpoint {}; run a version \
              with this sink until it has committed, and then remove it",
-            task.component, self.id.number
+            self.id.number
         );
         Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
 
-use super::{CheckpointId, Lineage, Section, damaged, envelope};
+use super::{CheckpointId, Lineage, Manifest, Section, damaged, envelope};
 use crate::store::{Store, StoreError};
 
 const MAGIC: [u8; 4] = *b"SQCH";
@@ -24,6 +24,15 @@ pub struct Checkpoint {
     /// Its size before compression.
     pub bytes: u64,
     pub(super) manifest: Section,
+}
+
+/// The staged output of sinks that were removed before they confirmed its commit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptOutput {
+    /// The checkpoint that holds the output. Its files are not deleted.
+    pub checkpoint: Checkpoint,
+    /// The names of the sinks.
+    pub sinks: Vec<String>,
 }
 
 /// The state of a topology's checkpoints. Replacing it by compare-and-swap commits a checkpoint.
@@ -49,6 +58,9 @@ pub struct Head {
     pub pinned: Option<Checkpoint>,
     /// True if the sources have stopped at `latest`, and sinks have committed its output.
     pub at_rest: bool,
+    /// Output that waits for a version with its sinks, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<KeptOutput>,
 }
 
 impl Head {
@@ -65,6 +77,7 @@ impl Head {
             previous: None,
             pinned: None,
             at_rest: false,
+            kept: Vec::new(),
         }
     }
 
@@ -95,6 +108,15 @@ impl Head {
         Self { latest: Some(checkpoint), previous: self.latest.clone(), pinned, at_rest: false, ..self.clone() }
     }
 
+    /// Drops the kept output of the sinks in `manifest`. They commit it before they reach their first barrier.
+    pub(crate) fn without_delivered(mut self, manifest: &Manifest) -> Self {
+        for kept in &mut self.kept {
+            kept.sinks.retain(|sink| manifest.components.iter().all(|component| component.name != *sink));
+        }
+        self.kept.retain(|kept| !kept.sinks.is_empty());
+        self
+    }
+
     /// Returns `true` if neither this head nor any later one can refer to the files of `id`.
     ///
     /// An outdated head therefore never deletes a file that is in use.
@@ -102,7 +124,7 @@ impl Head {
         let is_passed = self.latest.as_ref().is_some_and(|latest| id.number < latest.id.number);
         id.lineage == self.lineage
             && (id.generation < self.generation || is_passed)
-            && self.retained().all(|retained| retained.id != id)
+            && self.retained().chain(self.kept.iter().map(|kept| &kept.checkpoint)).all(|retained| retained.id != id)
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, StoreError> {

@@ -25,7 +25,7 @@ mod section;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use head::{Checkpoint, Head};
+pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
 pub use manifest::{Manifest, SplitEntry, TaskEntry};
 pub use savepoint::{SavepointReader, write_savepoint};

@@ -4,16 +4,22 @@ use std::future::Future;
 use std::sync::Arc;
 
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
-use squall_types::codes;
 use squall_types::topology::Checked;
+use squall_types::{Code, codes};
 
 use super::{Storage, hold, open};
-use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, Lineage, Manifest, damaged};
+use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, KeptOutput, Lineage, Manifest, TaskEntry, damaged};
 use crate::health::Issue;
 use crate::store::{Store, StoreError, Swap};
 
 /// The share of the store's size limit at which status warns.
 const WARNING_PERCENT: u64 = 60;
+/// The maximum number of checkpoints that are kept for the output of removed sinks.
+const MAX_KEPT: usize = 2;
+/// The topology setting with the number of a checkpoint whose kept output is discarded.
+const DISCARD_SETTING: &str = "squall.discard_output";
+/// The output of a removed sink is kept.
+const OUTPUT_KEPT: Code = Code::new(2948);
 
 /// An operation on the head failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -45,6 +51,8 @@ pub struct Claim {
     /// True if a swap may have taken effect without an answer.
     in_doubt: bool,
     restored: Option<Manifest>,
+    /// The kept output of sinks that the topology has again, each with its checkpoint's number.
+    resumed: Vec<(u64, TaskEntry)>,
 }
 
 impl Storage {
@@ -113,10 +121,12 @@ impl Storage {
                 None => head,
             };
             let head = Head { generation, token, ..head };
+            let kept = head.kept.iter().filter(|kept| Some(&kept.checkpoint) != head.latest.as_ref()).count();
+            let needs_sinks = !(head.at_rest || self.keeps_output && kept < MAX_KEPT);
             // The claim would fence an old version that is still committing the output of a removed sink, so check
             // first. Later attempts skip this, or a running coordinator could win the swap every time.
             let mut preview = None;
-            if let Some(latest) = head.latest.as_ref().filter(|_| is_first_attempt && !head.at_rest) {
+            if let Some(latest) = head.latest.as_ref().filter(|_| is_first_attempt && needs_sinks) {
                 // A read that fails is repeated after the swap.
                 preview = Manifest::read(store.clone(), latest).await.ok();
                 preview.iter().try_for_each(|manifest| manifest.check_staged(topology))?;
@@ -129,7 +139,7 @@ impl Storage {
                     Some(manifest) => manifest,
                     None => Manifest::read(store.clone(), latest).await?,
                 };
-                if !head.at_rest {
+                if needs_sinks {
                     manifest.check_staged(topology)?;
                 }
                 for component in manifest.check(topology)? {
@@ -141,7 +151,8 @@ impl Storage {
                 restored = Some(manifest);
             }
             let has_failed = head.latest.as_ref().map_or(0, |latest| latest.id.generation) + 1 < generation;
-            let claim = Claim { store, head, version, in_doubt: false, restored };
+            let mut claim = Claim { store, head, version, in_doubt: false, restored, resumed: Vec::new() };
+            claim.keep_output(topology).await?;
             // Otherwise the uploads of generations that never commit would fill the store.
             if has_failed && let Err(error) = claim.delete_old_files().await {
                 tracing::warn!(%error, "cannot delete the files of failed checkpoints");
@@ -199,7 +210,7 @@ impl Claim {
         }
         check_size(&*self.store, manifest)?;
         let checkpoint = manifest.write(&*self.store).await?;
-        self.update(|head| (!is_latest(head)).then(|| head.with(checkpoint.clone()))).await
+        self.update(|head| (!is_latest(head)).then(|| head.with(checkpoint.clone()).without_delivered(manifest))).await
     }
 
     /// Records whether the sources have stopped at the latest checkpoint and sinks have committed its output.
@@ -229,6 +240,51 @@ impl Claim {
             let cause = format!("checkpoints have grown to {size} MiB, and their store allows {limit} MiB");
             StoreError::unavailable(cause).with_code(codes::CHECKPOINT_NEAR_LIMIT).issue()
         })
+    }
+
+    /// Returns the kept output that this generation's sinks must commit first, each with its checkpoint's number.
+    pub fn resumed(&self) -> &[(u64, TaskEntry)] {
+        &self.resumed
+    }
+
+    /// Returns a warning if output is kept for a sink that the topology lacks.
+    pub fn kept_warning(&self) -> Option<Issue> {
+        let is_resumed = |sink: &String| self.resumed.iter().any(|(_, task)| task.component == *sink);
+        let (sink, number) =
+            self.head.kept.iter().find_map(|kept| {
+                Some((kept.sinks.iter().find(|sink| !is_resumed(sink))?, kept.checkpoint.id.number))
+            })?;
+        Some(Issue {
+            code: OUTPUT_KEPT,
+            cause: format!(
+                "sink {sink:?} was removed and may not have committed its output of checkpoint {number}, which is kept"
+            ),
+            next_step: "update the topology to a version with this sink, which commits the output; to discard it, update \
+                        with --set squall.discard_output=CHECKPOINT",
+        })
+    }
+
+    /// Keeps the restored checkpoint if it has output of removed sinks, and reads that of sinks that have returned.
+    async fn keep_output(&mut self, topology: &Checked) -> Result<(), ClaimError> {
+        let uncommitted = self.restored.as_ref().filter(|_| !self.head.at_rest);
+        let sinks = uncommitted.map(|manifest| manifest.removed_sinks(topology)).unwrap_or_default();
+        let mut kept = self.head.kept.clone();
+        if let Some(checkpoint) = self.head.latest.clone() {
+            kept.retain(|kept| kept.checkpoint != checkpoint);
+            kept.extend((!sinks.is_empty()).then_some(KeptOutput { checkpoint, sinks }));
+        }
+        let discarded = topology.topology().config.get(DISCARD_SETTING).and_then(serde_json::Value::as_u64);
+        kept.retain(|kept| Some(kept.checkpoint.id.number) != discarded);
+        self.update(|head| (head.kept != kept).then(|| Head { kept: kept.clone(), ..head.clone() })).await?;
+        for KeptOutput { checkpoint, mut sinks } in kept {
+            sinks.retain(|sink| topology.index_of(&sink.as_str().into()).is_some());
+            if !sinks.is_empty() {
+                let manifest = Manifest::read(self.store.clone(), &checkpoint).await?;
+                let tasks = manifest.tasks().iter().filter(|task| sinks.contains(&task.component));
+                self.resumed.extend(tasks.map(|task| (checkpoint.id.number, task.clone())));
+            }
+        }
+        Ok(())
     }
 
     /// Swaps the head until `change` returns `None` for the stored one.

@@ -49,18 +49,28 @@ pub struct Storage {
     /// The topology's own store: the masters, a directory or memory.
     home: Arc<dyn Store>,
     setup: Setup,
+    /// Whether a claim keeps the uncommitted output of removed sinks, instead of failing.
+    keeps_output: bool,
 }
 
 impl Storage {
     /// Creates a storage that keeps checkpoints in the topology's own store.
     pub fn new(home: Arc<dyn Store>) -> Self {
-        Self { home, setup: Setup::default() }
+        Self { home, setup: Setup::default(), keeps_output: false }
     }
 
     /// Sets the external store and the savepoint.
     #[must_use]
     pub fn with_setup(self, setup: Setup) -> Self {
         Self { setup, ..self }
+    }
+
+    /// Lets a claim succeed although the topology lacks a sink with uncommitted output, which is then kept.
+    ///
+    /// A cluster needs this, because an automatic rollback has no operator who could restore the sink.
+    #[must_use]
+    pub(crate) fn keeping_output(self) -> Self {
+        Self { keeps_output: true, ..self }
     }
 
     /// Returns the trial of a topology version, or `None` if it is not on trial.

@@ -275,6 +275,30 @@ async fn a_sink_can_be_removed_only_after_it_has_committed_its_output() {
 }
 
 #[tokio::test]
+async fn a_cluster_keeps_the_output_of_a_removed_sink_until_the_sink_returns() {
+    let storage = Storage::new(memory()).keeping_output();
+    let (with, without) = (topology(2, |_| {}), topology(2, |bolt| bolt.id = "renamed".into()));
+    commit(&storage, &mut claim(&storage, 0).await.unwrap(), 0).await.unwrap();
+    // The second generation restores a checkpoint that lacks the sink.
+    for _ in 0..2 {
+        let mut claim = storage.claim(&without, 0).await.unwrap();
+        for _ in 0..3 {
+            claim.commit(&Manifest::new(claim.next_id(), &without, Vec::new())).await.unwrap();
+        }
+        claim.delete_old_files().await.unwrap();
+        assert!(claim.resumed().is_empty() && claim.kept_warning().unwrap().cause.contains("of checkpoint 1,"));
+    }
+    assert!(stored(&storage).await.contains(&(1, 1)));
+
+    let mut claim = storage.claim(&with, 0).await.unwrap();
+    assert!(claim.kept_warning().is_none());
+    assert!(claim.resumed().iter().any(|(number, task)| *number == 1 && !task.staged.is_empty()));
+    claim.commit(&Manifest::new(claim.next_id(), &with, Vec::new())).await.unwrap();
+    claim.delete_old_files().await.unwrap();
+    assert!(head(&storage).await.kept.is_empty() && !stored(&storage).await.contains(&(1, 1)));
+}
+
+#[tokio::test]
 async fn checkpoints_from_before_the_first_version_are_never_restored() {
     let folder = tempfile::tempdir().unwrap();
     let home = memory();

@@ -79,7 +79,7 @@ pub(super) struct Generations {
 impl Generations {
     pub(super) fn new(setup: Setup, wanted: Wanted, health: Health) -> Self {
         let (gate, sessions) = Gate::new(setup.membership.identity(), setup.fingerprint.clone());
-        let context = Rc::new(Context { storage: setup.program.checkpoint_storage(), setup, health });
+        let context = Rc::new(Context { storage: setup.program.checkpoint_storage().keeping_output(), setup, health });
         let ((orders, ordered), (status, watched)) = (watch::channel(None), watch::channel(Status::default()));
         let lead = Box::pin(Lead { context: context.clone(), gate: gate.clone(), status }.run(ordered));
         let member = Member::new(context.clone(), gate.clone(), sessions);
@@ -144,8 +144,8 @@ impl Generations {
         }
     }
 
-    /// Fills in the coordinator's part of a heartbeat. Returns its issue, if it has one.
-    pub(super) fn report(&self, beat: &mut internal::Beat) -> Option<Issue> {
+    /// Fills in the coordinator's part of a heartbeat. Returns its issues.
+    pub(super) fn report(&self, beat: &mut internal::Beat) -> Vec<Issue> {
         let status = self.status.borrow();
         let failures = status.failures();
         (beat.done_version, beat.upgraded) = (status.done.get(), status.upgraded.get());
@@ -154,7 +154,7 @@ impl Generations {
         if let Some(failure) = failures.last.filter(|_| beat.text.is_empty() && !self.stopping) {
             beat.text = format!("rolled back: {}", failure.brief());
         }
-        status.warning()
+        status.warnings()
     }
 
     pub(super) fn stats(&self) -> v1::SlotStats {

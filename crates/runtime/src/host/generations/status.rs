@@ -152,9 +152,9 @@ impl Status {
         self.running.as_ref().map(CoordinatorHandle::stats).or_else(|| self.earlier.clone()).filter(|_| self.leads)
     }
 
-    /// Returns the warning that checkpoints are about to outgrow their store.
-    pub(super) fn warning(&self) -> Option<Issue> {
-        self.checkpoints()?.warning
+    /// Returns the coordinator's warnings.
+    pub(super) fn warnings(&self) -> Vec<Issue> {
+        self.checkpoints().map(|stats| stats.warnings().collect()).unwrap_or_default()
     }
 
     /// Returns the statistics, if this slot is the coordinator.
