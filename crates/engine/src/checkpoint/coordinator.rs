@@ -181,9 +181,12 @@ impl Coordinator {
 
     /// Returns when the next periodic checkpoint begins, or `None` while one is in progress.
     pub fn deadline_ns(&self) -> Option<u64> {
-        let pause_ns = self.pause_ns.min(self.previous_pause_ns);
-        let interval_ns = self.interval_ns.max(pause_ns.saturating_mul(PAUSE_FACTOR));
-        (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(interval_ns))
+        (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(self.effective_interval_ns()))
+    }
+
+    /// Returns the interval, including any extension for long pauses.
+    pub fn effective_interval_ns(&self) -> u64 {
+        self.interval_ns.max(self.pause_ns.min(self.previous_pause_ns).saturating_mul(PAUSE_FACTOR))
     }
 
     /// Returns the participants that have not completed the current phase.

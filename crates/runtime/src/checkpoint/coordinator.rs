@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::format::{CheckpointId, Manifest, TaskEntry};
 use super::splits::Unassigned;
+use super::stats::extension_warning;
 use super::storage::{Claim, ClaimError, Storage};
 use super::{CheckpointError, CheckpointStats, Command, Report, retry};
 use crate::clock::Clock;
@@ -106,6 +107,8 @@ pub struct Coordinator {
     claim: Claim,
     topology: Checked,
     topology_version: u64,
+    /// The configured interval.
+    interval: Duration,
     protocol: protocol::Coordinator,
     commands: Vec<mpsc::Sender<Command>>,
     reports: mpsc::Receiver<(usize, Report)>,
@@ -151,6 +154,7 @@ impl Coordinator {
             claim,
             topology: topology.clone(),
             topology_version: 0,
+            interval,
             commands,
             reports,
             clock,
@@ -281,6 +285,12 @@ impl Coordinator {
         (stats.committed_at, stats.warning) = (Some(Instant::now()), self.claim.size_warning());
         stats.duration = Duration::from_nanos(self.clock.now_ns() - self.began_ns);
         stats.pause = Duration::from_nanos(self.protocol.pause_ns());
+        let effective = Duration::from_nanos(self.protocol.effective_interval_ns());
+        let extended = extension_warning(self.interval, effective, stats.pause);
+        if let Some(issue) = extended.as_ref().filter(|_| stats.extended.is_none()) {
+            tracing::warn!(code = %issue.code, "{}; {}", issue.cause, issue.next_step);
+        }
+        stats.extended = extended;
         tracing::debug!(checkpoint = number, bytes = stats.bytes, duration = ?stats.duration, pause = ?stats.pause, "committed a checkpoint");
         self.protocol.published();
         if self.deletion.is_empty() {

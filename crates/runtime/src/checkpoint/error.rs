@@ -16,6 +16,8 @@ pub(super) const LATE: Code = Code::new(2903);
 pub(crate) const STATE_FAILED: Code = Code::new(2904);
 /// A newer generation has begun.
 const SUPERSEDED: Code = Code::new(2905);
+/// Long pauses have extended the interval.
+pub(super) const LONG_PAUSES: Code = Code::new(2906);
 
 /// The reason a generation cannot begin or continue.
 #[derive(Clone, Debug, thiserror::Error)]

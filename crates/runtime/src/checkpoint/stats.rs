@@ -4,8 +4,25 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::error::LATE;
+use super::error::{LATE, LONG_PAUSES};
 use crate::health::Issue;
+
+/// An extended interval is reported once it is this long, and twice the configured one.
+const REPORTED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Returns a warning if pauses have extended the interval so far that output is noticeably delayed.
+pub(super) fn extension_warning(configured: Duration, effective: Duration, pause: Duration) -> Option<Issue> {
+    (effective >= REPORTED_INTERVAL.max(configured.saturating_mul(2))).then(|| Issue {
+        code: LONG_PAUSES,
+        cause: format!(
+            "a task pauses for {:.1} s to save its state, so checkpoints are {} s apart instead of {} s",
+            pause.as_secs_f64(),
+            effective.as_secs(),
+            configured.as_secs_f64()
+        ),
+        next_step: "raise the parallelism or keep less state; to accept the delay, set a longer checkpoint interval",
+    })
+}
 
 /// The state of a topology's checkpoints. Until the first one commits, it describes the restored checkpoint.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +48,8 @@ pub struct CheckpointStats {
     pub warning: Option<Issue>,
     /// A warning that output is kept for a sink that was removed.
     pub kept: Option<Issue>,
+    /// A warning that long pauses have extended the interval.
+    pub extended: Option<Issue>,
 }
 
 impl CheckpointStats {
@@ -43,6 +62,24 @@ impl CheckpointStats {
 
     /// Returns the problems that do not concern the checkpoint in progress.
     pub fn warnings(&self) -> impl Iterator<Item = Issue> {
-        [&self.warning, &self.kept].into_iter().flatten().cloned()
+        [&self.warning, &self.kept, &self.extended].into_iter().flatten().cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_is_reported_once_it_is_long_and_twice_the_configured_one() {
+        let [pause, second] = [6, 1].map(Duration::from_secs);
+        let warning = |configured, effective| extension_warning(second * configured, second * effective, pause);
+        assert!(warning(1, 9).is_none() && warning(100, 120).is_none());
+        let stats = CheckpointStats { extended: warning(1, 120), ..CheckpointStats::default() };
+        let causes: Vec<_> = stats.issues().into_iter().map(|issue| issue.cause).collect();
+        assert_eq!(
+            causes,
+            ["a task pauses for 6.0 s to save its state, so checkpoints are 120 s apart instead of 1 s"]
+        );
     }
 }
