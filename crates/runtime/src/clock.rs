@@ -1,25 +1,49 @@
 //! A monotonic nanosecond clock that also maps its readings to wall-clock time.
 
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use squall_types::Timestamp;
 use tokio::time::{Duration, Instant};
 
+/// A smaller correction of the system clock is not followed, so that jitter between readings has no effect.
+const MIN_STEP_MICROS: i64 = 1_000_000;
+
+/// The highest offset of the system clock from the monotonic clock that this process has seen, in microseconds.
+static OFFSET: AtomicI64 = AtomicI64::new(i64::MIN);
+
 /// A monotonic clock that can be simulated. On a paused tokio runtime, it advances only when all tasks are idle.
+///
+/// The wall-clock time of a [`system`](Self::system) clock follows corrections forward. It never goes back, because
+/// watermarks and timers must not.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
     epoch: Timestamp,
+    /// The system clock's highest offset, and its value at `start`. `None` if the epoch was given.
+    follows: Option<(&'static AtomicI64, i64)>,
 }
 
 impl Clock {
     /// Creates a clock whose current wall-clock time is `epoch`.
     pub fn starting_at(epoch: Timestamp) -> Self {
-        Self { start: Instant::now(), epoch }
+        Self { start: Instant::now(), epoch, follows: None }
     }
 
     /// Creates a clock that starts at the system time.
     pub fn system() -> Self {
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        Self::starting_at(Timestamp::from_micros(i64::try_from(since.as_micros()).unwrap_or(i64::MAX)))
+        let (now, offset) = read_system();
+        Self::following(now, &OFFSET, offset)
+    }
+
+    fn following(epoch: Timestamp, highest: &'static AtomicI64, offset: i64) -> Self {
+        Self { follows: Some((highest, record(highest, offset))), ..Self::starting_at(epoch) }
+    }
+
+    /// Returns `true` if the wall-clock time can jump forward. Each call of [`system`](Self::system) checks for that.
+    pub(crate) const fn can_jump(&self) -> bool {
+        self.follows.is_some()
     }
 
     /// Returns the nanoseconds since the clock was created.
@@ -36,11 +60,44 @@ impl Clock {
 
     /// Converts a [`now_ns`](Self::now_ns) reading to wall-clock time.
     pub fn timestamp(&self, ns: u64) -> Timestamp {
-        Timestamp::from_micros(self.epoch.micros().saturating_add((ns / 1_000) as i64))
+        let step = self.follows.map_or(0, |(highest, at_start)| highest.load(Ordering::Relaxed) - at_start);
+        Timestamp::from_micros(self.epoch.micros().saturating_add((ns / 1_000) as i64).saturating_add(step))
     }
 
     /// Converts a [`now_ns`](Self::now_ns) reading to an instant for timers.
     pub fn instant(&self, ns: u64) -> Instant {
         self.start + Duration::from_nanos(ns)
+    }
+}
+
+/// Returns the system time, and its offset from the monotonic clock.
+fn read_system() -> (Timestamp, i64) {
+    static ORIGIN: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
+    let micros = |duration: Duration| i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
+    let origin = *ORIGIN;
+    // In this order, a thread that is descheduled between the readings sees a lower offset, which is ignored.
+    let now = micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    (Timestamp::from_micros(now), now - micros(origin.elapsed()))
+}
+
+/// Records a reading of the offset, and returns the highest so far.
+fn record(highest: &AtomicI64, offset: i64) -> i64 {
+    let raise = |known: i64| (offset >= known.saturating_add(MIN_STEP_MICROS)).then_some(offset);
+    highest.fetch_update(Ordering::Relaxed, Ordering::Relaxed, raise).map_or_else(|known| known, |_| offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_follows_a_correction_forward_but_not_back() {
+        const HOUR: i64 = 3_600_000_000;
+        static HIGHEST: AtomicI64 = AtomicI64::new(i64::MIN);
+        let clock = Clock::following(Timestamp::from_micros(0), &HIGHEST, 7);
+        for (offset, expected) in [(5_000, 0), (7 + HOUR, HOUR), (7, HOUR)] {
+            record(&HIGHEST, offset);
+            assert_eq!((clock.now().micros(), clock.now_ns()), (expected, 0));
+        }
     }
 }

@@ -1,6 +1,6 @@
-//! Detects a step of the system clock after the slot started.
+//! Detects that the system clock was set back after the slot started.
 //!
-//! A slot's clock is monotonic, because watermarks and timers must not go back. It therefore cannot follow a correction.
+//! A slot's clock follows only corrections forward, because watermarks and timers must not go back.
 
 use squall_proto::internal::SlotIssue;
 use squall_types::{Timestamp, codes};

@@ -357,7 +357,9 @@ impl<'a> Control<'a> {
     }
 
     fn beat(&mut self, mut beat: internal::Beat) {
-        let clocks = self.controller.slot().map(|slot| (slot.clock().now(), Clock::system().now()));
+        // Reading the system clock first lets the slot's clock catch up with a correction.
+        let system = Clock::system().now();
+        let clocks = self.controller.slot().map(|slot| (slot.clock().now(), system));
         beat.issues.extend(clocks.and_then(|(slot, system)| super::clock::skew(slot, system)));
         self.say(Up::Beat(internal::Beat { address: self.address.clone(), ..beat }));
     }

@@ -412,9 +412,12 @@ impl Chain {
     pub fn timer_deadline_ns(&mut self) -> Option<u64> {
         /// Keeps the deadline representable. The lane computes it again when it wakes.
         const LONGEST_US: i64 = 3_600_000_000;
+        /// A timer is this late at most after the system clock has been set forward.
+        const RECHECK_US: i64 = 1_000_000;
+        let longest_us = if self.run.clock.can_jump() { RECHECK_US } else { LONGEST_US };
         let next = self.nodes[0].next_timer(TimeDomain::Processing)?;
         let wait_us = next.micros().saturating_sub(self.run.clock.timestamp(self.last_ns).micros());
-        Some(self.last_ns + wait_us.clamp(0, LONGEST_US).unsigned_abs() * 1_000)
+        Some(self.last_ns + wait_us.clamp(0, longest_us).unsigned_abs() * 1_000)
     }
 
     /// Fires a bounded number of timers up to `until`. Their rows are for [`step`](Self::step).
