@@ -90,7 +90,7 @@ pub(crate) struct Silence {
 /// A wall-clock deadline that a restart no longer postpones.
 ///
 /// A rollback forgets that a deadline expired after the checkpoint, although a sink may have sent the result. Each
-/// deadline is therefore fixed shortly before it expires. The checkpoint then has it, and it expires again even if a
+/// deadline is therefore fixed shortly before it expires, and a checkpoint is requested. It then expires again even if a
 /// row arrives first. Fixing all deadlines instead would make every key silent after a long outage.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Fixed {
@@ -208,6 +208,8 @@ struct Task {
     not_before: i64,
     /// The fixed deadline of the current key.
     fixed: Option<Fixed>,
+    /// The time at which the latest requested checkpoint begins.
+    checkpoint_at: i64,
     /// The time of the first call since the last flush, which saves a clock read per row.
     now: Option<i64>,
     /// The newest event time of any key. Set at the end of input.
@@ -447,6 +449,16 @@ impl<L: Logic> OrderedBolt<L> {
         }
     }
 
+    /// Has a deadline that was fixed at `now` saved before it expires, whatever the checkpoint interval.
+    fn request_checkpoint(&mut self, out: &Collector<'_>, now: i64) {
+        let Some(fixed_for) = self.plan.fixed_for.filter(|_| now >= self.task.checkpoint_at) else { return };
+        // All keys and tasks share these times, which leave at least half of `fixed_for` for the checkpoint to commit.
+        let period = (fixed_for / 2).max(1);
+        let delay = period - now.rem_euclid(period);
+        self.task.checkpoint_at = now + delay;
+        out.request_checkpoint(Duration::from_micros(delay.unsigned_abs()));
+    }
+
     /// Fills the alert list from the state. `prepare` cannot, because restored or migrated state arrives after it.
     fn list_open_episodes(&mut self, out: &mut Collector<'_>) {
         let (Some(list), Some(handles)) = (&self.alerts, &self.handles) else { return };
@@ -524,6 +536,9 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
                 plan.advance(entry, key, watermark, task);
             }
         });
+        if clock == WALL && self.task.fixed.is_some_and(|fixed| now < fixed.due) {
+            self.request_checkpoint(out, now);
+        }
         Ok(())
     }
 

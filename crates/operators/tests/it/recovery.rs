@@ -45,10 +45,10 @@ fn crashes_change_no_result() {
 
 #[test]
 fn live_silence_that_fired_after_the_last_checkpoint_fires_again_and_resolves() {
-    let run = |crash: Option<u64>| {
+    let run = |interval: u64, crash: Option<u64>| {
         let alert = options::<AlertOptions>(json!({ "key": ["k"], "no_data": "30s" }));
         let mut builder = Pipeline::new(1, 1).operator("a", &alert, true).builder;
-        builder.checkpoints(Checkpoints::new(Duration::from_secs(7)));
+        builder.checkpoints(Checkpoints::new(Duration::from_secs(interval)));
         // `x` is silent for 32 s. `y` is silent for 29 s, and for longer if the rollback delays its row.
         let input = (0..45).fold(Mock::new(), |mock, at| {
             let key = match at {
@@ -64,9 +64,10 @@ fn live_silence_that_fired_after_the_last_checkpoint_fires_again_and_resolves() 
         assert_eq!(done.rollbacks(), u32::from(crash.is_some()));
         Vec::from_iter(rows(&done, "q").iter().map(|row| [1, 2, 5].map(|column| row[column].to_string())))
     };
-    let expected = run(None);
+    let expected = run(7, None);
     assert_eq!(Vec::from_iter(expected.iter().map(|row| row[..2].join(" "))), ["x firing", "x resolved"]);
-    assert_eq!(run(Some(31_500)), expected);
+    assert_eq!(run(7, Some(31_500)), expected);
+    assert_eq!(run(300, Some(31_500)), expected, "no periodic checkpoint precedes the alert");
 }
 
 #[test]

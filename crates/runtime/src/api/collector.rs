@@ -263,6 +263,12 @@ impl Collector<'_> {
         self.run.clock.now()
     }
 
+    /// Asks for an additional checkpoint after `delay`, if the topology takes any. The caller limits its requests.
+    #[doc(hidden)]
+    pub fn request_checkpoint(&self, delay: std::time::Duration) {
+        self.run.request_checkpoint.iter().for_each(|request| request(delay));
+    }
+
     /// Returns the error if an emitted row did not match its stream.
     pub fn error(&self) -> Option<&EmitError> {
         self.outputs.error.as_deref()

@@ -2,9 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use squall_types::{Batch, ComponentId, TaskId};
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use super::format::{Part, TaskEntry};
 use super::{Command, Generation};
@@ -44,6 +46,8 @@ pub(crate) enum LaneReport {
     /// A lane's sources have sent their final watermark.
     Finished,
     Request,
+    /// A bolt needs a checkpoint that begins at this time.
+    RequestAt(Instant),
     Failed,
 }
 
@@ -157,6 +161,11 @@ impl Participant {
     /// Sends a report. It is dropped if the generation has ended.
     pub(crate) fn report(&self, report: LaneReport) {
         let _ = self.0.reports.send(report);
+    }
+
+    /// Asks for an additional checkpoint after `delay`.
+    pub(crate) fn request_after(&self, delay: Duration) {
+        self.report(LaneReport::RequestAt(Instant::now() + delay));
     }
 
     pub(super) fn members(&self) -> MutexGuard<'_, Members> {

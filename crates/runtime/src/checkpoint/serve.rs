@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use squall_types::TaskId;
 use tokio::sync::mpsc;
@@ -40,6 +41,8 @@ struct Server {
     sinks: BTreeSet<TaskId>,
     finished_lanes: usize,
     reported_finished: bool,
+    /// The times at which bolts need a checkpoint.
+    requests: BTreeSet<Instant>,
 }
 
 impl Participant {
@@ -57,6 +60,7 @@ impl Participant {
             {
                 uploads.push(upload(part, self.store(), &store_error));
             }
+            let requested = server.requests.first().copied();
             let report = match server.answer(self, uploads.is_empty()) {
                 Some(report) => Some(report),
                 None => tokio::select! {
@@ -74,6 +78,12 @@ impl Participant {
                             self.fail(format!("{}: {error}", error.code()));
                         }
                         None
+                    }
+                    Some(()) = OptionFuture::from(requested.map(sleep_until)) => {
+                        let now = Instant::now();
+                        server.requests.retain(|at| *at > now);
+                        // No timer fires after the last barrier, and a request would delay the end.
+                        (!self.progress().last).then_some(Report::Request)
                     }
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
@@ -112,6 +122,7 @@ impl Server {
             LaneReport::Committed(task) | LaneReport::Closed(task) => _ = self.sinks.insert(task),
             LaneReport::Finished => self.finished_lanes += 1,
             LaneReport::Request => return Some(Report::Request),
+            LaneReport::RequestAt(at) => _ = self.requests.insert(at),
             LaneReport::Failed => {
                 return participant.failure().map(|(_, cause)| Report::Failed { cause: cause.clone() });
             }

@@ -62,6 +62,8 @@ impl<H: Head> Lane<H> {
     pub fn with_checkpoints(mut self, checkpoints: Option<LaneCheckpoints>) -> Self {
         if let Some(LaneCheckpoints { participant, .. }) = &checkpoints {
             self.chain.run.open_tokens = Some(0);
+            let requester = participant.clone();
+            self.chain.run.request_checkpoint = Some(Box::new(move |delay| requester.request_after(delay)));
             self.chain.nodes.iter_mut().for_each(|node| node.participant = Some(participant.clone()));
         }
         Self { checkpoints, ..self }

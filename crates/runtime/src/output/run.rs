@@ -31,6 +31,8 @@ pub struct Run {
     pub watermarks: Vec<Option<Timestamp>>,
     /// The number of tokens that have not come back. Counted only under checkpoints.
     pub open_tokens: Option<u64>,
+    /// Asks for a checkpoint after a delay. `None` without checkpoints.
+    pub request_checkpoint: Option<Box<dyn Fn(std::time::Duration) + Send>>,
     /// How many of its tuples each task, by node and place, keeps: tokens that haven't come back.
     kept: BTreeMap<(u16, u16), u64>,
     /// The spout tasks whose tuples the lane has begun to hold since it was last idle.
@@ -110,6 +112,7 @@ impl Run {
             rejection: None,
             watermarks: Vec::new(),
             open_tokens: None,
+            request_checkpoint: None,
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),
         }
