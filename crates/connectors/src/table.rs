@@ -1,6 +1,9 @@
 //! A lookup table that is read from a file.
 
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -8,6 +11,11 @@ use squall::{Column, Value};
 use squall_formats::{DecodeOptions, read_all};
 
 use crate::registry::{OptionError, TableConnector};
+
+/// A file counts as complete once it has not changed for this long.
+const QUIET: Duration = Duration::from_millis(500);
+/// The longest wait for a file that keeps changing.
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// A table whose rows are the records of one file.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -33,6 +41,47 @@ impl TableConnector for FileTableOptions {
     }
 
     fn load(&self) -> Result<Vec<Vec<Value>>, String> {
-        read_all(&self.path, &self.decode.for_path(&self.path)).map_err(|error| error.to_string())
+        let read = || read_all(&self.path, &self.decode.for_path(&self.path)).map_err(|error| error.to_string());
+        read_when_complete(&self.path, read, std::thread::sleep)
+    }
+}
+
+/// Returns the result of a `read` during and around which the file did not change.
+fn read_when_complete<T>(
+    path: &Path,
+    read: impl Fn() -> Result<T, String>,
+    mut sleep: impl FnMut(Duration),
+) -> Result<T, String> {
+    let stamp = || path.metadata().ok().filter(Metadata::is_file).map(|it| (it.ino(), it.len(), it.modified().ok()));
+    let began = Instant::now();
+    loop {
+        // The error for a missing file comes from the read. A pipe can be read only once.
+        let Some(before @ (.., modified)) = stamp() else { return read() };
+        let result = read();
+        let age = modified.and_then(|modified| modified.elapsed().ok()).unwrap_or_default();
+        sleep(QUIET.saturating_sub(age));
+        if stamp() == Some(before) {
+            return result;
+        }
+        if began.elapsed() >= MAX_WAIT {
+            return Err(format!("{} is still being written; write a new file and rename it", path.display()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_not_loaded_while_it_is_being_written() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut pieces = ["a\n", "b", "b\n"].into_iter();
+        let write_more = |_| file.as_file().write_all(pieces.next().unwrap_or_default().as_bytes()).unwrap();
+        let read = || Ok(fs::read_to_string(file.path()).unwrap());
+        assert_eq!(read_when_complete(file.path(), read, write_more).unwrap(), "a\nbb\n");
     }
 }

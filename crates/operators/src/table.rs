@@ -16,11 +16,25 @@ use crate::transform::Checked;
 /// The longest wait before a failed refresh is retried.
 const RETRY: Duration = Duration::from_secs(10);
 
+/// The wait before a table that has lost rows is loaded again, to tell whether it is still being filled.
+const CONFIRM: Duration = Duration::from_secs(10);
+
 /// A table's rows by join key. Rows with a null in the key match nothing and are left out.
 pub(crate) type Index = HashMap<Box<[Value]>, Vec<Vec<Value>>>;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn count_rows(index: &Index) -> usize {
+    index.values().map(Vec::len).sum()
+}
+
+/// Returns `true` if a load of `rows` rows may have caught the table while it is being rewritten.
+///
+/// `current` is the number of rows in use, and `previous` that of the last load if it was not used.
+fn may_be_partial(rows: usize, current: usize, previous: Option<usize>) -> bool {
+    rows < current && previous.is_none_or(|previous| rows > previous)
 }
 
 /// A table and the key to index it by.
@@ -64,11 +78,15 @@ impl Loader {
     }
 
     fn refresh(&self, every: Duration, loaded: &Weak<Loaded>, stopped: &Receiver<()>) {
-        let (name, mut wait) = (&self.lookup.table, every);
+        let (name, mut wait, mut unconfirmed) = (&self.lookup.table, every, None);
         while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
             let result = self.load();
             let Some(loaded) = loaded.upgrade() else { return };
+            let (current, previous) = (Arc::clone(&lock(&loaded.index)), unconfirmed.take());
             match result {
+                Ok(index) if may_be_partial(count_rows(&index), count_rows(&current), previous) => {
+                    (unconfirmed, wait) = (Some(count_rows(&index)), CONFIRM);
+                }
                 Ok(index) => {
                     let previous = std::mem::replace(&mut *lock(&loaded.index), index);
                     loaded.version.fetch_add(1, Ordering::Release);
@@ -161,5 +179,22 @@ impl TableReader {
 
     pub fn index(&self) -> &Index {
         &self.index
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_smaller_table_is_used_once_it_has_stopped_growing() {
+        let first_used = |loads: &[usize]| {
+            let previous = |index: usize| index.checked_sub(1).map(|index| loads[index]);
+            (0..loads.len()).find(|index| !may_be_partial(loads[*index], 100, previous(*index)))
+        };
+        assert_eq!(first_used(&[100]), Some(0));
+        assert_eq!(first_used(&[0, 40, 101]), Some(2));
+        assert_eq!(first_used(&[0, 40, 90, 90]), Some(3));
+        assert_eq!(first_used(&[99, 98]), Some(1));
     }
 }
