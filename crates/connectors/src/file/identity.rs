@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use squall_formats::Cursor;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The number of leading bytes that are hashed.
+/// The number of leading bytes, and of last read bytes, that are hashed.
 const HEAD: usize = 1024;
 
 /// A device and an inode.
@@ -25,18 +25,27 @@ pub(super) struct Position {
     pub inode: Option<Inode>,
     /// The length and hash of the file's first bytes. They tell a reused inode from the original file.
     head: (usize, u64),
+    /// The end and the hash of the last bytes that were read, if `head` does not cover them. They tell a copy of the
+    /// file from another file with the same first lines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tail: Option<(u64, u32)>,
     /// The number of bytes that were read from the disk. A shorter file has been truncated.
     pub size: u64,
     pub cursor: Cursor,
-    /// The start of the last record, if a bounded read found no line ending after it.
-    #[serde(default)]
+    /// The start of the last record, if the file ended without a line ending.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unterminated: Option<Cursor>,
-    /// Whether the source has found data in the file and has not reached its end since. Set only with checkpoints.
+    /// Whether the source has found data in the file and has not reached its end since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unread: bool,
 }
 
 impl Position {
+    /// Returns the position of a path whose file has not been opened.
+    pub fn unopened(has_unread: bool) -> Self {
+        Self { has_unread, ..Self::default() }
+    }
+
     /// Returns the start of a file.
     pub fn start(metadata: &Metadata) -> Self {
         Self { inode: Some(inode(metadata)), head: (0, xxh3_64(&[])), ..Self::default() }
@@ -47,23 +56,46 @@ impl Position {
         Self { inode: Some(inode(metadata)), ..self }
     }
 
-    /// Returns the position at an earlier `cursor` in the same file.
-    pub fn at(self, cursor: Cursor) -> Self {
-        Self { cursor, unterminated: None, ..self }
+    /// Returns the position before a chunk that ends here, and that was read from `before`.
+    pub fn before_chunk(self, before: &Self) -> Self {
+        Self { cursor: before.cursor, unterminated: before.unterminated, has_unread: true, ..self }
     }
 
-    /// Returns `true` if the file still holds the bytes that were read, and extends the hash if the file has grown.
+    /// Returns `true` if the file still holds the bytes that were read, and extends the hashes if the file has grown.
     pub fn verify(&mut self, file: &File, metadata: &Metadata) -> io::Result<bool> {
         let mut head = [0; HEAD];
         let length = file.read_at(&mut head, 0)?;
-        let same = self.inode == Some(inode(metadata))
-            && metadata.len() >= self.size
-            && head[..length].get(..self.head.0).is_some_and(|head| xxh3_64(head) == self.head.1);
-        if same {
-            self.head = (length, xxh3_64(&head[..length]));
+        if self.inode != Some(inode(metadata))
+            || metadata.len() < self.size
+            || head[..length].get(..self.head.0).is_none_or(|head| xxh3_64(head) != self.head.1)
+        {
+            return Ok(false);
         }
-        Ok(same)
+        if let Some((end, hash)) = self.tail
+            && hash_before(file, end)? != hash
+        {
+            return Ok(false);
+        }
+        self.head = (length, xxh3_64(&head[..length]));
+        if self.size > HEAD as u64 && self.tail.is_none_or(|(end, _)| end != self.size) {
+            self.tail = Some((self.size, hash_before(file, self.size)?));
+        }
+        Ok(true)
     }
+
+    /// Returns `true` if a file that failed [`verify`](Self::verify) may be an unfinished copy of the original.
+    pub fn may_be_copied_to(&self, file: &File, metadata: &Metadata) -> io::Result<bool> {
+        let mut head = [0; HEAD];
+        let length = file.read_at(&mut head, 0)?;
+        let has_head = head[..length].get(..self.head.0).is_none_or(|head| xxh3_64(head) == self.head.1);
+        Ok(has_head && metadata.len() < self.size)
+    }
+}
+
+fn hash_before(file: &File, end: u64) -> io::Result<u32> {
+    let mut bytes = [0; HEAD];
+    let length = file.read_at(&mut bytes, end.saturating_sub(HEAD as u64))?;
+    Ok(xxh3_64(&bytes[..length]) as u32)
 }
 
 /// Returns the folder that contains `path`.

@@ -1,10 +1,14 @@
 //! Lists the files that a source's `path` names.
 
-use std::fs;
+use std::fs::{self, Metadata};
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use glob::{MatchOptions, Pattern};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::lane::Listed;
 
 pub(super) fn is_pattern(path: &str) -> bool {
     path.contains(['*', '?', '['])
@@ -42,6 +46,23 @@ pub(super) fn list(path: &str) -> Result<Vec<String>, String> {
     files.sort_unstable();
     files.dedup();
     Ok(files)
+}
+
+/// Returns the time at which a file was last written, renamed or linked, in microseconds.
+///
+/// Unlike the time of modification, it cannot be set, so a file that is copied with its times still counts as new.
+pub(super) fn arrived(metadata: &Metadata) -> i64 {
+    metadata.ctime().saturating_mul(1_000_000).saturating_add(metadata.ctime_nsec() / 1_000)
+}
+
+/// Adds the size and the times to a listed name. A file that has just been deleted counts as empty.
+pub(super) fn describe(id: String) -> Listed {
+    let own = fs::symlink_metadata(&id).ok();
+    let target = own.as_ref().filter(|own| own.is_symlink()).and_then(|_| fs::metadata(&id).ok());
+    let arrived = own.iter().chain(&target).map(arrived).max().unwrap_or_default();
+    let Some(file) = target.or(own) else { return Listed { id, size: 0, arrived, stamp: 0 } };
+    let content = [file.ino(), file.len(), file.mtime() as u64, file.mtime_nsec() as u64];
+    Listed { id, size: file.len(), arrived, stamp: xxh3_64(content.map(u64::to_le_bytes).as_flattened()) }
 }
 
 /// Replaces the underscore at the start of each component, so that the rule for leading dots applies to it.

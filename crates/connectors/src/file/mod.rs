@@ -1,17 +1,20 @@
 //! Reads and writes local files.
 //!
 //! The source has one reading thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
-//! Each path is a split.
+//! Each path is a split, until there are so many that they share the splits of a [`pool`].
 
 mod done;
 pub(crate) mod feed;
 pub(crate) mod folder;
 mod identity;
+pub(crate) mod lane;
 mod listing;
+pub(crate) mod losses;
 #[cfg(feature = "s3")]
 pub(crate) mod objects;
 mod output;
 mod patch;
+pub(crate) mod pool;
 mod reading;
 mod rotation;
 mod sample;

@@ -15,7 +15,7 @@ use super::identity::parent;
 use super::output::{create_folder, sync_parent};
 use super::sink::io_error;
 use super::{FileSinkOptions, FileSourceOptions, listing};
-use crate::object::{Object, Origin, SinkSettings, SourceFactory, Target, check_decoding};
+use crate::object::{Content, Object, Origin, SinkSettings, SourceFactory, Target, check_decoding};
 use crate::outage::Fault;
 use crate::registry::OptionError;
 
@@ -41,7 +41,8 @@ impl FileSourceOptions {
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         let (origin, options) =
             (LocalFiles(self.path.to_string_lossy().into_owned()), self.decode.for_path(&self.path));
-        let factory = SourceFactory::new(origin, self.follow.then_some(RELIST), self.on_loss, &options, pushdown)?;
+        let factory =
+            SourceFactory::new(origin, self.follow.then_some(RELIST), self.loss_option(), &options, pushdown)?;
         Ok(factory.add(topology, id, settings))
     }
 }
@@ -63,10 +64,11 @@ struct LocalFiles(String);
 /// Opens a file and identifies its version. Returns `None` if it does not exist.
 fn identify(name: &str) -> Result<Option<(File, Object)>, Fault> {
     let identify = |file: File| {
-        let size = file.metadata()?.len();
+        let metadata = file.metadata()?;
+        let (size, arrived) = (metadata.len(), listing::arrived(&metadata));
         let mut tail = vec![0; size.min(TAIL) as usize];
         file.read_exact_at(&mut tail, size.saturating_sub(TAIL))?;
-        Ok((file, Object { name: name.to_owned(), size, version: Some(xxh3_64(&tail).to_string()) }))
+        Ok((file, Object { name: name.to_owned(), size, arrived, version: Some(xxh3_64(&tail).to_string()) }))
     };
     match File::open(name).and_then(identify) {
         Ok(found) => Ok(Some(found)),
@@ -93,9 +95,11 @@ impl Origin for LocalFiles {
         names.iter().filter_map(|name| identify(name).map(|found| Some(found?.1)).transpose()).collect()
     }
 
-    async fn open(&self, object: &Object) -> Result<Option<File>, Fault> {
+    async fn open(&self, object: &Object) -> Result<Content<File>, Fault> {
         let is_same = |found: &Object| (found.size, &found.version) == (object.size, &object.version);
-        Ok(identify(&object.name)?.filter(|(_, found)| is_same(found)).map(|(file, _)| file))
+        Ok(identify(&object.name)?
+            .filter(|(_, found)| is_same(found))
+            .map_or(Content::Gone, |(file, _)| Content::Ready(file)))
     }
 }
 

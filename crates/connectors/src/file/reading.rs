@@ -1,6 +1,5 @@
 //! The thread of a file source task. It lists files and decides which one to read next.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -9,6 +8,7 @@ use squall::{HealthReporter, RecordBatch, SplitHandle, SpoutWaker};
 use super::feed::{Event, Sender};
 use super::identity::Position;
 use super::listing;
+use super::pool::Listing;
 use super::rotation::Watcher;
 use super::tail::{Outcome, Shared, Tail};
 
@@ -21,10 +21,9 @@ pub(super) enum Command {
     /// Splits that were assigned together.
     Assign(Vec<(SplitHandle, String, Position)>),
     Pause(SplitHandle, bool),
+    /// Finishes a followed split once it is caught up.
+    Release(SplitHandle),
 }
-
-/// The latest list of files, or `None` before the first.
-pub(super) type Listing = Arc<Mutex<Option<Vec<String>>>>;
 
 struct Split {
     handle: SplitHandle,
@@ -33,6 +32,7 @@ struct Split {
     sent: Position,
     paused: bool,
     caught_up: bool,
+    is_released: bool,
     finished: bool,
     /// The last error and the time of the next attempt.
     failure: Option<(String, Instant)>,
@@ -60,14 +60,14 @@ impl Reading {
 
     fn serve(&mut self) -> Result<std::convert::Infallible, Stop> {
         let mut splits = Vec::new();
-        let (mut listing_problem, mut listed) = (self.list()?, Instant::now());
+        let (mut listing_problem, mut relist) = self.list_and_plan()?;
         let (mut reported, mut wait) = (None, Duration::ZERO);
         loop {
             self.receive(&mut splits, wait)?;
             // Checking many files takes time, so they are checked less often.
             let slack = Duration::from_micros(200) * splits.len() as u32;
-            if self.shared.follow && listed.elapsed() >= RELIST + slack {
-                (listing_problem, listed) = (self.list()?, Instant::now());
+            if self.shared.follow && Instant::now() >= relist + slack {
+                (listing_problem, relist) = self.list_and_plan()?;
             }
             let mut busy = false;
             for index in 0..splits.len() {
@@ -77,6 +77,7 @@ impl Reading {
                     break;
                 }
             }
+            splits.retain(|split| !split.finished);
             wait = if busy { Duration::ZERO } else { POLL + slack };
             let problem = splits.iter().find_map(|it| Some(&it.failure.as_ref()?.0)).or(listing_problem.as_ref());
             if problem != reported.as_ref() {
@@ -93,18 +94,23 @@ impl Reading {
         if self.sender.send(event) { Ok(()) } else { Err(Stop) }
     }
 
+    /// Calls [`list`](Self::list), and also returns the time of the next listing. Listing takes a fifth of the time at most.
+    fn list_and_plan(&self) -> Result<(Option<String>, Instant), Stop> {
+        let began = Instant::now();
+        let problem = self.list()?;
+        Ok((problem, Instant::now() + RELIST.max(began.elapsed() * 4)))
+    }
+
     /// Publishes the list of files. Returns the problem of a following source that has nothing to read.
     fn list(&self) -> Result<Option<String>, Stop> {
-        let found = listing::list(&self.path);
-        let mut listing = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
-        let problem = match found {
+        let problem = match listing::list(&self.path) {
             Ok(files) if !files.is_empty() => {
-                *listing = Some(files);
+                self.listing.set(files.into_iter().map(listing::describe).collect());
                 self.waker.wake();
                 return Ok(None);
             }
             // Files may be absent for a moment during rotation.
-            Ok(_) if listing.is_some() => return Ok(None),
+            Ok(_) if self.listing.get().is_some() => return Ok(None),
             Ok(_) => listing::no_match(&self.path),
             Err(problem) => problem,
         };
@@ -127,17 +133,21 @@ impl Reading {
                 Ok(Command::Assign(assigned)) => {
                     for (handle, path, sent) in assigned {
                         let backlog = self.watcher.as_ref().map(|it| it.watch(&path)).unwrap_or_default();
-                        let tail = Tail::new(path, sent, backlog, &self.shared);
+                        let tail = Tail::new(path, sent, backlog);
                         self.send(Event::Progress(handle, sent.size, tail.length))?;
-                        let (paused, caught_up, finished) = (false, false, false);
+                        let (paused, caught_up, is_released, finished) = (false, false, false, false);
                         let position = tail.position;
-                        let mut split = Split { handle, tail, sent, paused, caught_up, finished, failure: None };
+                        let mut split =
+                            Split { handle, tail, sent, paused, caught_up, is_released, finished, failure: None };
                         self.move_to(&mut split, position)?;
                         splits.push(split);
                     }
                 }
                 Ok(Command::Pause(handle, paused)) => {
                     splits.iter_mut().filter(|it| it.handle == handle).for_each(|it| it.paused = paused);
+                }
+                Ok(Command::Release(handle)) => {
+                    splits.iter_mut().filter(|it| it.handle == handle).for_each(|it| it.is_released = true);
                 }
                 Err(RecvTimeoutError::Timeout) => return Ok(()),
                 Err(RecvTimeoutError::Disconnected) => return Err(Stop),
@@ -149,7 +159,7 @@ impl Reading {
     fn step(&mut self, splits: &mut [Split], index: usize) -> Result<bool, Stop> {
         let split = &splits[index];
         let is_waiting = split.failure.as_ref().is_some_and(|(_, retry)| Instant::now() < *retry);
-        if split.finished || split.paused || is_waiting || split.tail.is_dormant() {
+        if split.finished || split.paused || is_waiting || !split.is_released && split.tail.is_dormant() {
             return Ok(false);
         }
         if !split.tail.is_open() && splits.iter().filter(|it| it.tail.is_open()).count() >= MAX_OPEN_FILES {
@@ -185,10 +195,13 @@ impl Reading {
         let (handle, position, length) = (split.handle, split.tail.position, split.tail.length);
         let was_caught_up = std::mem::take(&mut split.caught_up);
         split.failure = None;
-        match outcome {
+        let is_done = split.is_released && split.tail.is_settled();
+        match outcome
+            .map(|outcome| if is_done && matches!(outcome, Outcome::Idle) { Outcome::Finished } else { outcome })
+        {
             Ok(Outcome::Chunk(chunk)) => {
                 // A checkpoint inside the chunk saves the position before it, which must show the unread data.
-                self.move_to(split, position.at(split.sent.cursor))?;
+                self.move_to(split, position.before_chunk(&split.sent))?;
                 split.sent = position;
                 if !self.sender.chunk(handle, position, chunk) {
                     return Err(Stop);

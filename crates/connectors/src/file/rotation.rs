@@ -28,6 +28,8 @@ pub(super) struct Waiting {
 struct State {
     /// The file that was last seen at the path.
     last: Option<Inode>,
+    /// The greatest length that `last` was seen to have.
+    longest: u64,
     waiting: VecDeque<Waiting>,
 }
 
@@ -53,6 +55,12 @@ impl Backlog {
         self.lock().waiting.iter().any(|it| !known.contains(&Some(it.inode)))
     }
 
+    /// Returns the greatest length that a file was seen to have at the path since the last call.
+    pub fn take_longest(&self, inode: Option<Inode>) -> u64 {
+        let mut state = self.lock();
+        if state.last == inode { std::mem::take(&mut state.longest) } else { 0 }
+    }
+
     fn open_files(&self) -> usize {
         self.lock().waiting.iter().filter(|it| it.file.is_some()).count()
     }
@@ -60,15 +68,17 @@ impl Backlog {
     /// Queues the file at `path` if it is new. Returns `true` if the file was opened.
     fn check(&self, path: &str, may_open: bool) -> bool {
         let Some(found) = fs::metadata(path).ok().filter(fs::Metadata::is_file) else { return false };
-        let found = inode(&found);
-        if self.lock().last == Some(found) {
+        let (found, length, mut state) = (inode(&found), found.len(), self.lock());
+        if state.last == Some(found) {
+            state.longest = state.longest.max(length);
             return false;
         }
+        drop(state);
         // If this fails, the reading thread tries again and reports the error.
         let file = may_open.then(|| File::open(path).ok()).flatten();
         let file = file.filter(|file| file.metadata().is_ok_and(|it| inode(&it) == found)).map(Arc::new);
         let (is_open, mut state) = (file.is_some(), self.lock());
-        state.last = Some(found);
+        (state.last, state.longest) = (Some(found), length);
         state.waiting.push_back(Waiting { inode: found, file });
         is_open
     }
@@ -94,7 +104,7 @@ impl Watcher {
 }
 
 fn run(added: &Receiver<(String, Arc<Backlog>)>) {
-    let mut paths = Vec::new();
+    let mut paths: Vec<(String, Arc<Backlog>)> = Vec::new();
     loop {
         // Checking many paths takes time, so they are checked less often.
         match added.recv_timeout(POLL + Duration::from_micros(200) * paths.len() as u32) {
@@ -102,6 +112,8 @@ fn run(added: &Receiver<(String, Arc<Backlog>)>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
+        // The reading thread drops the backlog of a path that it has released.
+        paths.retain(|(_, backlog)| Arc::strong_count(backlog) > 1);
         let mut open: usize = paths.iter().map(|(_, backlog)| backlog.open_files()).sum();
         for (path, backlog) in &paths {
             open += usize::from(backlog.check(path, open < MAX_OPEN_FILES));

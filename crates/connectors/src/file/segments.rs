@@ -29,16 +29,29 @@ pub(super) struct Segments {
     is_pending: bool,
     /// The last commit to the unfinished file, and the file's length after it.
     committed: Option<(CommitId, u64)>,
+    /// Whether this instance has staged a checkpoint, and whether it has begun to commit one of those.
+    has_staged: bool,
+    has_committed: bool,
 }
 
 impl Segments {
     pub fn new(settings: FolderSettings, task: u32) -> Self {
         let writer = format!("{task}-c{}", std::process::id());
-        Self { settings, writer, last_name: 0, current: None, is_pending: false, committed: None }
+        Self {
+            settings,
+            writer,
+            last_name: 0,
+            current: None,
+            is_pending: false,
+            committed: None,
+            has_staged: false,
+            has_committed: false,
+        }
     }
 
     /// Returns the patch for `rows`. It names the unfinished file even without rows, so that a recovery finishes it.
     pub fn stage(&mut self, header: &[u8], rows: &[u8]) -> io::Result<Option<Patch>> {
+        self.has_staged = true;
         if self.current.is_none() && !rows.is_empty() {
             let path = self.settings.next_path(&mut self.last_name, &self.writer);
             fs::create_dir_all(&self.settings.path)?;
@@ -61,6 +74,19 @@ impl Segments {
         patch.is_last = patch.end() >= self.settings.roll_size || since.elapsed() >= self.settings.roll_interval;
         self.is_pending = true;
         Ok(Some(patch))
+    }
+
+    /// Fails if the folder has output that the restored checkpoint does not cover. Call it before each commit.
+    pub fn check_not_behind(&mut self, id: &CommitId, patch: Option<&Patch>) -> Result<(), SinkError> {
+        if !self.has_committed {
+            // A run that was refused leaves an empty file, and a checkpoint whose number another run has used.
+            let is_unwritten =
+                |it: &Patch| it.is_segment && it.offset == 0 && fs::metadata(&it.path).is_ok_and(|it| it.len() == 0);
+            let is_new = self.has_staged || patch.is_some_and(is_unwritten);
+            DoneMarker::in_folder(&self.settings.path, id).check_not_behind(is_new)?;
+            self.has_committed = self.has_staged;
+        }
+        Ok(())
     }
 
     /// Applies a patch. The file of an earlier generation is then finished, because no task continues it.

@@ -312,6 +312,9 @@ impl Sink for FileSink {
     }
 
     async fn commit(&mut self, id: Option<CommitId>, patch: &Option<Patch>, _: &mut Rejects) -> Result<(), SinkError> {
+        if let (Some(id), Some(Target::Segments(segments))) = (&id, &mut self.target) {
+            segments.check_not_behind(id, patch.as_ref())?;
+        }
         if let (Some(id), Some(patch)) = (&id, patch) {
             return self.apply(id, patch);
         }

@@ -2,11 +2,10 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 use std::{mem, thread};
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use squall::{
     Column, Discovery, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
     TopologyBuilder,
@@ -15,7 +14,9 @@ use squall_formats::{DecodeOptions, Decoder, Pushdown};
 
 use super::feed::Feed;
 use super::identity::Position;
-use super::reading::{Command, Listing, Reading};
+use super::losses::{FileLosses, LossOption};
+use super::pool::{FileSet, Listing, Pool, PoolSettings};
+use super::reading::{Command, Reading};
 use super::rotation::Watcher;
 use super::tail::Shared;
 use super::{listing, option_error};
@@ -24,6 +25,8 @@ use crate::registry::{OptionError, SourceConnector};
 
 /// Reads records from local files.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(remote = "Self")]
+#[schemars(!remote)]
 #[non_exhaustive]
 pub struct FileSourceOptions {
     /// A file, a folder, or a pattern such as `logs/**/*.jsonl`.
@@ -31,18 +34,34 @@ pub struct FileSourceOptions {
     /// Whether to keep reading as files grow, rotate and appear.
     #[serde(default)]
     pub follow: bool,
-    /// With checkpoints, the action when a file is deleted or replaced before it is read to its end.
-    #[serde(default)]
+    /// The action when a file is lost before it is read to its end. Unless a topology file sets it, `Fail` applies only
+    /// to some losses.
+    #[serde(skip)]
     pub on_loss: OnLoss,
+    /// The action when a file is lost before it is read to its end. The default depends on the kind of loss.
+    #[serde(default, rename = "on_loss")]
+    chosen_on_loss: Option<OnLoss>,
     /// The format of the files.
     #[serde(flatten)]
     pub decode: DecodeOptions,
 }
 
+impl<'de> Deserialize<'de> for FileSourceOptions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // This calls the derived function.
+        Self::deserialize(deserializer)
+            .map(|options| Self { on_loss: options.chosen_on_loss.unwrap_or_default(), ..options })
+    }
+}
+
 impl FileSourceOptions {
     /// Creates options that read `path` once.
     pub fn new(path: impl Into<PathBuf>, decode: DecodeOptions) -> Self {
-        Self { path: path.into(), follow: false, on_loss: OnLoss::Fail, decode }
+        Self { path: path.into(), follow: false, on_loss: OnLoss::Fail, chosen_on_loss: None, decode }
+    }
+
+    pub(crate) fn loss_option(&self) -> LossOption {
+        LossOption { action: self.on_loss, is_set: self.chosen_on_loss.is_some() }
     }
 
     /// Creates the source of one task, for code that wraps it.
@@ -56,7 +75,7 @@ impl FileSourceOptions {
     fn factory(&self, pushdown: &Pushdown) -> Result<impl Fn() -> FileSource + use<>, OptionError> {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let decoder = Decoder::new(&self.decode.for_path(&self.path), pushdown).map_err(option_error)?;
-        let (path, follow, on_loss) = (self.path.to_string_lossy().into_owned(), self.follow, self.on_loss);
+        let (path, follow, on_loss) = (self.path.to_string_lossy().into_owned(), self.follow, self.loss_option());
         Ok(move || FileSource {
             path: path.clone(),
             follow,
@@ -115,14 +134,16 @@ impl SourceConnector for FileSourceOptions {
         if self.is_parquet() {
             return self.add_parquet(topology, id, settings, pushdown);
         }
-        Ok(topology.source(id, settings, self.factory(pushdown)?))
+        let (make, has_event_time) = (self.factory(pushdown)?, settings.event_time.is_some());
+        let pool = PoolSettings { follow: self.follow, has_event_time, on_loss: self.loss_option() };
+        Ok(topology.source(id, settings, move || Pool::new(make(), pool)))
     }
 }
 
 struct FileSource {
     path: String,
     follow: bool,
-    on_loss: OnLoss,
+    on_loss: LossOption,
     fields: Vec<String>,
     decoder: Decoder,
     listing: Listing,
@@ -138,6 +159,22 @@ impl FileSource {
             // The thread has gone only after a fatal error, which is already reported.
             let _ = commands.send(command);
         }
+    }
+}
+
+impl FileSet for FileSource {
+    const POSITION_BYTES: usize = 240;
+
+    fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    fn start(&self, has_content: bool) -> Position {
+        Position::unopened(has_content)
+    }
+
+    fn release(&mut self, split: SplitHandle) {
+        self.command(Command::Release(split));
     }
 }
 
@@ -162,8 +199,7 @@ impl Source for FileSource {
                 decoder,
                 logger,
                 follow: self.follow,
-                has_checkpoints: context.has_checkpoints(),
-                on_loss: self.on_loss,
+                losses: FileLosses::new(self.on_loss, context),
                 drained: VecDeque::new(),
             },
             watcher: self.follow.then(Watcher::start).transpose()?,
@@ -179,9 +215,8 @@ impl Source for FileSource {
     }
 
     fn discover(&mut self) -> squall::Result<Discovery<Position>> {
-        let listing = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(files) = &*listing else { return Ok(Discovery::pending()) };
-        let splits = files.iter().map(|file| Split::new(file, Position::default())).collect();
+        let Some(files) = self.listing.get() else { return Ok(Discovery::pending()) };
+        let splits = files.iter().map(|file| Split::new(&file.id, Position::default())).collect();
         Ok(if self.follow { Discovery::open(splits) } else { Discovery::complete(splits) })
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Seek};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,11 +12,14 @@ use squall::Logger;
 use squall_formats::{Chunk, Decoder, ReadError, Reader, Step};
 
 use super::identity::{Inode, Position, inode, locate};
+use super::losses::{FileLosses, Loss};
 use super::rotation::{Backlog, Waiting};
-use crate::OnLoss;
 
 /// The time for which a renamed or deleted file is still watched, if no new file with data replaces it.
 const LINGER: Duration = Duration::from_secs(30);
+/// A file that has shrunk counts as truncated once its length has not changed for this long. Until then, it may be in
+/// the middle of being overwritten with a copy of itself.
+const SETTLE: Duration = Duration::from_secs(1);
 /// The number of rotated files whose end is remembered.
 const MAX_DRAINED: usize = 1024;
 
@@ -24,10 +28,7 @@ pub(super) struct Shared {
     pub decoder: Decoder,
     pub logger: Logger,
     pub follow: bool,
-    /// With checkpoints, `on_loss` applies, and a position is valid in a copy of its file. A checkpoint may be restored
-    /// where the same file has another device or inode, and reading it from the start would count its rows twice.
-    pub has_checkpoints: bool,
-    pub on_loss: OnLoss,
+    pub losses: FileLosses,
     /// The ends of rotated files. A pattern may match them again under their new names.
     pub drained: VecDeque<Position>,
 }
@@ -36,9 +37,9 @@ pub(super) struct Shared {
 pub(super) enum Outcome {
     /// Records were read, and the position has moved past them.
     Chunk(Chunk),
-    /// The position has moved to another file, or to the start of a truncated one.
+    /// The position has moved to another file.
     Moved,
-    /// The file of the position is gone, and the position has been reset.
+    /// The file of the position is gone or truncated, and the position has been reset.
     Abandoned,
     /// The file has no new record.
     Idle,
@@ -63,16 +64,20 @@ pub(super) struct Tail {
     draining: bool,
     /// Whether a file at the path was given up. A bounded read then accepts that the path is missing.
     abandoned: bool,
+    /// Whether the path was seen without a file since the current one was opened.
+    was_missing: bool,
+    /// The length of a file that has shrunk, and the time since which it has had that length.
+    shrunk: Option<(u64, Instant)>,
     last_record: Instant,
     /// The state of the path before the last read, if that read found nothing.
     idle_at: Option<Stamp>,
 }
 
 impl Tail {
-    pub fn new(path: String, mut position: Position, backlog: Arc<Backlog>, shared: &Shared) -> Self {
+    pub fn new(path: String, mut position: Position, backlog: Arc<Backlog>) -> Self {
         let length = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         let released = position.inode.is_none();
-        position.has_unread = shared.has_checkpoints && (position.has_unread || released && length > 0);
+        position.has_unread |= released && length > 0;
         Self {
             path,
             position,
@@ -82,6 +87,8 @@ impl Tail {
             released,
             draining: false,
             abandoned: false,
+            was_missing: false,
+            shrunk: None,
             last_record: Instant::now(),
             idle_at: None,
         }
@@ -94,6 +101,12 @@ impl Tail {
     /// Returns the file that this path is still responsible for.
     pub fn claim(&self) -> Option<Inode> {
         self.position.inode.filter(|_| !self.released)
+    }
+
+    /// Returns `false` if an idle path may still get records, because it waits for another path or for an overwrite.
+    pub fn is_settled(&self) -> bool {
+        let has_looked = self.position.inode.is_some() || self.idle_at.is_some();
+        self.shrunk.is_none() && (has_looked || self.last_record.elapsed() >= LINGER)
     }
 
     /// Closes the file. The next step opens it again at `position`.
@@ -129,37 +142,49 @@ impl Tail {
         })
     }
 
-    fn begin(&mut self, file: Arc<File>, mut position: Position, shared: &Shared) -> Outcome {
-        // A last record without a line ending may have been half written, so it is read again if the file can grow.
-        let may_grow = || shared.follow || !file.metadata().is_ok_and(|it| it.len() == position.size);
-        if let Some(start) = position.unterminated.filter(|_| may_grow()) {
-            (position.cursor, position.unterminated) = (start, None);
-        }
+    fn begin(&mut self, mut file: Arc<File>, position: Position, shared: &Shared) -> io::Result<Outcome> {
         if let Some(inode) = position.inode {
             self.backlog.remove(inode);
         }
-        let reader = Reader::resume(file.clone(), &self.path, &shared.decoder, position.cursor);
+        file.rewind()?;
+        let resume = |from| Reader::resume(file.clone(), &self.path, &shared.decoder, from);
+        let reader = match position.unterminated {
+            // A last record without a line ending may have been half written, so it is read again if it has grown.
+            Some(start) => resume(start).unless_returned(position.cursor),
+            None => resume(position.cursor),
+        };
         (self.open, self.position, self.released) = (Some((file, reader)), position, false);
-        self.last_record = Instant::now();
-        Outcome::Moved
+        (self.was_missing, self.shrunk, self.last_record) = (false, None, Instant::now());
+        Ok(Outcome::Moved)
     }
 
-    /// Opens the file of the saved position, which may have been renamed.
+    /// Opens the file of the saved position, which may have been renamed, or replaced by a copy.
     fn reopen(&mut self, shared: &Shared) -> io::Result<Outcome> {
         if let Some(found) = self.position.inode.and_then(|inode| locate(Path::new(&self.path), inode)) {
             let file = File::open(&found)?;
             if self.position.verify(&file, &file.metadata()?)? {
-                return Ok(self.begin(Arc::new(file), self.position, shared));
+                return self.begin(Arc::new(file), self.position, shared);
             }
         }
-        if shared.has_checkpoints && Path::new(&self.path).is_file() {
+        if Path::new(&self.path).is_file() {
             let file = File::open(&self.path)?;
-            let mut position = self.position.in_copy(&file.metadata()?);
-            if position.verify(&file, &file.metadata()?)? {
-                return Ok(self.begin(Arc::new(file), position, shared));
+            let metadata = file.metadata()?;
+            let mut position = self.position.in_copy(&metadata);
+            if position.verify(&file, &metadata)? {
+                return self.begin(Arc::new(file), position, shared);
+            }
+            if self.is_being_overwritten(&file, &metadata, shared)? {
+                return Ok(Outcome::Idle);
             }
         }
         self.abandon(shared)
+    }
+
+    /// Returns `true` while a followed file that has shrunk may still become a copy of its earlier content.
+    fn is_being_overwritten(&mut self, file: &File, metadata: &Metadata, shared: &Shared) -> io::Result<bool> {
+        let unchanged = self.shrunk.filter(|(length, _)| *length == metadata.len());
+        let (_, since) = *self.shrunk.insert(unchanged.unwrap_or_else(|| (metadata.len(), Instant::now())));
+        Ok(shared.follow && since.elapsed() < SETTLE && self.position.may_be_copied_to(file, metadata)?)
     }
 
     /// Gives up the file of the position. If it had unread data, `on_loss` decides whether that is an error.
@@ -167,11 +192,11 @@ impl Tail {
         let cause = format!("{} was truncated, replaced or deleted", self.path);
         if self.position.has_unread {
             let cause = format!("{cause} before it was read to its end");
-            shared.on_loss.apply_to_file(&cause, &shared.logger).map_err(io::Error::other)?;
-        } else {
+            shared.losses.apply(Loss::Missing, &cause, "put it back").map_err(io::Error::other)?;
+        } else if Path::new(&self.path).exists() {
             shared.logger.warn(&format!("{cause}; reading it from the start"));
         }
-        (self.position, self.released, self.abandoned) = (Position::default(), true, true);
+        (self.position, self.released, self.abandoned, self.shrunk) = (Position::default(), true, true, None);
         Ok(Outcome::Abandoned)
     }
 
@@ -185,7 +210,8 @@ impl Tail {
                 if let Some(found) = locate(Path::new(&self.path), inode) {
                     return self.enter(Arc::new(File::open(found)?), shared);
                 }
-                shared.logger.warn(&format!("a rotated file of {} was removed before it could be read", self.path));
+                let cause = format!("a rotated file of {} was removed before it could be read", self.path);
+                shared.losses.apply(Loss::Overtaken, &cause, "move it back").map_err(io::Error::other)?;
             }
             self.backlog.remove(inode);
             self.position.has_unread = false;
@@ -218,10 +244,10 @@ impl Tail {
     }
 
     /// Reads a file from its start, or from its known end if it was drained before.
-    fn enter(&mut self, mut file: Arc<File>, shared: &Shared) -> io::Result<Outcome> {
+    fn enter(&mut self, file: Arc<File>, shared: &Shared) -> io::Result<Outcome> {
         let metadata = file.metadata()?;
-        file.rewind()?;
         let mut position = Position::start(&metadata);
+        position.has_unread = metadata.len() > 0;
         position.verify(&file, &metadata)?;
         let known = shared.drained.iter().rev().find(|end| end.inode == position.inode).copied();
         if let Some(mut end) = known
@@ -229,7 +255,7 @@ impl Tail {
         {
             position = end;
         }
-        Ok(self.begin(file, position, shared))
+        self.begin(file, position, shared)
     }
 
     fn read(&mut self, shared: &mut Shared) -> io::Result<Outcome> {
@@ -241,26 +267,39 @@ impl Tail {
         if !self.position.verify(&file, &metadata)? {
             return self.restart(file, &metadata, shared);
         }
+        if self.shrunk.is_some() {
+            // The file has been overwritten with a copy, and the reader may hold bytes from the middle of that.
+            return self.begin(file, self.position, shared);
+        }
         let growing = shared.follow && !self.draining;
-        let is_at_end = self.position.unterminated.is_some();
+        let is_at_end = !shared.follow && self.position.unterminated.is_some() && metadata.len() == self.position.size;
         let step = if is_at_end { Step::End } else { reader.next(growing).map_err(io::Error::other)? };
-        self.position.size = self.position.size.max(file.stream_position()?);
+        let mut position = self.position;
+        position.size = position.size.max(file.stream_position()?);
         // The bytes may come from after a truncation that happened during the read.
         let metadata = file.metadata()?;
-        if !self.position.verify(&file, &metadata)? {
+        if !position.verify(&file, &metadata)? {
             return self.restart(file, &metadata, shared);
         }
-        // The reader and the decompressor have buffers, so the file's length does not tell whether records remain.
-        self.position.has_unread = shared.has_checkpoints && matches!(step, Step::Chunk(_));
+        self.position = position;
+        // The reader and the decompressor have buffers, so the bytes read do not tell whether records remain.
+        self.position.has_unread = matches!(&step, Step::Chunk(chunk) if chunk.end().offset != metadata.len());
         if let Step::Chunk(chunk) = step {
             (self.position.cursor, self.last_record) = (chunk.end(), Instant::now());
-            self.position.unterminated = chunk.unterminated().filter(|_| !shared.follow);
+            self.position.unterminated = chunk.unterminated();
             return Ok(Outcome::Chunk(chunk));
         }
         let is_current = stamp.is_some_and(|(inode, ..)| Some(inode) == self.position.inode);
         if growing {
             // The watcher may have queued this file after it was opened here.
             self.position.inode.into_iter().for_each(|inode| self.backlog.remove(inode));
+            self.was_missing |= stamp.is_none();
+            if !is_current
+                && metadata.nlink() == 0
+                && let Some(outcome) = self.continue_in_copy(shared)?
+            {
+                return Ok(outcome);
+            }
             // A writer keeps the old file open for a while. Data in the new file shows that it has switched.
             let has_successor = stamp.is_some_and(|(_, length, _)| length > 0)
                 || self.backlog.has_other_than([self.position.inode, stamp.map(|(inode, ..)| inode)]);
@@ -273,16 +312,48 @@ impl Tail {
             return Ok(Outcome::Finished);
         }
         self.released = true;
-        shared.drained.push_back(self.position);
+        // The inode of a deleted file is reused.
+        shared.drained.extend((metadata.nlink() > 0).then_some(self.position));
         if shared.drained.len() > MAX_DRAINED {
             shared.drained.pop_front();
         }
         Ok(Outcome::Moved)
     }
 
-    fn restart(&mut self, mut file: Arc<File>, metadata: &Metadata, shared: &Shared) -> io::Result<Outcome> {
-        shared.logger.warn(&format!("{} was truncated; reading it from the start", self.path));
-        file.rewind()?;
-        Ok(self.begin(file, Position::start(metadata), shared))
+    /// Continues in the successor of a deleted file if that is a copy of it, as `rsync` and editors leave one.
+    ///
+    /// Returns `None` if the successor is another file, or if there is none.
+    fn continue_in_copy(&mut self, shared: &Shared) -> io::Result<Option<Outcome>> {
+        let next = match self.backlog.first() {
+            Some(Waiting { file: Some(file), .. }) => Some(file),
+            _ => Path::new(&self.path).is_file().then(|| File::open(&self.path).ok().map(Arc::new)).flatten(),
+        };
+        let Some(file) = next.filter(|_| self.position.size > 0) else { return Ok(None) };
+        let metadata = file.metadata()?;
+        let mut position = self.position.in_copy(&metadata);
+        if !position.verify(&file, &metadata)? {
+            return Ok(None);
+        }
+        // A file that is delivered again after the first was removed is new, even if it has the same content.
+        if self.was_missing && metadata.len() == position.size {
+            return Ok(None);
+        }
+        self.begin(file, position, shared).map(Some)
+    }
+
+    /// Handles an open file that no longer holds the bytes that were read.
+    fn restart(&mut self, file: Arc<File>, metadata: &Metadata, shared: &Shared) -> io::Result<Outcome> {
+        if self.is_being_overwritten(&file, metadata, shared)? {
+            return Ok(Outcome::Idle);
+        }
+        self.position.has_unread |=
+            self.backlog.take_longest(self.position.inode) > self.position.size.max(metadata.len());
+        if self.position.has_unread {
+            let cause = format!("{} was truncated before it was read to its end", self.path);
+            shared.losses.apply(Loss::Overtaken, &cause, "put it back").map_err(io::Error::other)?;
+        } else {
+            shared.logger.warn(&format!("{} was truncated; reading it from the start", self.path));
+        }
+        self.begin(file, Position::start(metadata), shared).map(|_| Outcome::Abandoned)
     }
 }

@@ -5,6 +5,7 @@
 
 mod journal;
 mod layout;
+mod pace;
 mod reading;
 mod sink;
 mod source;
@@ -19,9 +20,6 @@ use squall::HealthReporter;
 
 use crate::outage::Fault;
 
-/// The most objects that a source reads, because the positions of a source must fit in 1 MiB.
-pub(crate) const MAX_OBJECTS: usize = 4_000;
-
 /// One version of an object.
 #[derive(Clone, Debug)]
 pub(crate) struct Object {
@@ -29,6 +27,27 @@ pub(crate) struct Object {
     pub size: u64,
     /// A value that changes with the content, such as an ETag.
     pub version: Option<String>,
+    /// The time at which this version appeared, in microseconds by the storage's clock.
+    pub arrived: i64,
+}
+
+/// The result of opening an object.
+pub(crate) enum Content<T> {
+    Ready(T),
+    /// The object has been deleted or replaced.
+    Gone,
+    /// The object is in a storage class from which it must be restored first.
+    Archived,
+}
+
+impl Content<()> {
+    pub(crate) fn with<T>(self, content: T) -> Content<T> {
+        match self {
+            Self::Ready(()) => Content::Ready(content),
+            Self::Gone => Content::Gone,
+            Self::Archived => Content::Archived,
+        }
+    }
 }
 
 /// The objects that a source reads.
@@ -42,11 +61,11 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     /// Returns `true` if an object with this name would be listed if it existed. It does no I/O.
     fn would_list(&self, name: &str) -> bool;
 
-    /// Lists the objects. It may stop once it has more than [`MAX_OBJECTS`].
+    /// Lists the objects.
     async fn list(&self) -> Result<Vec<Object>, Fault>;
 
-    /// Returns the content of an object, or `None` if it has been deleted or replaced.
-    async fn open(&self, object: &Object) -> Result<Option<File>, Fault>;
+    /// Returns the content of an object.
+    async fn open(&self, object: &Object) -> Result<Content<File>, Fault>;
 }
 
 /// The folder or prefix to which a sink writes. Names are relative to it. Every call can be repeated.

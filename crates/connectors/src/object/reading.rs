@@ -8,10 +8,10 @@ use squall::{HealthReporter, Logger, RecordBatch, SplitHandle};
 use squall_formats::{Cursor, Reader, Step};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::Origin;
 use super::source::{Listing, Position, RETRY, name_of, report};
-use crate::OnLoss;
+use super::{Content, Origin};
 use crate::file::feed::{Event, Sender};
+use crate::file::losses::{FileLosses, Loss};
 use crate::parquet::ParquetReader;
 
 /// More than one object is open only while some are paused.
@@ -50,7 +50,7 @@ struct Stop;
 pub(super) struct Reading<O> {
     pub origin: O,
     pub follow: bool,
-    pub on_loss: OnLoss,
+    pub losses: FileLosses,
     pub is_parquet: bool,
     pub listing: Listing,
     pub sender: Sender<Position>,
@@ -164,17 +164,30 @@ impl<O: Origin> Reading<O> {
     async fn open(&self, split: &mut Split) -> Option<Result<bool, String>> {
         let name = name_of(&split.id);
         let gone = || format!("{name} was deleted or replaced before it was read to its end");
+        let lost = |loss| Some(self.losses.apply(loss, &gone(), "put it back").map(|()| false));
         let Some(object) = self.listing.get(&split.id) else {
+            if split.is_damaged {
+                self.logger.warn(&format!("{}; skipping its damaged content", gone()));
+                return Some(Ok(false));
+            }
             let is_superseded = split.position == Position::Start && self.listing.has_name(name);
-            let on_loss = if is_superseded || split.is_damaged { OnLoss::Skip } else { self.on_loss };
-            return Some(on_loss.apply_to_file(&gone(), &self.logger).map(|()| false));
+            return lost(if is_superseded { Loss::Overtaken } else { Loss::Missing });
         };
         let file = match self.origin.open(&object).await {
-            Ok(Some(file)) => file,
+            Ok(Content::Ready(file)) => file,
             // A following source gives up only when the listing agrees.
-            Ok(None) => return Some(Err(gone())),
+            Ok(Content::Gone) if self.follow => return Some(Err(gone())),
+            Ok(Content::Gone) => return lost(Loss::Vanished),
+            Ok(Content::Archived) => {
+                let cause = format!("{name} is archived and cannot be read");
+                return Some(self.losses.apply(Loss::Overtaken, &cause, "restore it").map(|()| false));
+            }
             Err(fault) => {
                 report(&self.health, &fault).await;
+                // Access may be denied to this object alone, so the others get their turn.
+                if fault.is_setup {
+                    split.failure = Some((fault.message, Instant::now() + RETRY_DAMAGED));
+                }
                 return None;
             }
         };

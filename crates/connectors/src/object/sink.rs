@@ -17,6 +17,7 @@ use squall_formats::{EncodeOptions, Size};
 
 use super::journal::{self, Journal};
 use super::layout::{FileFormat, Layout, Partitions};
+use super::pace::{MAX_AGE, Pace};
 use super::{Partition, Target};
 use crate::columns::check_fields;
 use crate::file::folder::time_in_name;
@@ -145,6 +146,7 @@ struct ObjectSink<T> {
     output: Output<T>,
     layout: Layout,
     roll: Roll,
+    pace: Pace,
     task: usize,
     has_checkpoints: bool,
     segment: Option<Segment>,
@@ -160,7 +162,18 @@ impl<T: Target> ObjectSink<T> {
     fn new(target: T, layout: Layout, roll: Roll) -> Self {
         let (output, written) = (Output { target, health: None }, BTreeSet::new());
         let (segment, marker) = (None, None);
-        Self { output, layout, roll, task: 0, has_checkpoints: false, segment, written, is_pending: false, marker }
+        Self {
+            output,
+            layout,
+            roll,
+            pace: Pace::default(),
+            task: 0,
+            has_checkpoints: false,
+            segment,
+            written,
+            is_pending: false,
+            marker,
+        }
     }
 
     /// Returns a file name. Its random part keeps it unique across restarts, clocks and topologies.
@@ -215,7 +228,11 @@ impl<T: Target> Sink for ObjectSink<T> {
     fn batching(&self) -> Batching {
         let limits = Batching::default();
         let max_bytes = self.roll.size.clamp(MIN_BATCH_BYTES, limits.max_bytes);
-        Batching::new(limits.max_rows, max_bytes, limits.max_age.min(self.roll.interval))
+        if self.has_checkpoints {
+            return Batching::new(limits.max_rows, max_bytes, limits.max_age.min(self.roll.interval));
+        }
+        let linger = limits.linger.max(self.pace.linger(Instant::now()));
+        Batching::new(limits.max_rows, max_bytes, self.roll.interval.min(MAX_AGE)).linger(linger)
     }
 
     fn is_transactional(&self) -> bool {
@@ -235,6 +252,7 @@ impl<T: Target> Sink for ObjectSink<T> {
 
     async fn write(&mut self, rows: Rows<'_>, rejects: &mut Rejects) -> Result<(), SinkError> {
         check_fields(&rows, &self.layout.columns)?;
+        self.pace.wrote(Instant::now());
         for row in rows.iter() {
             if let Err(reason) = self.layout.push(row) {
                 rejects.push(row, reason);
@@ -273,6 +291,7 @@ impl<T: Target> Sink for ObjectSink<T> {
         }
         self.is_pending = false;
         self.written.clear();
+        self.pace.committed(Instant::now());
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use squall::{
@@ -18,10 +18,12 @@ use tokio::sync::{mpsc, watch};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::reading::{Command, Reading};
-use super::{MAX_OBJECTS, Object, Origin};
-use crate::OnLoss;
+use super::{Object, Origin};
 use crate::file::feed::Feed;
+use crate::file::lane::Listed;
+use crate::file::losses::{FileLosses, LossOption};
 use crate::file::option_error;
+use crate::file::pool::{self, FileSet, Pool, PoolSettings};
 use crate::outage::Fault;
 use crate::registry::OptionError;
 
@@ -40,22 +42,36 @@ pub(super) enum Position {
     End,
 }
 
-/// The latest list of objects by split ID, or `None` before the first.
+/// The latest list of objects.
 #[derive(Clone, Default)]
-pub(super) struct Listing(Arc<Mutex<Option<BTreeMap<String, Object>>>>);
+pub(super) struct Listing {
+    /// By split ID.
+    objects: Arc<Mutex<BTreeMap<String, Object>>>,
+    splits: pool::Listing,
+}
 
 impl Listing {
-    fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<String, Object>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Object>> {
+        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set(&self, objects: Vec<Object>) {
+        let objects: BTreeMap<_, _> = objects.into_iter().map(|object| (split_id(&object), object)).collect();
+        // The ID changes with the content.
+        let split =
+            |(id, it): (&String, &Object)| Listed { id: id.clone(), size: it.size, arrived: it.arrived, stamp: 0 };
+        let splits = objects.iter().map(split).collect();
+        *self.lock() = objects;
+        self.splits.set(splits);
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Object> {
-        self.lock().as_ref()?.get(id).cloned()
+        self.lock().get(id).cloned()
     }
 
     /// Returns `true` if any version of the object `name` is listed.
     pub(super) fn has_name(&self, name: &str) -> bool {
-        self.lock().iter().flat_map(BTreeMap::values).any(|object| object.name == name)
+        self.lock().range(format!("{name}@")..format!("{name}A")).any(|(_, object)| object.name == name)
     }
 }
 
@@ -85,7 +101,7 @@ pub(crate) struct SourceFactory<O> {
     origin: O,
     /// The time between listings, or `None` to list once.
     follow: Option<Duration>,
-    on_loss: OnLoss,
+    on_loss: LossOption,
     fields: Vec<String>,
     decoder: Decoder,
     is_parquet: bool,
@@ -95,7 +111,7 @@ impl<O: Origin> SourceFactory<O> {
     pub(crate) fn new(
         origin: O,
         follow: Option<Duration>,
-        on_loss: OnLoss,
+        on_loss: LossOption,
         options: &DecodeOptions,
         pushdown: &Pushdown,
     ) -> Result<Self, OptionError> {
@@ -115,8 +131,10 @@ impl<O: Origin> SourceFactory<O> {
         id: &str,
         settings: SourceSettings,
     ) -> SpoutDeclarer<'a> {
+        let (follow, has_event_time) = (self.follow.is_some(), settings.event_time.is_some());
+        let pool = PoolSettings { follow, has_event_time, on_loss: self.on_loss };
         let source = move || ObjectSource { settings: self.clone(), listing: Listing::default(), running: None };
-        topology.source(id, settings, source)
+        topology.source(id, settings, move || Pool::new(source(), pool))
     }
 }
 
@@ -170,18 +188,17 @@ async fn keep_listing(
     waker: SpoutWaker,
 ) {
     loop {
+        let began = Instant::now();
         let fault = match origin.list().await {
-            Ok(objects) if objects.len() > MAX_OBJECTS => Fault::setup(format!(
-                "more than {MAX_OBJECTS} files match, which is the limit of a source; use a narrower prefix or \
-                 pattern, or remove the files that have been read"
-            )),
             Ok(objects) if objects.is_empty() && follow.is_none() => Fault::setup(origin.no_match()),
             Ok(objects) => {
-                *listing.lock() = Some(objects.into_iter().map(|object| (split_id(&object), object)).collect());
+                listing.set(objects);
                 health.clear();
                 waker.wake();
                 let Some(interval) = follow else { return };
-                tokio::time::sleep(interval).await;
+                // A long listing is repeated less often, but one that an outage has delayed is no reason to wait.
+                let per_object = Duration::from_micros(100) * u32::try_from(listing.lock().len()).unwrap_or(u32::MAX);
+                tokio::time::sleep(interval.max(per_object.min(began.elapsed() * 4))).await;
                 continue;
             }
             Err(fault) => fault,
@@ -199,6 +216,21 @@ impl<O: Origin> ObjectSource<O> {
             let _ = running.commands.send(command);
         }
     }
+}
+
+impl<O: Origin> FileSet for ObjectSource<O> {
+    const POSITION_BYTES: usize = 60;
+
+    fn listing(&self) -> &pool::Listing {
+        &self.listing.splits
+    }
+
+    fn start(&self, _: bool) -> Position {
+        Position::Start
+    }
+
+    /// The split of an object finishes by itself.
+    fn release(&mut self, _: SplitHandle) {}
 }
 
 impl<O: Origin> Source for ObjectSource<O> {
@@ -222,7 +254,7 @@ impl<O: Origin> Source for ObjectSource<O> {
         let reading = Reading {
             origin: origin.reporting_to(context.health()),
             follow: follow.is_some(),
-            on_loss: if context.has_checkpoints() { on_loss } else { OnLoss::Skip },
+            losses: FileLosses::new(on_loss, context),
             is_parquet,
             listing: self.listing.clone(),
             sender,
@@ -236,9 +268,8 @@ impl<O: Origin> Source for ObjectSource<O> {
     }
 
     fn discover(&mut self) -> squall::Result<Discovery<Position>> {
-        let listing = self.listing.lock();
-        let Some(objects) = &*listing else { return Ok(Discovery::pending()) };
-        let splits = objects.keys().map(|id| Split::new(id, Position::Start)).collect();
+        let Some(objects) = self.listing.splits.get() else { return Ok(Discovery::pending()) };
+        let splits = objects.iter().map(|object| Split::new(&object.id, Position::Start)).collect();
         Ok(if self.settings.follow.is_some() { Discovery::open(splits) } else { Discovery::complete(splits) })
     }
 

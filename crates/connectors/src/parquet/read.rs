@@ -44,6 +44,7 @@ impl Columns {
 pub(crate) struct ParquetReader {
     file: SerializedFileReader<File>,
     name: Arc<str>,
+    decoder: Decoder,
     /// The alternative top-level columns of each field.
     selected: Vec<Vec<usize>>,
     /// The readers of those columns in the current row group.
@@ -87,8 +88,19 @@ impl ParquetReader {
         let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
         let names: Vec<_> = columns.iter().map(|column| column.name()).collect();
         let selected = decoder.select_columns_in(name, &names);
-        let (name, readers) = (name.into(), Vec::new());
-        Ok(Self { file, name, selected, readers, next_group: 0, group_end: 0, row: 0, from, batch_rows: FIRST_ROWS })
+        let (name, decoder, readers) = (name.into(), decoder.clone(), Vec::new());
+        Ok(Self {
+            file,
+            name,
+            decoder,
+            selected,
+            readers,
+            next_group: 0,
+            group_end: 0,
+            row: 0,
+            from,
+            batch_rows: FIRST_ROWS,
+        })
     }
 
     /// Returns the number of rows that were read or skipped.
@@ -132,10 +144,18 @@ impl ParquetReader {
 
     fn read(&mut self, rows: usize) -> Result<Columns> {
         let mut fields = Vec::with_capacity(self.readers.len());
-        for alternatives in &mut self.readers {
+        let schema = self.file.metadata().file_metadata().schema().get_fields();
+        for (index, (alternatives, columns)) in self.readers.iter_mut().zip(&self.selected).enumerate() {
             let mut field: Vec<Value> = Vec::new();
-            for reader in alternatives {
-                let values = reader(rows)?;
+            for (reader, column) in alternatives.iter_mut().zip(columns) {
+                let mut values = reader(rows)?;
+                if values::is_local_time(&schema[*column]) {
+                    for value in &mut values {
+                        if let Value::Timestamp(time) = value {
+                            *time = self.decoder.in_timezone(index, *time);
+                        }
+                    }
+                }
                 if values.len() != rows {
                     return Err(ParquetError::EOF("a column has fewer rows than its row group".to_owned()));
                 }

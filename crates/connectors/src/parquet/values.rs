@@ -39,6 +39,16 @@ pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
     }
 }
 
+/// Returns `true` if a top-level column holds dates, or timestamps without a time zone.
+///
+/// `INT96` and the older timestamp annotations are instants by convention.
+pub(super) fn is_local_time(column: &Type) -> bool {
+    match column.get_basic_info().logical_type_ref() {
+        Some(LogicalType::Timestamp(kind)) => !kind.is_adjusted_to_u_t_c,
+        _ => column.get_basic_info().converted_type() == ConvertedType::DATE,
+    }
+}
+
 /// Chooses the conversion once for the column. The common types bypass the library's much slower [`Field`].
 fn flat(reader: ColumnReader, column: ColumnDescPtr) -> Values {
     use ConvertedType::{ENUM, INT_64, JSON, NONE, TIMESTAMP_MICROS, TIMESTAMP_MILLIS, UTF8};

@@ -56,14 +56,14 @@ impl Connection {
                 }
                 result => result,
             }?;
-            let _driver = AbortOnDropHandle::new(tokio::spawn(driver));
+            let driver = AbortOnDropHandle::new(tokio::spawn(driver));
             let mut found = None;
             if role.is_some() {
                 let is_standby: bool =
                     client.query_typed_one("SELECT pg_catalog.pg_is_in_recovery()", &[]).await?.try_get(0)?;
                 found = Some(if is_standby { Role::Standby } else { Role::Primary });
             }
-            Ok::<_, Error>((Self { client, address: url.address(), _driver }, found))
+            Ok::<_, Error>((Self { client, address: url.address(), _driver: driver }, found))
         };
         match tokio::time::timeout(limit, Box::pin(connect)).await {
             Ok(Ok((connection, found))) if found == role => Ok(connection),

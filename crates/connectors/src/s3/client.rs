@@ -1,6 +1,7 @@
 //! The address and credentials of a bucket, and requests to it.
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use object_store::path::Path;
@@ -9,13 +10,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{HealthReporter, S3Client, S3Store, Secret};
 
-use crate::outage::{Fault, SLOW, report_if_slow};
+use crate::outage::{Fault, SLOW};
 use crate::registry::OptionError;
 
 /// The error codes with which a service refuses an access key.
 const BAD_KEY: [&str; 4] = ["SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidToken", "ExpiredToken"];
 /// Other error codes and messages whose cause does not go away by waiting.
-const BAD_SETUP: [&str; 2] = ["AccessDenied", "AuthorizationHeaderMalformed"];
+const BAD_SETUP: [&str; 3] = ["AccessDenied", "AuthorizationHeaderMalformed", "PermanentRedirect"];
 const BAD_CONNECTION: [&str; 2] = ["incorrectly configured region", "invalid peer certificate"];
 
 /// The service that holds a bucket, and the credentials for it. Set an access key or `instance_credentials`.
@@ -60,12 +61,13 @@ impl Bucket {
         })
     }
 
-    fn authorities(&self) -> Result<Vec<Certificate>, String> {
-        let Some(path) = &self.ca_file else { return Ok(Vec::new()) };
+    /// Returns the content of `ca_file`.
+    fn authorities(&self) -> Result<Option<Vec<u8>>, String> {
+        let Some(path) = &self.ca_file else { return Ok(None) };
         let invalid = |cause: &str| format!("cannot read ca_file {}: {cause}", path.display());
         let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
-        let found = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
-        found.ok_or_else(|| invalid("it has no PEM certificate"))
+        let has_certificate = Certificate::from_pem_bundle(&pem).is_ok_and(|found| !found.is_empty());
+        if has_certificate { Ok(Some(pem)) } else { Err(invalid("it has no PEM certificate")) }
     }
 }
 
@@ -103,12 +105,31 @@ impl Connection {
             return Ok(client.clone());
         }
         let settings = self.bucket.settings(&self.url).map_err(Fault::setup)?;
-        let client = S3Client::new(&settings, self.bucket.authorities().map_err(Fault::setup)?);
+        let client = S3Client::new(&settings, self.bucket.authorities().map_err(Fault::setup)?.as_deref());
         Ok(current.insert(Arc::new(client.map_err(|error| Fault::setup(error.to_string()))?)).clone())
     }
 
     fn service(&self) -> String {
         self.bucket.endpoint.as_ref().map_or_else(|| "Amazon S3".to_owned(), |endpoint| format!("S3 at {endpoint}"))
+    }
+
+    /// Awaits a request, and reports a problem while `client` transfers nothing.
+    async fn report_if_stalled<T>(&self, client: &S3Client, request: impl Future<Output = T>) -> T {
+        let Some(health) = &self.health else { return request.await };
+        let (mut request, mut is_reported) = (pin!(request), false);
+        loop {
+            let before = client.transferred();
+            let answer = tokio::time::timeout(SLOW, &mut request).await.ok();
+            if answer.is_none() && client.transferred() == before {
+                health.problem(&format!("{} has not answered for {} s", self.service(), SLOW.as_secs()));
+                is_reported = true;
+            } else if std::mem::take(&mut is_reported) {
+                health.clear();
+            }
+            if let Some(answer) = answer {
+                return answer;
+            }
+        }
     }
 
     /// Awaits a request of `client`, and explains its error.
@@ -117,8 +138,7 @@ impl Connection {
         client: &S3Client,
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Fault> {
-        let problem = || format!("{} has not answered for {} s", self.service(), SLOW.as_secs());
-        report_if_slow(self.health.as_ref(), problem, request).await.map_err(|error| {
+        self.report_if_stalled(client, request).await.map_err(|error| {
             let (service, error) = (self.service(), client.explain(&error));
             // The object's name must not decide, so the markup of a code is part of the test.
             let text = error.to_string();

@@ -2,6 +2,7 @@
 
 mod client;
 mod origin;
+mod requests;
 mod target;
 
 use std::path::Path;
@@ -9,12 +10,13 @@ use std::time::Duration;
 
 pub use client::Bucket;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder};
 use squall_formats::{DecodeOptions, EncodeOptions, Pushdown, Size};
 
 use self::client::Connection;
 use self::origin::Selection;
+use crate::file::losses::LossOption;
 use crate::object::{SinkSettings, SourceFactory, check_decoding};
 use crate::registry::{Commits, OptionError, SinkConnector, SourceConnector};
 use crate::{OnLoss, Partition};
@@ -24,6 +26,8 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads records from objects in an S3 bucket.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(remote = "Self")]
+#[schemars(!remote)]
 #[non_exhaustive]
 pub struct S3SourceOptions {
     /// An object, a prefix, or a pattern such as `s3://BUCKET/logs/**/*.parquet`.
@@ -38,18 +42,42 @@ pub struct S3SourceOptions {
     #[serde(default, deserialize_with = "squall::duration::option::deserialize")]
     #[schemars(with = "Option<String>")]
     pub poll_interval: Option<Duration>,
-    /// With checkpoints, the action when an object is deleted or replaced before it is read to its end.
-    #[serde(default)]
+    /// The action when an object is lost before it is read to its end. Unless a topology file sets it, `Fail` applies only
+    /// to some losses.
+    #[serde(skip)]
     pub on_loss: OnLoss,
+    /// The action when an object is lost before it is read to its end. The default depends on the kind of loss.
+    #[serde(default, rename = "on_loss")]
+    chosen_on_loss: Option<OnLoss>,
     /// The format of the objects.
     #[serde(flatten)]
     pub decode: DecodeOptions,
 }
 
+impl<'de> Deserialize<'de> for S3SourceOptions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // This calls the derived function.
+        Self::deserialize(deserializer)
+            .map(|options| Self { on_loss: options.chosen_on_loss.unwrap_or_default(), ..options })
+    }
+}
+
 impl S3SourceOptions {
     /// Creates options that read `url` once.
     pub fn new(url: impl Into<String>, bucket: Bucket, decode: DecodeOptions) -> Self {
-        Self { url: url.into(), bucket, follow: false, poll_interval: None, on_loss: OnLoss::Fail, decode }
+        Self {
+            url: url.into(),
+            bucket,
+            follow: false,
+            poll_interval: None,
+            on_loss: OnLoss::Fail,
+            chosen_on_loss: None,
+            decode,
+        }
+    }
+
+    pub(crate) fn loss_option(&self) -> LossOption {
+        LossOption { action: self.on_loss, is_set: self.chosen_on_loss.is_some() }
     }
 
     fn decoding(&self) -> DecodeOptions {
@@ -94,7 +122,7 @@ impl SourceConnector for S3SourceOptions {
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let follow = self.follow.then(|| self.poll_interval.unwrap_or(POLL_INTERVAL));
-        let factory = SourceFactory::new(self.selection()?, follow, self.on_loss, &self.decoding(), pushdown)?;
+        let factory = SourceFactory::new(self.selection()?, follow, self.loss_option(), &self.decoding(), pushdown)?;
         Ok(factory.add(topology, id, settings))
     }
 }

@@ -1,16 +1,14 @@
 //! Lists and downloads the objects that a source's `url` selects.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt as _;
+use std::io::Seek as _;
 
-use futures_util::TryStreamExt as _;
 use glob::{MatchOptions, Pattern};
-use object_store::{Error, GetOptions, ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
 use squall::HealthReporter;
 
-use super::client::{Connection, path};
-use super::target::PART_BYTES;
-use crate::object::{MAX_OBJECTS, Object, Origin};
+use super::client::Connection;
+use super::requests;
+use crate::object::{Content, Object, Origin};
 use crate::outage::Fault;
 use crate::registry::OptionError;
 
@@ -50,18 +48,6 @@ impl Selection {
     }
 }
 
-fn object(found: ObjectMeta) -> Object {
-    Object { name: found.location.to_string(), size: found.size, version: found.e_tag }
-}
-
-/// Turns the error for a deleted or replaced object into `None`.
-fn if_present<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(Error::NotFound { .. } | Error::Precondition { .. }) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 impl Origin for Selection {
     fn reporting_to(&self, health: HealthReporter) -> Self {
         Self { connection: self.connection.with_health(health), ..self.clone() }
@@ -76,42 +62,45 @@ impl Origin for Selection {
     }
 
     async fn list(&self) -> Result<Vec<Object>, Fault> {
-        let (connection, prefix) = (&self.connection, path(&self.prefix)?);
-        let (client, mut objects) = (connection.client()?, Vec::new());
-        let mut listing = client.bucket.list(Some(&prefix));
-        while objects.len() <= MAX_OBJECTS
-            && let Some(found) = connection.request(&client, listing.try_next()).await?
-        {
+        let (connection, client) = (&self.connection, self.connection.client()?);
+        let (mut objects, mut token) = (Vec::new(), None);
+        loop {
+            let page = connection.request(&client, requests::list(&client, &self.prefix, token.as_deref())).await?;
             // Empty objects have no rows, and some tools create them to stand for folders.
-            if found.size > 0 && self.selects(found.location.as_ref()) {
-                objects.push(object(found));
+            let selected = page.contents.into_iter().filter(|entry| entry.size > 0 && self.selects(&entry.key));
+            objects.extend(selected.map(Object::from));
+            token = page.next_continuation_token.filter(|token| !token.is_empty());
+            if token.is_none() {
+                break;
             }
         }
         if objects.is_empty() && self.pattern.is_none() && !connection.url.ends_with('/') && !self.prefix.is_empty() {
-            let head = async { if_present(client.bucket.head(&prefix).await) };
-            objects.extend(connection.request(&client, head).await?.filter(|found| found.size > 0).map(object));
+            objects.extend(connection.request(&client, requests::find(&client, connection.key())).await?);
         }
         Ok(objects)
     }
 
     /// Downloads to a temporary file without a name, so that back-pressure holds neither memory nor a request.
-    async fn open(&self, object: &Object) -> Result<Option<File>, Fault> {
+    async fn open(&self, object: &Object) -> Result<Content<File>, Fault> {
         let local = |error| {
             let folder = std::env::temp_dir();
             Fault::outage(format!("cannot download {} to {}: {error}", object.name, folder.display()))
         };
-        let (path, file) = (path(&object.name)?, tempfile::tempfile().map_err(local)?);
-        for start in (0..object.size).step_by(PART_BYTES) {
-            let range = Some((start..object.size.min(start + PART_BYTES as u64)).into());
-            let options = GetOptions { range, if_match: object.version.clone(), ..GetOptions::default() };
+        let (mut file, mut from) = (tempfile::tempfile().map_err(local)?, 0);
+        loop {
             let client = self.connection.client()?;
-            let get = async { client.bucket.get_opts(&path, options).await?.bytes().await };
-            let Some(part) = self.connection.request(&client, async { if_present(get.await) }).await? else {
-                return Ok(None);
-            };
-            file.write_all_at(&part, start).map_err(local)?;
+            let result = self.connection.request(&client, requests::download(&client, object, &file, from)).await;
+            let end = file.stream_position().map_err(local)?;
+            match result {
+                Ok(content) => {
+                    file.rewind().map_err(local)?;
+                    return Ok(content.map_err(local)?.with(file));
+                }
+                // A connection that breaks must not cost the bytes that it has delivered.
+                Err(_) if from < end && end < object.size => from = end,
+                Err(fault) => return Err(fault),
+            }
         }
-        Ok(Some(file))
     }
 }
 

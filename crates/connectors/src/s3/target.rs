@@ -14,7 +14,7 @@ use crate::object::Target;
 use crate::outage::Fault;
 
 /// S3 needs at least 5 MiB, and some services need equal parts. Its 10,000 parts hold far more than a segment can.
-pub(super) const PART_BYTES: usize = 8 << 20;
+const PART_BYTES: usize = 8 << 20;
 const CONCURRENT_PARTS: usize = 2;
 
 impl Connection {

@@ -1,10 +1,10 @@
 //! Converts rows whose values already have types, such as those of a Parquet file, to the declared fields.
 
-use squall::{DataType, Value};
+use squall::{DataType, Timestamp, Value};
 
 use super::csv::Header;
 use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit_in_place};
-use crate::convert::Converter;
+use crate::convert::{Converter, time};
 use crate::{DecodeOptions, Format, FormatError, options, write_json};
 
 impl Decoder {
@@ -45,6 +45,12 @@ impl Decoder {
             }
         }
         columns
+    }
+
+    /// Returns the instant at which the clocks of `timezone` showed `local`, a time without a zone that was read as UTC.
+    pub fn in_timezone(&self, field: usize, local: Timestamp) -> Timestamp {
+        let Some(zone) = &self.plan.converters[field].zone else { return local };
+        time::any(local.to_string().trim_end_matches('Z'), Some(zone)).unwrap_or(local)
     }
 
     /// Decodes one row. `value` returns the value of a field, and `position` is called only if the row is rejected.

@@ -99,6 +99,8 @@ pub struct Reader {
     /// The offset of the buffer's first byte.
     offset: u64,
     resume: Cursor,
+    /// The end of a record after `resume` that an earlier reader has returned.
+    returned: Option<u64>,
     /// `None` until the layout is known.
     scanner: Option<Scanner>,
     header: Option<Arc<Header>>,
@@ -123,6 +125,15 @@ impl Reader {
         Self::build(Box::new(file.clone()), Some(file), name, decoder, from)
     }
 
+    /// Passes over the first record unless it has grown beyond `end`.
+    ///
+    /// Use this to resume from [`Chunk::unterminated`], with that chunk's end. A record that has only gained its line
+    /// ending is then not read twice.
+    #[must_use]
+    pub fn unless_returned(self, end: Cursor) -> Self {
+        Self { returned: Some(end.offset), ..self }
+    }
+
     fn build(
         stream: Box<dyn Read + Send>,
         file: Option<Arc<File>>,
@@ -141,6 +152,7 @@ impl Reader {
             buffer: Buffer::default(),
             offset: 0,
             resume: from,
+            returned: None,
             scanner: None,
             header: None,
             oversized: None,
@@ -220,6 +232,11 @@ impl Reader {
             && let Some(record) = scanner.next(data, self.ended)
         {
             records.push(record);
+        }
+        if let Some(end) = self.returned.take_if(|_| !records.is_empty())
+            && self.oversized.is_none()
+        {
+            records.retain(|record| self.offset + record.range.end as u64 > end);
         }
         if let Some(line) = scanner.split_line.take() {
             self.plan.presence.split_quoted_cell(&self.name, line);

@@ -22,7 +22,7 @@ pub trait Sink: Send + 'static {
     /// The result of `stage`: enough for `commit` to make the rows visible.
     type Staged: StateValue + Sync;
 
-    /// Returns the limits at which written rows are committed.
+    /// Returns the limits at which written rows are committed. Called again for each batch.
     fn batching(&self) -> Batching {
         Batching::default()
     }
@@ -85,10 +85,10 @@ pub trait Sink: Send + 'static {
     }
 }
 
-/// The limits at which a sink commits. It also commits when its input pauses.
+/// The limits at which a sink commits.
 ///
-/// The defaults are 32,768 rows, 8 MiB and 1 s. That is half the default `max_spout_pending`, so a source can read the
-/// next batch during a commit.
+/// The defaults are 32,768 rows, 8 MiB, 1 s and a pause of 5 ms. The rows are half the default `max_spout_pending`, so a
+/// source can read the next batch during a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Batching {
@@ -98,12 +98,20 @@ pub struct Batching {
     pub max_bytes: usize,
     /// A batch ends once its first row was written this long ago.
     pub max_age: Duration,
+    /// A batch ends once no row has arrived for this long. A task's first batch does not wait.
+    pub linger: Duration,
 }
 
 impl Batching {
     /// Creates limits.
     pub fn new(max_rows: usize, max_bytes: usize, max_age: Duration) -> Self {
-        Self { max_rows, max_bytes, max_age }
+        Self { max_rows, max_bytes, max_age, linger: Duration::from_millis(5) }
+    }
+
+    /// Sets the pause in the input that ends a batch.
+    #[must_use]
+    pub fn linger(self, linger: Duration) -> Self {
+        Self { linger, ..self }
     }
 }
 

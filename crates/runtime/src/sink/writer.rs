@@ -20,8 +20,6 @@ use crate::metrics::{Counter, Gauge};
 use crate::source::nanos;
 use crate::token::Notify;
 
-/// A batch is committed early if no row arrives for this long.
-const LINGER: Duration = Duration::from_millis(5);
 /// The delay before a failed call is repeated. It doubles up to the maximum.
 const FIRST_DELAY: Duration = Duration::from_millis(50);
 const MAX_DELAY: Duration = Duration::from_secs(2);
@@ -283,10 +281,10 @@ impl Driver {
     /// Writes and commits batches until the queue closes.
     async fn write_batches<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
         // The first rows are committed without waiting for more.
-        let mut linger = Duration::ZERO;
+        let mut is_first = true;
         while let Some(message) = self.receive().await {
             if let Message::Rows(first) = message {
-                self.write_batch(sink, first, std::mem::replace(&mut linger, LINGER)).await?;
+                self.write_batch(sink, first, std::mem::take(&mut is_first)).await?;
             } else {
                 self.link.progress().staged = Some(Section::default());
                 self.link.lane.notify();
@@ -320,8 +318,9 @@ impl Driver {
     }
 
     /// Writes chunks until a limit is reached or the input pauses, and commits them.
-    async fn write_batch<S: Sink>(&mut self, sink: &mut S, first: Chunk, linger: Duration) -> Result<(), Stopped> {
+    async fn write_batch<S: Sink>(&mut self, sink: &mut S, first: Chunk, is_first: bool) -> Result<(), Stopped> {
         let (limits, began) = (Sink::batching(sink), Instant::now());
+        let linger = if is_first { Duration::ZERO } else { limits.linger };
         let (mut open, mut rejects, mut chunk) = (Open::default(), Rejects::default(), first);
         let schema = loop {
             let schema = self.write(sink, chunk, &mut open).await?;

@@ -33,6 +33,18 @@ pub trait Source: Send + 'static {
     /// An error prevents the topology from starting.
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result;
 
+    /// Returns `true` if the source needs [`saved_positions`](Self::saved_positions) to decide which splits to list.
+    fn needs_saved_positions(&self) -> bool {
+        false
+    }
+
+    /// Receives the saved positions of all tasks by split ID, once and before the first discovery.
+    ///
+    /// `is_durable` tells whether positions outlive the process. They must then fit in 1 MiB together.
+    fn saved_positions(&mut self, positions: Vec<(String, Self::Position)>, is_durable: bool) {
+        let _ = (positions, is_durable);
+    }
+
     /// Lists the splits of all tasks. Called twice a second until the list is [complete](Discovery::complete).
     ///
     /// # Errors

@@ -41,6 +41,8 @@ pub(crate) trait DynSource: Send {
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result;
     /// Reads a position from its stored form.
     fn decode(&self, stored: &Json) -> serde_json::Result<Position>;
+    fn needs_saved_positions(&self) -> bool;
+    fn saved_positions(&mut self, positions: &mut dyn Iterator<Item = (&String, &Json)>, is_durable: bool);
     fn discover(&mut self) -> Result<Discovery<Position>>;
     fn assign(&mut self, split: SplitHandle, id: &str, from: &Position) -> Result;
     fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next>;
@@ -65,6 +67,16 @@ impl<S: Source> DynSource for Erased<S> {
 
     fn decode(&self, stored: &Json) -> serde_json::Result<Position> {
         S::Position::deserialize(stored).map(erase)
+    }
+
+    fn needs_saved_positions(&self) -> bool {
+        self.0.needs_saved_positions()
+    }
+
+    fn saved_positions(&mut self, positions: &mut dyn Iterator<Item = (&String, &Json)>, is_durable: bool) {
+        // A position that does not fit comes from another type of source, and is refused if its split is listed.
+        let decoded = positions.filter_map(|(id, stored)| Some((id.clone(), S::Position::deserialize(stored).ok()?)));
+        self.0.saved_positions(decoded.collect(), is_durable);
     }
 
     fn discover(&mut self) -> Result<Discovery<Position>> {

@@ -9,7 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::erased::{DynSource, Position};
-use super::positions::Saved;
+use super::positions::{Progress, Saved};
 use super::shared::Shared;
 use super::{Discovery, Split, SplitHandle};
 use crate::api::{Failure, HealthReporter, SpoutContext, SpoutWaker};
@@ -51,6 +51,8 @@ pub(super) struct Splits {
     has_checkpoints: bool,
     /// The IDs of all splits that this task has claimed. `None` before the first listing.
     known: Option<BTreeSet<String>>,
+    /// Whether the source has received the saved positions, or does not need them.
+    has_offered_positions: bool,
     loading: Option<Loading>,
     unassigned: VecDeque<(String, Saved)>,
     /// The time of the next discovery, or `None` once the list is complete.
@@ -72,6 +74,7 @@ impl Splits {
             restored: BTreeMap::new(),
             has_checkpoints: context.has_checkpoints(),
             known: None,
+            has_offered_positions: false,
             loading: None,
             unassigned: VecDeque::new(),
             discover_ns: Some(0),
@@ -112,6 +115,12 @@ impl Splits {
         now_ns: u64,
         mut assigned: impl FnMut(Timestamp),
     ) -> Result<(), Stop> {
+        if !self.has_offered_positions {
+            self.has_offered_positions = self.offer_positions(source);
+            if !self.has_offered_positions {
+                return Ok(());
+            }
+        }
         if let Some(loaded) = self.loading.as_mut().and_then(|loading| loading.result.try_recv().ok()) {
             (self.unassigned, self.loading) = (loaded, None);
         }
@@ -143,6 +152,25 @@ impl Splits {
             }
         }
         Ok(())
+    }
+
+    /// Hands the saved positions to a source that needs them. Returns `false` while they are being loaded.
+    fn offer_positions(&mut self, source: &mut dyn DynSource) -> bool {
+        if !source.needs_saved_positions() {
+            return true;
+        }
+        if !self.restored.is_empty() {
+            source.saved_positions(&mut self.restored.iter().map(|(id, (saved, _))| (id, &saved.position)), true);
+            return true;
+        }
+        let Some(loading) = &mut self.loading else {
+            self.load(Vec::new(), |progress| progress.into_iter().collect());
+            return false;
+        };
+        let Ok(loaded) = loading.result.try_recv() else { return false };
+        self.loading = None;
+        source.saved_positions(&mut loaded.iter().map(|(id, saved)| (id, &saved.position)), self.shared.durable);
+        true
     }
 
     /// Returns the restored splits that are not listed, but that the source needs.
@@ -185,17 +213,26 @@ impl Splits {
             Ok(Split { id, ordinal, start, beginning: beginning.map(|position| position.encode()).transpose()? })
         };
         let listed = splits.into_iter().map(encode_split).collect::<Result<Vec<_>, String>>().map_err(Stop::Fatal)?;
+        self.load(listed, move |mut progress| new.iter().filter_map(|id| progress.remove_entry(id)).collect());
+        Ok(())
+    }
+
+    /// Starts saving the start positions of `listed`, and loading the positions that `select` picks.
+    fn load(
+        &mut self,
+        listed: Vec<Split<serde_json::Value>>,
+        select: impl FnOnce(Progress) -> VecDeque<(String, Saved)> + Send + 'static,
+    ) {
         let (positions, health, waker) = (self.shared.positions.clone(), self.health.clone(), self.waker.clone());
         let (sender, result) = oneshot::channel();
         let task = tokio::spawn(async move {
-            let mut progress = positions.load(&listed, &health).await;
+            let progress = positions.load(&listed, &health).await;
             health.clear();
             // The receiver is gone only if the task has closed.
-            let _ = sender.send(new.iter().filter_map(|id| progress.remove_entry(id)).collect());
+            let _ = sender.send(select(progress));
             waker.wake();
         });
         self.loading = Some(Loading { result, _task: AbortOnDropHandle::new(task) });
-        Ok(())
     }
 }
 

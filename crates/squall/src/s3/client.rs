@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::{Certificate, ClientOptions, RetryConfig};
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer};
+use object_store::client::{HttpRequestBody, HttpResponse};
 use squall_runtime::store::StoreError;
 use squall_types::codes;
 
 use super::S3Store;
+use super::transport::{CONNECT_TIMEOUT, STALL, Transport};
 use crate::Secret;
 
 /// The variables through which ECS and EKS point to a container's role.
@@ -19,6 +21,7 @@ const ROLE_VARIABLES: [&str; 6] = [
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
 ];
+const DEFAULT_REGION: &str = "us-east-1";
 const MAX_MESSAGE_CHARS: usize = 600;
 
 /// The resolved key ID, secret and session token.
@@ -69,7 +72,7 @@ impl Keys {
 fn describe(error: &object_store::Error) -> String {
     let mut text = error.to_string();
     // The description of a failed request has its duration and retries. Only the innermost cause is of use.
-    let is_request = text.contains("Error performing ");
+    let is_request = text.contains("Error performing ") || text.contains("HTTP error: ");
     for cause in std::iter::successors(std::error::Error::source(error), |cause| cause.source()) {
         let cause = cause.to_string();
         if is_request {
@@ -89,16 +92,39 @@ fn describe(error: &object_store::Error) -> String {
 pub struct S3Client {
     /// The bucket.
     pub bucket: AmazonS3,
+    transport: Transport,
     settings: S3Store,
     keys: Keys,
 }
 
 impl S3Client {
-    /// Resolves the keys and builds a client. Nothing is contacted.
-    pub fn new(settings: &S3Store, authorities: Vec<Certificate>) -> Result<Self, StoreError> {
+    /// Resolves the keys and builds a client that trusts the PEM bundle `authorities`, if any. Nothing is contacted.
+    pub fn new(settings: &S3Store, authorities: Option<&[u8]>) -> Result<Self, StoreError> {
         settings.validate().map_err(StoreError::permanent)?;
-        let keys = Keys::resolve(settings)?;
-        Ok(Self { bucket: build(settings, &keys, authorities)?, settings: settings.clone(), keys })
+        let (keys, transport) = (Keys::resolve(settings)?, transport(settings, authorities)?);
+        Ok(Self { bucket: build(settings, &keys, transport.clone())?, transport, settings: settings.clone(), keys })
+    }
+
+    /// Returns the number of bytes that the client has transferred, which shows whether requests make progress.
+    pub fn transferred(&self) -> u64 {
+        self.transport.transferred()
+    }
+
+    /// Sends a signed `GET` and returns the response, whatever its status. `target` follows the bucket in the URL, and
+    /// must be percent-encoded.
+    ///
+    /// Unlike [`bucket`](Self::bucket), this can name any key, such as one with `//`.
+    pub async fn get(&self, target: &str, headers: &[(&str, &str)]) -> Result<HttpResponse, object_store::Error> {
+        let failed = |source| object_store::Error::Generic { store: "S3", source };
+        let region = self.settings.region.as_deref().unwrap_or(DEFAULT_REGION);
+        let endpoint = self.settings.endpoint.clone().unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        let (bucket, _) = self.settings.bucket_and_prefix().unwrap_or_default();
+        let request = http::Request::get(format!("{}/{bucket}{target}", endpoint.trim_end_matches('/')));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let mut request = request.body(HttpRequestBody::empty()).map_err(|error| failed(error.into()))?;
+        let credential = self.bucket.credentials().get_credential().await?;
+        AwsAuthorizer::new(&credential, "s3", region).try_authorize(&mut request, None)?;
+        self.transport.send(request).await.map_err(|error| failed(error.into()))
     }
 
     /// Returns `false` if the keys have been rotated, or can no longer be read.
@@ -112,23 +138,36 @@ impl S3Client {
     }
 }
 
-/// Builds a client. It never falls back to instance credentials.
-///
-/// `authorities` replace the system's, unless instance credentials need those too.
-pub(super) fn build(settings: &S3Store, keys: &Keys, authorities: Vec<Certificate>) -> Result<AmazonS3, StoreError> {
-    let invalid = |cause: &dyn std::fmt::Display| StoreError::permanent(format!("invalid S3 settings: {cause}"));
+fn invalid(cause: &dyn std::fmt::Display) -> StoreError {
+    StoreError::permanent(format!("invalid S3 settings: {cause}"))
+}
+
+/// Builds the HTTP client. The PEM bundle `authorities` replaces the system's, unless instance credentials need those.
+pub(super) fn transport(settings: &S3Store, authorities: Option<&[u8]>) -> Result<Transport, StoreError> {
     // This fails only if the program has installed a provider already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let is_plain = settings.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
-    let options = ClientOptions::new()
-        .with_allow_http(is_plain)
-        .with_no_system_certificates((is_plain || !authorities.is_empty()) && !settings.instance_credentials)
-        .with_timeout(Duration::from_secs(20));
-    let options = authorities.into_iter().fold(options, ClientOptions::with_root_certificate);
+    let trusted = reqwest::Certificate::from_pem_bundle(authorities.unwrap_or_default()).map_err(|it| invalid(&it))?;
+    let builder = reqwest::Client::builder().user_agent("squall").http1_only().connect_timeout(CONNECT_TIMEOUT);
+    // An object must arrive as it is stored. The metadata service has no TLS.
+    let builder =
+        builder.no_gzip().no_brotli().no_zstd().no_deflate().https_only(!is_plain && !settings.instance_credentials);
+    let builder = if (is_plain || authorities.is_some()) && !settings.instance_credentials {
+        builder.tls_certs_only(trusted)
+    } else {
+        builder.tls_certs_merge(trusted)
+    };
+    Ok(Transport::new(builder.build().map_err(|error| invalid(&error))?, STALL))
+}
+
+/// Builds a client. It never falls back to instance credentials.
+pub(super) fn build(settings: &S3Store, keys: &Keys, transport: Transport) -> Result<AmazonS3, StoreError> {
     // Callers retry for ever and report the cause meanwhile, so the client gives up early.
     let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
     let (bucket, _) = settings.bucket_and_prefix().unwrap_or_default();
-    let mut builder = AmazonS3Builder::new().with_bucket_name(bucket).with_client_options(options).with_retry(retry);
+    let builder = AmazonS3Builder::new().with_bucket_name(bucket).with_http_connector(transport).with_retry(retry);
+    // Some services lack `DeleteObjects`, and it reports a missing permission inside a successful response.
+    let mut builder = builder.with_disable_bulk_delete(true);
     if let Some(endpoint) = &settings.endpoint {
         reqwest::Url::parse(endpoint).map_err(|error| invalid(&format_args!("`endpoint`: {error}")))?;
         builder = builder.with_endpoint(endpoint);
@@ -179,7 +218,7 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let settings = settings("hunter2").endpoint(format!("http://{}", socket.local_addr().unwrap()));
-        let client = S3Client::new(&settings, Vec::new()).unwrap();
+        let client = S3Client::new(&settings, None).unwrap();
         let text = describe(&client.bucket.get(&"a".into()).await.unwrap_err());
         assert!(text.starts_with("Connection refused"), "{text}");
     }

@@ -5,6 +5,8 @@ mod client;
 mod settings;
 #[cfg(feature = "s3")]
 mod store;
+#[cfg(feature = "s3")]
+mod transport;
 
 use std::sync::Arc;
 

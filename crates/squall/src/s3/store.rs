@@ -83,7 +83,10 @@ impl Shared {
         }
         let (_, prefix) = self.settings.bucket_and_prefix().unwrap_or_default();
         let prefix = Path::parse(prefix).map_err(StoreError::permanent)?;
-        let (url, client) = (self.settings.url.clone(), client::build(&self.settings, &keys, Vec::new())?);
+        let (url, client) = (
+            self.settings.url.clone(),
+            client::build(&self.settings, &keys, client::transport(&self.settings, None)?)?,
+        );
         Ok(current.insert(Arc::new(Session { url, keys, client, prefix, probed: OnceCell::new() })).clone())
     }
 }
@@ -197,7 +200,10 @@ impl Store for Bucket {
         self.run(|s3| async move {
             let paths: Vec<_> = names.into_iter().map(|name| Ok(s3.files().join(name))).collect();
             let deleted = s3.client.delete_stream(futures_util::stream::iter(paths).boxed());
-            deleted.try_collect::<Vec<Path>>().await.map(drop).map_err(|error| s3.failed(&error))
+            // Some services report an object that is already gone.
+            let is_present =
+                |result: &Result<Path, Error>| std::future::ready(!matches!(result, Err(Error::NotFound { .. })));
+            deleted.filter(is_present).try_collect::<Vec<Path>>().await.map(drop).map_err(|error| s3.failed(&error))
         })
     }
 }

@@ -47,7 +47,53 @@ fn skipping_a_loss_reads_the_replacement_in_full() {
     job.run().unwrap();
     let found = ids(&job.rows());
     assert!(found.contains(&-1) && found.contains(&4_001), "{found:?}");
-    assert_eq!(job.log().matches("skipping its unread records").count(), 2, "{}", job.log());
+    assert_eq!(job.metric("source.lost"), Some(2), "{}", job.log());
     job.spec.source["on_loss"] = "fail".into();
     job.run().unwrap();
+}
+
+#[test]
+fn truncating_unread_records_is_skipped_and_counted_unless_on_loss_says_fail() {
+    for on_loss in [None, Some("fail")] {
+        let mut job = Job::reading(json!({ "type": "file", "path": "in", "follow": true, "fields": { "id": "int" } }));
+        on_loss.into_iter().for_each(|action| job.spec.source["on_loss"] = action.into());
+        // The sink cannot write while its file is locked, and the input is larger than the queues before the sink.
+        let lock = fs::File::create(job.path("out.json")).unwrap();
+        lock.lock().unwrap();
+        let line = format!("{{\"id\":0,\"text\":\"{}\"}}\n", "x".repeat(16 << 10));
+        job.spec.source["fields"]["text"] = "text".into();
+        fs::write(job.path("in"), line.repeat(6 << 10)).unwrap();
+        job.start();
+        job.wait_until("the first records", |job| job.metric("source.records") > Some(0));
+        fs::write(job.path("in"), id_lines(1..200)).unwrap();
+        drop(lock);
+        let cause = "in was truncated before it was read to its end";
+        if on_loss.is_some() {
+            job.wait_until("the error", |job| job.problem("source").is_some() && job.log().contains(cause));
+            assert_eq!(job.metric("source.lost"), Some(0));
+        } else {
+            job.wait_until("the loss", |job| {
+                job.metric("source.lost") == Some(1) && job.metric("source.lag") == Some(0)
+            });
+            job.stop();
+            assert!(job.log().contains(cause) && ids(&job.rows()).ends_with(&Vec::from_iter(1..200)), "{}", job.log());
+        }
+    }
+}
+
+#[test]
+fn a_file_that_is_deleted_with_unread_records_is_counted_without_checkpoints() {
+    let mut job = Job::reading(json!({ "type": "file", "path": "in/", "fields": { "id": "int" } }));
+    fs::create_dir(job.path("in")).unwrap();
+    for name in ["in/a", "in/b"] {
+        fs::write(job.path(name), id_lines(0..10_000)).unwrap();
+    }
+    (job.spec.durable, job.spec.rate) = (true, Some(20.0));
+    job.start();
+    job.wait_until("some rows", |job| !job.rows().is_empty());
+    job.stop();
+    fs::remove_file(job.path("in/a")).unwrap();
+    job.spec.rate = None;
+    job.run().unwrap();
+    assert_eq!(job.metric("source.lost"), Some(1), "{}", job.log());
 }

@@ -2,6 +2,7 @@
 
 mod generator;
 mod loss;
+mod many;
 mod sink;
 mod source;
 mod support;

@@ -170,3 +170,29 @@ fn an_idle_sink_does_not_block_another_version() {
     scratch.expect("a\nb\nafter the rollback\n");
     standby.stop();
 }
+
+#[test]
+fn a_folder_refuses_an_older_copy_of_the_state() {
+    use crate::job::{Job, id_lines};
+
+    let mut job = Job::writing(json!({ "id": "int" }), json!({ "type": "file", "path": "out/" }));
+    (job.spec.durable, job.spec.checkpoints) = (true, true);
+    let copy = |from: std::path::PathBuf, to: std::path::PathBuf| {
+        assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    };
+    job.feed(&id_lines(0..1));
+    job.run().unwrap();
+    copy(job.path("state"), job.path("state.old"));
+    job.feed(&id_lines(1..2));
+    job.run().unwrap();
+    std::fs::remove_dir_all(job.path("state")).unwrap();
+    copy(job.path("state.old"), job.path("state"));
+    for _ in 0..2 {
+        let error = job.run().unwrap_err();
+        assert!(error.contains("SQ9011"), "{error}");
+    }
+    let pattern = job.path("out/part-*");
+    let files =
+        glob::glob(pattern.to_str().unwrap()).unwrap().map(|path| std::fs::read_to_string(path.unwrap()).unwrap());
+    assert_eq!(files.collect::<String>(), id_lines(0..2));
+}

@@ -11,7 +11,7 @@ use squall_connectors::stdio::StdinOptions;
 use squall_formats::{DecodeOptions, Fields, Format};
 use squall_test_servers::wait_for;
 
-use super::support::Scratch;
+use super::support::{Running, Scratch};
 
 fn numbers(range: std::ops::Range<u32>) -> String {
     range.map(|n| format!("{n}\n")).collect()
@@ -144,12 +144,92 @@ fn a_huge_line_is_reported_and_the_next_is_read() {
 fn another_file_with_the_same_first_lines_is_read_in_full() {
     let scratch = Scratch::new();
     let head = numbers(0..1_000);
-    scratch.write("in", &head);
+    let (first, second) = (format!("{head}old\n"), format!("{head}new\nmore\n"));
+    scratch.write("in", &first);
     scratch.copy("in", false).finish();
-    scratch.write("new", format!("{head}more\n"));
+    scratch.write("new", &second);
     scratch.rename("new", "in");
     scratch.copy("in", false).finish();
-    assert_eq!(scratch.read("out"), format!("{head}{head}more\n"));
+    assert_eq!(scratch.read("out"), first + &second);
+}
+
+#[test]
+fn a_file_that_is_replaced_by_a_longer_copy_is_continued() {
+    for step in [10, 1_000] {
+        let scratch = Scratch::new();
+        // Each version ends inside a line.
+        let replace = |version: u32| {
+            scratch.write(".copy", format!("{}{}", numbers(0..version * step), &(version * step).to_string()[..1]));
+            scratch.rename(".copy", "in");
+        };
+        replace(1);
+        let run = scratch.copy("in", true);
+        for version in [1, 2, 2, 3] {
+            replace(version);
+            scratch.expect(&numbers(0..version * step));
+        }
+        // `cp` empties the file first.
+        scratch.write("in", numbers(0..4 * step));
+        scratch.expect(&numbers(0..4 * step));
+        run.stop();
+        replace(5);
+        let run = scratch.copy("in", true);
+        scratch.expect(&numbers(0..5 * step));
+        run.stop();
+    }
+}
+
+#[test]
+fn a_last_line_is_not_read_again_when_it_gains_its_line_ending() {
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    for (name, start, rest) in [
+        ("in.jsonl", b"{\"n\":1}".to_vec(), b"\n{\"n\":2}\n".to_vec()),
+        ("in.csv", b"n\r\n1".to_vec(), b"\r\n2\r\n".to_vec()),
+        ("in.csv", utf16("\u{feff}n\n1"), utf16("\n2\n")),
+    ] {
+        for follow in [false, true] {
+            let scratch = Scratch::new();
+            let run = |follow| {
+                scratch.files(
+                    json!({ "path": name, "follow": follow, "fields": { "n": "int" } }),
+                    json!({ "path": "out" }),
+                )
+            };
+            scratch.write(name, &start);
+            run(false).finish();
+            let following = follow.then(|| run(true));
+            File::options().append(true).open(scratch.path(name)).unwrap().write_all(&rest).unwrap();
+            if !follow {
+                run(false).finish();
+            }
+            scratch.expect("{\"n\":1}\n{\"n\":2}\n");
+            following.into_iter().for_each(Running::stop);
+            assert_eq!(scratch.read("rejected"), "");
+        }
+    }
+}
+
+#[test]
+fn a_followed_csv_file_may_get_its_header_in_pieces() {
+    let scratch = Scratch::new();
+    scratch.write("in/a.csv", "");
+    scratch.write("in/b.csv", "n\n");
+    let run = scratch
+        .files(json!({ "path": "in/*.csv", "follow": true, "fields": { "n": "int" } }), json!({ "path": "out" }));
+    let mut expected = String::new();
+    for piece in ["\u{feff}", "not", "e;\"", "n\"", "\r", "\n", "a,b;"] {
+        scratch.append("in/a.csv", piece);
+        // Files take turns, so two rows of the other file show that the source has looked at this piece.
+        for _ in 0..2 {
+            scratch.append("in/b.csv", "0\n");
+            expected += "{\"n\":0}\n";
+            scratch.expect(&expected);
+        }
+    }
+    scratch.append("in/a.csv", "7\r\n");
+    scratch.expect(&(expected + "{\"n\":7}\n"));
+    run.stop();
+    assert_eq!(scratch.read("rejected"), "");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod options;
 mod parquet;
+mod services;
 mod sink;
 mod source;
 mod uploads;

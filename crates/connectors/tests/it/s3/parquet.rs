@@ -120,8 +120,54 @@ fn a_row_group_with_a_damaged_row_count_is_refused() {
 }
 
 #[test]
-fn a_source_refuses_more_files_than_it_can_keep_positions_for() {
-    let mut job = reading(json!({ "id": "int" }));
-    (0..4_001).for_each(|number| std::fs::write(job.path(&format!("{number}.parquet")), "").unwrap());
-    assert!(job.run().unwrap_err().contains("more than 4000 files match"));
+fn a_source_reads_more_files_than_it_can_keep_positions_for() {
+    // Long names use up the room for positions sooner.
+    let (mut job, folder) = (reading(json!({ "id": "int" })), format!("{0}/{0}", "x".repeat(250)));
+    (job.spec.source["path"], job.spec.durable) = (format!("{folder}/*.parquet").into(), true);
+    duckdb(&job.path(""), "COPY (SELECT 1 AS id) TO 'one' (FORMAT parquet)");
+    std::fs::create_dir_all(job.path(&folder)).unwrap();
+    for numbers in [0..1_800, 1_800..1_810] {
+        for number in numbers.clone() {
+            std::fs::copy(job.path("one"), job.path(&format!("{folder}/{number}.parquet"))).unwrap();
+        }
+        job.run().unwrap();
+        assert_eq!(job.rows().len(), numbers.end);
+    }
+}
+
+#[test]
+fn times_without_a_zone_are_in_the_timezone() {
+    let mut job =
+        reading(["day", "instant", "last", "local", "nanos"].into_iter().map(|it| (it, "timestamp")).collect());
+    job.spec.source["timezone"] = "Europe/Paris".into();
+    let select = "date '2026-01-31' AS day, timestamptz '2026-07-01 12:00:00Z' AS instant, timestamp '9999-12-31 23:59:59' \
+                  AS last, timestamp '2026-07-01 12:00:00.5' AS local, timestamp_ns '2026-01-31 12:00:00' AS nanos";
+    duckdb(&job.path(""), &format!("COPY (SELECT {select}) TO 'a.parquet'"));
+    job.run().unwrap();
+    let expected = json!({
+        "day": "2026-01-30T23:00:00Z", "instant": "2026-07-01T12:00:00Z", "last": "9999-12-31T22:59:59Z",
+        "local": "2026-07-01T10:00:00.500Z", "nanos": "2026-01-31T11:00:00Z",
+    });
+    assert_eq!(job.rows(), [expected]);
+}
+
+#[test]
+fn the_last_day_of_9999_is_written_and_partitioned() {
+    let sink =
+        json!({ "type": "file", "path": "out/", "format": "parquet", "partition": { "field": "at", "by": "day" } });
+    let mut job = Job::writing(json!({ "at": "timestamp" }), sink);
+    job.feed("{\"at\":\"9999-12-31T23:59:59.999999Z\"}\n");
+    job.run().unwrap();
+    let found = duckdb(&job.path("out"), "SELECT epoch_us(\"at\"), date FROM '*/*.parquet'");
+    assert_eq!(found, "253402300799999999|9999-12-31");
+}
+
+#[test]
+fn a_trickle_of_rows_does_not_become_a_file_for_each() {
+    let mut job = Job::writing(json!({ "id": "int" }), json!({ "type": "file", "path": "out/", "format": "parquet" }));
+    job.spec.rate = Some(40.0);
+    job.feed(&id_lines(0..60));
+    job.run().unwrap();
+    let found = duckdb(&job.path("out"), "SELECT count(*), count(DISTINCT filename) < 15 FROM '*.parquet'");
+    assert_eq!(found, "60|true");
 }

@@ -1,0 +1,102 @@
+//! Drop folders with more files than can have positions of their own.
+
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::job::{Job, id_lines, ids};
+
+/// Long names use up the room for positions sooner: about 1,500 files have their own.
+fn name(id: i64) -> String {
+    format!("in/{}{id}", "x".repeat(240))
+}
+
+fn folder(follow: bool, checkpoints: bool) -> Job {
+    let mut job = Job::reading(json!({ "type": "file", "path": "in/", "follow": follow, "fields": { "id": "int" } }));
+    (job.spec.durable, job.spec.checkpoints) = (true, checkpoints);
+    fs::create_dir(job.path("in")).unwrap();
+    job
+}
+
+fn deliver(job: &Job, ids: Range<i64>, name: fn(i64) -> String) {
+    ids.for_each(|id| fs::write(job.path(&name(id)), id_lines([id])).unwrap());
+}
+
+/// Waits for the rows, without parsing them each time.
+fn wait_for_rows(job: &Job, count: i64) {
+    let lines = |job: &Job| fs::read(job.path("out.json")).unwrap_or_default().split(|byte| *byte == b'\n').count() - 1;
+    job.wait_until("all rows", |job| lines(job) >= count as usize);
+}
+
+fn largest_file(path: &Path) -> u64 {
+    let sizes = fs::read_dir(path).into_iter().flatten().map(|entry| largest_file(&entry.unwrap().path()));
+    sizes.max().unwrap_or_else(|| path.metadata().unwrap().len())
+}
+
+/// Asserts that each id was read once, and that no stored position or checkpoint has outgrown its limit.
+fn assert_complete(job: &Job, count: i64) {
+    let mut found = ids(&job.rows());
+    found.sort_unstable();
+    assert!(found.iter().copied().eq(0..count), "{} rows instead of {count}\n{}", found.len(), job.log());
+    assert!(largest_file(&job.path("state")) <= 1 << 20);
+    assert_eq!(job.metric("source.lost"), Some(0), "{}", job.log());
+}
+
+#[test]
+fn a_followed_folder_outgrows_its_own_positions_and_reads_each_file_once() {
+    let mut job = folder(true, true);
+    deliver(&job, 0..100, name);
+    job.start();
+    wait_for_rows(&job, 100);
+    deliver(&job, 100..2_600, name);
+    wait_for_rows(&job, 1_300);
+    job.start();
+    wait_for_rows(&job, 2_600);
+
+    // Files that have been read may grow or disappear, whether or not the position still names them.
+    job.stop();
+    (50..1_000).for_each(|id| fs::remove_file(job.path(&name(id))).unwrap());
+    deliver(&job, 2_600..2_700, name);
+    job.start();
+    wait_for_rows(&job, 2_700);
+    for (id, added) in [(0, 2_700), (2_699, 2_701)] {
+        fs::write(job.path("longer"), id_lines([id, added])).unwrap();
+        fs::rename(job.path("longer"), job.path(&name(id))).unwrap();
+    }
+    wait_for_rows(&job, 2_702);
+    job.stop();
+    assert_complete(&job, 2_702);
+}
+
+#[test]
+fn repeated_bounded_runs_read_only_the_new_files() {
+    let mut job = folder(false, false);
+    for ids in [0..2_400, 2_400..2_500, 2_500..2_500] {
+        deliver(&job, ids.clone(), name);
+        job.spec.tasks = Some(1 + ids.start as u32 % 7);
+        job.run().unwrap();
+        assert_complete(&job, ids.end);
+    }
+}
+
+mod soak {
+    use super::*;
+
+    /// `SQUALL_SOAK_FILES` changes the number of files.
+    #[test]
+    fn a_drop_folder_takes_a_million_files() {
+        let total = std::env::var("SQUALL_SOAK_FILES").map_or(1_000_000, |count| count.parse().unwrap());
+        let (mut job, step) = (folder(true, true), total / 20);
+        for round in 0..20 {
+            if round % 5 == 0 {
+                job.start();
+            }
+            deliver(&job, round * step..(round + 1) * step, |id| format!("in/{id}.jsonl"));
+            wait_for_rows(&job, (round + 1) * step);
+        }
+        job.stop();
+        assert_complete(&job, 20 * step);
+    }
+}
