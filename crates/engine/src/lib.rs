@@ -4,6 +4,7 @@ pub mod admission;
 pub mod backoff;
 pub mod checkpoint;
 pub mod edges;
+pub mod event_time;
 pub mod fencing;
 pub mod groups;
 pub mod handover;

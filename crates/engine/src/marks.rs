@@ -6,8 +6,8 @@ use squall_types::{Mark, Timestamp};
 
 /// The watermark of a receiver: the minimum over its active senders.
 ///
-/// There is none until every sender has sent a watermark or gone idle, and it never goes back. A finished sender is at
-/// [`Timestamp::MAX`]. When all unfinished senders are idle, the receiver is idle too. Its watermark is then the highest
+/// There is none until every sender has sent a watermark or gone idle, and only [`Mark::Rewind`] lowers it. A finished
+/// sender is at [`Timestamp::MAX`]. When all unfinished senders are idle, the receiver is idle too. Its watermark is then the highest
 /// finite one that it has received, so that the order in which senders go idle does not matter.
 ///
 /// Senders over edges that close a cycle are not counted, because they would wait for themselves.
@@ -19,6 +19,9 @@ pub struct Watermarks {
     highest: Option<Timestamp>,
     /// The mark that was returned last.
     forwarded: Option<Mark>,
+    /// Each sender's latest floor, and the lowest as it was returned last.
+    floors: Box<[Option<Timestamp>]>,
+    floor: Option<Timestamp>,
 }
 
 const FINISHED: Mark = Mark::Watermark(Timestamp::MAX);
@@ -26,17 +29,46 @@ const FINISHED: Mark = Mark::Watermark(Timestamp::MAX);
 impl Watermarks {
     /// Creates the watermark of a receiver whose senders are numbered from 0.
     pub fn new(senders: usize) -> Self {
-        Self { senders: vec![None; senders].into(), highest: None, forwarded: None }
+        let floors = vec![None; senders].into();
+        Self { senders: vec![None; senders].into(), highest: None, forwarded: None, floors, floor: None }
     }
 
-    /// Records a sender's watermark or idle mark. Returns the mark to forward if the receiver's watermark rose, or if
-    /// it became idle or active. An unknown sender is ignored.
+    /// Records a sender's event-time mark. Returns the mark to forward if the receiver's watermark or floor changed, or
+    /// if it became idle or active. An unknown sender is ignored.
     pub fn advance(&mut self, sender: usize, mark: Mark) -> Option<Mark> {
         self.advance_all([sender], mark)
     }
 
     /// Like [`advance`](Self::advance), for several senders at once.
     pub fn advance_all(&mut self, senders: impl IntoIterator<Item = usize>, mark: Mark) -> Option<Mark> {
+        match mark {
+            Mark::Floor(floor) => self.set_floor(senders, floor),
+            Mark::Rewind(to) => Some(self.rewind(senders, to)),
+            _ => self.raise(senders, mark),
+        }
+    }
+
+    fn set_floor(&mut self, senders: impl IntoIterator<Item = usize>, floor: Timestamp) -> Option<Mark> {
+        for sender in senders {
+            self.floors.get_mut(sender).into_iter().for_each(|known| *known = Some(floor));
+        }
+        let unfinished = self.floors.iter().zip(&self.senders).filter(|(_, mark)| **mark != Some(FINISHED));
+        let lowest = unfinished.filter_map(|(floor, _)| *floor).min()?;
+        (self.floor.replace(lowest) != Some(lowest)).then_some(Mark::Floor(lowest))
+    }
+
+    /// A rewind is always forwarded, because later receivers may have passed this one while it was idle.
+    fn rewind(&mut self, senders: impl IntoIterator<Item = usize>, to: Timestamp) -> Mark {
+        for sender in senders {
+            self.senders.get_mut(sender).into_iter().flatten().for_each(|known| *known = known.rewound(to));
+        }
+        let known = self.senders.iter().flatten().filter_map(|mark| mark.watermark());
+        self.highest = known.filter(|at| (Timestamp::MIN < *at) && *at < Timestamp::MAX).max();
+        self.forwarded = self.forwarded.map(|mark| mark.rewound(to));
+        Mark::Rewind(to)
+    }
+
+    fn raise(&mut self, senders: impl IntoIterator<Item = usize>, mark: Mark) -> Option<Mark> {
         let current = self.current();
         let mut may_change = false;
         for sender in senders {
@@ -142,6 +174,29 @@ mod tests {
         assert_eq!(marks.advance(1, at(5)), None);
         assert_eq!(marks.advance(0, at(30)), None);
         assert_eq!(marks.advance(1, at(25)), Some(at(25)));
+    }
+
+    #[test]
+    fn a_rewind_holds_the_watermark_until_its_sender_has_caught_up() {
+        let mut marks = Watermarks::new(2);
+        marks.advance(0, idle(10));
+        assert_eq!(marks.advance(1, at(50)), Some(at(50)));
+        let rewind = Mark::Rewind(Timestamp::from_micros(8));
+        assert_eq!(marks.advance(0, rewind), Some(rewind));
+        assert_eq!(marks.advance(1, at(60)), None);
+        assert_eq!(marks.advance(0, at(9)), Some(at(9)));
+        assert_eq!(marks.advance(0, at(70)), Some(at(60)));
+    }
+
+    #[test]
+    fn the_floor_is_the_lowest_of_the_unfinished_senders() {
+        let (mut marks, floor) = (Watermarks::new(3), |micros| Mark::Floor(Timestamp::from_micros(micros)));
+        assert_eq!(marks.advance(0, floor(20)), Some(floor(20)));
+        assert_eq!(marks.advance(1, floor(10)), Some(floor(10)));
+        marks.advance(1, IDLE);
+        assert_eq!(marks.advance(0, floor(30)), None);
+        marks.advance(1, FINISHED);
+        assert_eq!(marks.advance(0, floor(40)), Some(floor(40)));
     }
 
     #[test]

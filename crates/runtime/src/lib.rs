@@ -43,6 +43,7 @@ pub use api::{
     StreamHandle, TaskInfo,
 };
 pub use api::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
+pub use api::{LATE, LATE_SETTING, LateRows};
 pub use clock::Clock;
 pub use health::{Health, Issue};
 pub use output::{AckBatch, CustomGrouping};
@@ -53,8 +54,8 @@ pub use slot::{
     Options, Program, Slot, StartError, Traffic,
 };
 pub use source::{
-    Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rewind, Source, SourceCollector, SourceEvent,
-    SourceSettings, Split, SplitHandle, declare_source,
+    Discovery, EventTime, LEAD_SETTING, OnLate, RecordBatch, RejectedRecord, Rewind, Source, SourceCollector,
+    SourceEvent, SourceSettings, Split, SplitHandle, declare_source,
 };
 pub use tap::Tap;
 pub use token::Token;

@@ -135,7 +135,7 @@ impl TopologyBuilder {
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> SpoutDeclarer<'_> {
         let mut streams = Declarer::new();
-        declare_source(&make(), &mut streams);
+        declare_source(&make(), &settings, &mut streams);
         let idle_after = settings.event_time.as_ref().map(|time| time.idle_after);
         let source = SpoutDeclarer { component: self.add(id, Kind::Spout, streams, Code::source(settings, make)) };
         // A quiet split may hold the watermark for `idle_after` before that is a problem.

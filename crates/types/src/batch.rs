@@ -39,6 +39,10 @@ pub enum Mark {
     Watermark(Timestamp),
     /// The sender has reached this watermark, if any, and holds back no receiver until it sends another.
     Idle(Option<Timestamp>),
+    /// The sender's watermark may go back, but its splits' rows support this time. It precedes the watermark.
+    Floor(Timestamp),
+    /// The sender is active, and takes back its watermarks above this time.
+    Rewind(Timestamp),
     /// The barrier of the checkpoint with this number. The checkpoint includes exactly the rows before it.
     Barrier(u64),
     /// Nothing follows by the way of this number, which the slot has given it. It stays within the slot.
@@ -53,7 +57,7 @@ impl Mark {
         match self {
             Self::Watermark(to) => Some(to),
             Self::Idle(to) => to,
-            Self::Barrier(_) | Self::Ended(_) | Self::Left(_) => None,
+            Self::Floor(_) | Self::Rewind(_) | Self::Barrier(_) | Self::Ended(_) | Self::Left(_) => None,
         }
     }
 
@@ -80,6 +84,34 @@ impl Mark {
             other => other,
         }
     }
+
+    /// Returns a sender's event-time mark after it has [rewound](Self::Rewind) to `to`. The end of input stays.
+    #[must_use]
+    pub fn rewound(self, to: Timestamp) -> Self {
+        match self.watermark() {
+            Some(Timestamp::MAX) => self,
+            watermark => Self::Watermark(watermark.unwrap_or(Timestamp::MIN).min(to)),
+        }
+    }
+}
+
+/// The state of a row's split when the row was read. Only a row that was behind the split's watermark carries it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Behind {
+    /// The split's watermark.
+    pub watermark: Timestamp,
+    /// The split's newest event time.
+    pub newest: Timestamp,
+    /// Whether most of the split's recent rows were behind.
+    pub is_common: bool,
+}
+
+impl Behind {
+    /// Looks a row up in a column such as [`Batch::behind`].
+    #[inline]
+    pub fn of(column: &[(u32, Self)], row: u32) -> Option<Self> {
+        column.binary_search_by_key(&row, |(row, _)| *row).ok().map(|at| column[at].1)
+    }
 }
 
 /// Rows of one stream on their way from one lane to another.
@@ -102,6 +134,8 @@ pub struct Batch {
     pub anchors: Vec<Anchor>,
     /// Anchors of rows that have more than one, by ascending row.
     pub more_anchors: Vec<(u32, Anchor)>,
+    /// The rows that were behind their split's watermark, in ascending order.
+    pub behind: Vec<(u32, Behind)>,
     /// A route a row, or empty.
     pub routes: Vec<Route>,
     /// Bytes that the values hold outside themselves.
@@ -124,6 +158,7 @@ impl Batch {
             + self.values.len() * size_of::<Value>()
             + self.anchors.len() * size_of::<Anchor>()
             + self.more_anchors.len() * size_of::<(u32, Anchor)>()
+            + self.behind.len() * size_of::<(u32, Behind)>()
             + self.routes.len() * size_of::<Route>()
     }
 
@@ -152,6 +187,7 @@ impl Batch {
         self.values.clear();
         self.anchors.clear();
         self.more_anchors.clear();
+        self.behind.clear();
         self.routes.clear();
         self.heap_bytes = 0;
         self.mark = None;
@@ -175,6 +211,7 @@ mod tests {
             values: (0..6).map(Value::Int).collect(),
             anchors: (1..=3).map(anchor).collect(),
             more_anchors: vec![(1, anchor(9))],
+            behind: Vec::new(),
             routes: (0..3).map(route).collect(),
             heap_bytes: 100,
             mark: Some(Mark::Barrier(1)),

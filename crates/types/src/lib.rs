@@ -21,7 +21,7 @@ pub mod topology;
 mod tuple;
 mod value;
 
-pub use batch::{Anchor, Batch, Mark, Route};
+pub use batch::{Anchor, Batch, Behind, Mark, Route};
 pub use column::{Column, DataType};
 pub use error::{Code, NotACode, Retry};
 pub use histogram::Spread;

@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use squall_engine::event_time::BoltClock;
 use squall_engine::state::{GroupMap, Key, StateHandle, StateKey, StateStore, TimerHandle};
 use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp, Value};
 
@@ -228,8 +229,42 @@ impl Collector<'_> {
     }
 
     /// Returns the task's watermark. In `timer`, this is the watermark that made an event-time timer due.
+    ///
+    /// It goes back only for a source with [`OnLate::Forward`](crate::OnLate::Forward), before a split that it has passed
+    /// delivers rows again.
+    #[inline]
     pub fn current_watermark(&self) -> Option<Timestamp> {
-        self.run.watermarks.get(usize::from(self.run.node)).copied().flatten()
+        self.event_clock()?.watermark()
+    }
+
+    #[inline]
+    fn event_clock(&self) -> Option<&BoltClock> {
+        self.run.times.get(usize::from(self.run.node))
+    }
+
+    /// Returns the watermark by which to judge the input tuple. It is the task's, or the one that the tuple's split had
+    /// when the tuple was read behind it. Rows that a synchronous bolt emits inherit the latter.
+    #[inline]
+    pub fn row_watermark(&self) -> Timestamp {
+        self.current_watermark().max(self.run.behind.map(|behind| behind.watermark)).unwrap_or(Timestamp::MIN)
+    }
+
+    /// Returns `true` if the input tuple was behind its split's watermark when it was read.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        self.run.behind.is_some()
+    }
+
+    /// Returns the lowest time to which the task's watermark can go back, or `None` if it never does.
+    #[inline]
+    pub fn watermark_floor(&self) -> Option<Timestamp> {
+        self.event_clock()?.floor()
+    }
+
+    /// Returns the highest watermark that the task or its receivers may have had.
+    #[inline]
+    pub fn watermark_peak(&self) -> Option<Timestamp> {
+        self.event_clock()?.peak()
     }
 
     /// Returns the keyed state of the current key group: that of the input tuple or timer.

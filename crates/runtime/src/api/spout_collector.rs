@@ -1,7 +1,7 @@
 //! The collector through which a spout emits rows and watermarks.
 
 use squall_engine::ledger::Ledger;
-use squall_types::{Anchor, EdgeId, IntoRow, Mark, RootId, TaskId, Timestamp};
+use squall_types::{Anchor, Behind, EdgeId, IntoRow, Mark, RootId, TaskId, Timestamp};
 
 use super::{EmitError, StreamHandle};
 use crate::clock::Clock;
@@ -113,6 +113,19 @@ impl<Id> SpoutCollector<'_, Id> {
         };
         lane.emit(Some(id), append, stream);
         self.room = self.room.saturating_sub(lane.outputs.appended - before);
+    }
+
+    /// Records which of the last `rows` rows of a stream were behind their split's watermark, by their offsets.
+    pub(crate) fn mark_behind(&mut self, stream: StreamHandle, rows: u32, behind: impl Iterator<Item = (u32, Behind)>) {
+        let Sink::Lane(lane) = &mut self.sink else { unreachable!("sources have no thread of their own") };
+        let stream = &mut lane.outputs.streams[stream.index()];
+        let first = stream.rows - rows;
+        stream.behind.extend(behind.map(|(offset, behind)| (first + offset, behind)));
+    }
+
+    /// Returns `true` if the stream has a subscriber.
+    pub(crate) fn has_readers(&self, stream: StreamHandle) -> bool {
+        matches!(&self.sink, Sink::Lane(lane) if lane.outputs.has_takers(stream))
     }
 
     #[inline]

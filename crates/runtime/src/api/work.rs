@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use squall_types::{EdgeId, KeyGroup, Route, Schema, TaskId, Tuple, Value, Verified};
+use squall_types::{Behind, EdgeId, KeyGroup, Route, Schema, TaskId, Tuple, Value, Verified};
 
 use crate::api::{Collector, Failure};
 use crate::output::heads::NO_HEAD;
@@ -70,6 +70,20 @@ pub struct Rows<'a> {
     pub schema: &'a Arc<Schema>,
     pub rows: usize,
     pub places: Places<'a>,
+    /// The rows that were behind their split's watermark, in ascending order.
+    pub behind: &'a [(u32, Behind)],
+}
+
+impl Rows<'_> {
+    /// Returns the end of the run from `row` on, at most `end`. A row that was behind runs alone, with its split's state.
+    #[inline]
+    pub fn split_at_behind(&self, row: usize, end: usize) -> (usize, Option<Behind>) {
+        match self.behind.get(self.behind.partition_point(|(at, _)| (*at as usize) < row)) {
+            Some((at, behind)) if *at as usize == row => (row + 1, Some(*behind)),
+            Some((at, _)) => (end.min(*at as usize), None),
+            None => (end, None),
+        }
+    }
 }
 
 /// What a task did in the stretch under way.

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     fn entry(splits: impl IntoIterator<Item = usize>, position: &str) -> TaskEntry {
-        let split = SplitEntry { position: position.to_owned(), event_time: None, skip: 0 };
+        let split = SplitEntry { position: position.to_owned(), ..SplitEntry::default() };
         let splits = splits.into_iter().map(|id| (id.to_string(), split.clone())).collect();
         TaskEntry { component: "in".to_owned(), splits, ..TaskEntry::default() }
     }

@@ -92,7 +92,7 @@ impl Chain {
         clock: Clock,
     ) -> Self {
         let mut run = Run::new(clock, returns);
-        run.watermarks.resize(nodes.len(), None);
+        run.times.resize_with(nodes.len(), Default::default);
         Self {
             nodes,
             parents,
@@ -320,7 +320,8 @@ impl Chain {
         let sources = &intake.senders[usize::from(batch.sender)];
         let places =
             if batch.routes.is_empty() { Places::One(sources[0]) } else { Places::Routed(&batch.routes, sources) };
-        let rows = Rows { values: &batch.values, schema: &intake.schema, rows: batch.rows as usize, places };
+        let behind = &batch.behind;
+        let rows = Rows { values: &batch.values, schema: &intake.schema, rows: batch.rows as usize, places, behind };
         self.run.began_ns = began;
         self.nodes[0].run(&rows, &mut self.run, &mut self.acks)
     }
@@ -333,7 +334,8 @@ impl Chain {
         self.turn += 1;
         let task = u16::try_from(node.in_turn(self.turn)).expect("tasks fit u16");
         let places = Places::Chained(task, &stream.heads, &stream.sources, &parent.outputs.task_ids);
-        let rows = Rows { values: &stream.values, schema: &stream.schema, rows: stream.rows as usize, places };
+        let behind = &stream.behind;
+        let rows = Rows { values: &stream.values, schema: &stream.schema, rows: stream.rows as usize, places, behind };
         self.run.began_ns = began;
         node.run(&rows, &mut self.run, &mut self.acks)
     }
@@ -377,11 +379,18 @@ impl Chain {
 
     /// Raises a node's watermark without calling its tasks. Returns `false` if it was already that high.
     pub fn raise_watermark(&mut self, node: usize, to: Timestamp) -> bool {
-        let rises = Some(to) > self.run.watermarks[node];
-        if rises {
-            self.run.watermarks[node] = Some(to);
+        self.run.times[node].raise(to)
+    }
+
+    /// Records the event-time mark that a node has received, apart from a rise of its watermark.
+    pub fn note_mark(&mut self, node: usize, received: Mark) {
+        let (now, times) = (self.run.clock.timestamp(self.last_ns), &mut self.run.times[node]);
+        match received {
+            Mark::Floor(floor) => return times.report_floor(floor),
+            Mark::Rewind(to) => times.rewind(to),
+            _ => self.nodes[node].metrics.event_times.set(received),
         }
-        rises
+        times.set_idle(matches!(received, Mark::Idle(_)), now);
     }
 
     /// Calls `flush` on one node's tasks. Returns `true` if they emitted rows, which are for [`step`](Self::step).
@@ -402,7 +411,7 @@ impl Chain {
     pub fn due_timers(&mut self, domain: TimeDomain) -> Option<Timestamp> {
         let next = self.nodes[0].next_timer(domain)?;
         let now = match domain {
-            TimeDomain::Event => self.run.watermarks[0]?,
+            TimeDomain::Event => self.run.times[0].watermark()?,
             _ => self.run.clock.timestamp(self.last_ns),
         };
         (next <= now).then_some(now)
@@ -465,6 +474,8 @@ impl Chain {
         match self.mark_for(node, mark) {
             Mark::Watermark(to) => Mark::Watermark(delayed(to)),
             Mark::Idle(to) => Mark::Idle(to.map(delayed)),
+            Mark::Floor(to) => Mark::Floor(delayed(to)),
+            Mark::Rewind(to) => Mark::Rewind(delayed(to)),
             other => other,
         }
     }

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use squall_engine::event_time::BoltClock;
 use squall_engine::state::{StateError, StateStore, TimeDomain};
 use squall_types::topology::{Checked, Keying};
 use squall_types::{Code, Mark, TaskId, Timestamp};
@@ -98,9 +99,14 @@ impl<H: Head> Lane<H> {
         let (component, _) = checkpoints.locate(self.chain.nodes[node].outputs.task_ids[0]);
         if node > 0 || checkpoints.status.inbox.is_some() {
             // Tasks may be grouped differently now. A key's windows must not reopen, so keyed tasks take the highest.
-            let saved = manifest.tasks_of(self.chain.nodes[node].component.as_str()).iter().map(|task| task.watermark);
-            let watermark = if matches!(topology.keying(component), Keying::No(_)) { saved.min() } else { saved.max() };
-            self.chain.run.watermarks[node] = watermark.flatten().map(Timestamp::from_micros);
+            let tasks = manifest.tasks_of(self.chain.nodes[node].component.as_str());
+            let is_keyed = !matches!(topology.keying(component), Keying::No(_));
+            let saved = |time: fn(&TaskEntry) -> Option<i64>, highest: bool| {
+                let times = tasks.iter().map(time);
+                if highest { times.max() } else { times.min() }.flatten().map(Timestamp::from_micros)
+            };
+            let (watermark, floor) = (saved(|it| it.watermark, is_keyed), saved(|it| it.floor, is_keyed));
+            self.chain.run.times[node] = BoltClock::restored(watermark, floor, saved(|it| it.peak, true));
         }
         for cell in &mut self.chain.nodes[node].tasks {
             let task = cell.info.task;
@@ -139,14 +145,16 @@ impl<H: Head> Lane<H> {
         self.forward_mark(Mark::Barrier(number)).await;
         let began_ns = self.chain.wake();
         for node in 0..self.chain.nodes.len() {
-            let watermark = self.chain.run.watermarks[node].map(Timestamp::micros);
+            let times = self.chain.run.times[node];
+            let [watermark, floor, peak] =
+                [times.watermark(), times.floor(), times.floor().and(times.peak())].map(|at| at.map(Timestamp::micros));
             if node == 0 && checkpoints.status.inbox.is_some() {
-                entries.iter_mut().for_each(|entry| entry.watermark = watermark);
+                entries.iter_mut().for_each(|entry| (entry.watermark, entry.floor) = (watermark, floor));
             }
             for index in 0..self.chain.nodes[node].tasks.len() {
                 let Some(state) = self.save_state(checkpoints, number, (node, index)).await else { return };
                 let task = self.chain.nodes[node].tasks[index].info.task;
-                entries.push(TaskEntry { state, watermark, ..checkpoints.entry(task) });
+                entries.push(TaskEntry { state, watermark, floor, peak, ..checkpoints.entry(task) });
             }
         }
         let has_state = entries.iter().any(|entry| !entry.state.is_empty());

@@ -18,6 +18,7 @@ use crate::control::{Control, Phase};
 use crate::health::Stage;
 use crate::output::target::FlushPolicy;
 use crate::slot::StartError;
+use crate::source::Followers;
 
 /// A partial batch is sent once its first row is this old.
 pub const MAX_AGE_NS: u64 = 1_000_000;
@@ -118,6 +119,8 @@ pub struct Lane<H> {
     pub(super) control: Arc<Control>,
     pub(super) transfer: Transfer,
     pub(super) checkpoints: Option<LaneCheckpoints>,
+    /// Set if the sources follow the head's watermark.
+    pub(super) followers: Option<Followers>,
     pub(super) ticks: Vec<Tick>,
     pub(super) turn_began_ns: u64,
     /// When the bolts' `flush` was last called.
@@ -135,11 +138,18 @@ impl<H: Head> Lane<H> {
             control,
             transfer,
             checkpoints: None,
+            followers: None,
             ticks,
             turn_began_ns: 0,
             flushed_ns: 0,
             serviced: false,
         }
+    }
+
+    /// Makes the lane publish its watermark to the slot's sources.
+    #[must_use]
+    pub fn with_followers(self, followers: Option<Followers>) -> Self {
+        Self { followers, ..self }
     }
 
     /// Prepares the chained bolts, then the head.
@@ -445,7 +455,17 @@ impl<H: Head> Lane<H> {
                 let checkpoints = checkpoints.clone();
                 Box::pin(self.pass_barrier(&checkpoints, number)).await;
             }
+            (Mark::Floor(_) | Mark::Rewind(_), _) => {
+                for node in 0..self.chain.nodes.len() {
+                    self.chain.note_mark(node, self.chain.mark_for(node, mark));
+                }
+                self.transfer.rewind_deferred(mark);
+                self.forward_mark(mark).await;
+            }
             _ => self.pass_watermark(mark).await,
+        }
+        if let Some(followers) = &self.followers {
+            followers.publish(self.chain.run.times[0].watermark());
         }
     }
 
@@ -464,7 +484,7 @@ impl<H: Head> Lane<H> {
             }
             let received = self.chain.mark_for(node, mark);
             if is_event_time {
-                self.chain.nodes[node].metrics.event_times.set(received);
+                self.chain.note_mark(node, received);
             }
             if let Some(to) = received.watermark()
                 && !self.deliver_watermark(node, to).await

@@ -144,7 +144,9 @@ impl Marks {
         if usize::from(sender) < counted.sources.lanes {
             let source = counted.first + usize::from(sender);
             return match mark {
-                Mark::Watermark(_) | Mark::Idle(_) => self.watermarks.advance(source, mark),
+                Mark::Watermark(_) | Mark::Idle(_) | Mark::Floor(_) | Mark::Rewind(_) => {
+                    self.watermarks.advance(source, mark)
+                }
                 Mark::Barrier(number) => self.barriers.arrive(source, number).then_some(mark),
                 Mark::Ended(_) | Mark::Left(_) => None,
             };
@@ -163,12 +165,18 @@ impl Marks {
                     let said = counted.speakers[at].next.get_or_insert_default();
                     said.0 = Some(mark.after(said.0));
                 }
+                (Word::Waits, Mark::Rewind(to)) => {
+                    counted.speakers[at].next.iter_mut().for_each(|said| said.0 = said.0.map(|it| it.rewound(to)));
+                    sources.push(source);
+                }
                 (Word::Waits, _) => sources.push(source),
                 (Word::Late, _) => {}
             }
         }
         match mark {
-            Mark::Watermark(_) | Mark::Idle(_) => self.watermarks.advance_all(sources, mark),
+            Mark::Watermark(_) | Mark::Idle(_) | Mark::Floor(_) | Mark::Rewind(_) => {
+                self.watermarks.advance_all(sources, mark)
+            }
             Mark::Barrier(number) => {
                 let passes =
                     sources.into_iter().map(|source| self.barriers.arrive(source, number)).fold(false, |a, b| a | b);

@@ -221,7 +221,12 @@ impl Node {
             let at = rows.places.at(self.cursor);
             let task = usize::from(at.task);
             let (done, appended) = (self.cursor, self.outputs.appended);
-            let worked = self.work(task, rows, end, run);
+            let run_end;
+            (run_end, run.behind) = rows.split_at_behind(done, end);
+            let worked = self.work(task, rows, run_end, run);
+            if let Some(behind) = run.behind.take().filter(|_| self.cursor > done && matches!(worked, Ok(None))) {
+                self.outputs.inherit(behind);
+            }
             let panicked = match worked {
                 Ok(failed) => {
                     if let Some(failed) = failed {

@@ -87,6 +87,13 @@ impl Transfer {
         self.deferred.is_some()
     }
 
+    /// Applies a [`Mark::Rewind`] to the deferred mark, which came before it.
+    pub fn rewind_deferred(&mut self, mark: Mark) {
+        if let Mark::Rewind(to) = mark {
+            self.deferred = self.deferred.map(|deferred| deferred.rewound(to));
+        }
+    }
+
     /// Takes the deferred mark once it no longer has to wait.
     pub fn take_deferred(&mut self, chain: &Chain) -> Option<Mark> {
         if self.deferred.is_none() || self.defers(chain) { None } else { self.deferred.take() }

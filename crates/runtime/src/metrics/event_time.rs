@@ -53,7 +53,11 @@ impl EventTimes {
     /// Records a spout task's watermark or idle mark.
     pub fn advance(&self, task: usize, mark: Mark, now_ns: u64) {
         if let Some(task) = self.lock().tasks.get_mut(task) {
-            let mark = Some(mark.after(task.mark));
+            let mark = match mark {
+                Mark::Floor(_) => task.mark,
+                Mark::Rewind(to) => task.mark.map(|mark| mark.rewound(to)),
+                _ => Some(mark.after(task.mark)),
+            };
             if mark != task.mark {
                 *task = TaskTime { mark, changed_ns: now_ns, previous_ns: task.changed_ns };
             }

@@ -309,6 +309,7 @@ impl Edge {
             let at = target.batch.rows;
             let anchor = batch.anchors.get(row as usize).copied();
             target.push(anchor, self.routed.then_some(Route { task: place.task, ..route }));
+            target.batch.behind.extend(squall_types::Behind::of(&batch.behind, row).map(|behind| (at, behind)));
             while let Some((_, anchor)) = further.next_if(|(of, _)| *of == row) {
                 target.batch.more_anchors.push((at, anchor));
             }

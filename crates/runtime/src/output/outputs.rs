@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use squall_engine::edges::EdgeIds;
-use squall_types::{Anchor, EdgeId, IntoRow, Mark, RootId, RowWriter, Schema, TaskId, Value};
+use squall_types::{Anchor, Behind, EdgeId, IntoRow, Mark, RootId, RowWriter, Schema, TaskId, Value};
 
 use super::acks::AckOut;
 use super::buffers::Chosen;
@@ -41,6 +41,8 @@ pub struct OutStream {
     /// One a row, if tuples are tracked and the stream leaves the chain.
     pub anchors: Vec<Anchor>,
     pub more_anchors: Vec<(u32, Anchor)>,
+    /// The rows that were behind their split's watermark, in ascending order.
+    pub behind: Vec<(u32, Behind)>,
     /// One a row, if tuples are tracked and the stream stays within the chain: which head row it belongs to.
     pub heads: Vec<u32>,
     /// One a row, if the component has several tasks here.
@@ -103,6 +105,7 @@ impl OutStream {
             heap_bytes: 0,
             anchors: Vec::new(),
             more_anchors: Vec::new(),
+            behind: Vec::new(),
             heads: Vec::new(),
             sources: Vec::new(),
             chosen: Vec::new(),
@@ -137,6 +140,7 @@ impl OutStream {
         self.heap_bytes = 0;
         self.anchors.clear();
         self.more_anchors.clear();
+        self.behind.clear();
         self.heads.clear();
         self.sources.clear();
         self.named.clear();
@@ -169,6 +173,7 @@ impl OutStream {
             self.more_anchors.pop().into_iter().for_each(|(_, anchor)| anchored(anchor));
         }
         self.named.retain(|(row, _, _)| *row < self.mark);
+        self.behind.retain(|(row, _)| *row < self.mark);
         self.heads.truncate(rows);
         self.sources.truncate(rows);
     }
@@ -254,6 +259,14 @@ impl Outputs {
     #[inline]
     pub fn emitted(&self) -> u32 {
         self.streams.iter().map(|stream| stream.rows - stream.mark).sum()
+    }
+
+    /// Passes the state of the input row's split on to the rows that the last call emitted.
+    #[cold]
+    pub fn inherit(&mut self, behind: Behind) {
+        for stream in &mut self.streams {
+            stream.behind.extend((stream.mark..stream.rows).map(|row| (row, behind)));
+        }
     }
 
     /// Bytes that rows which wait here hold.
@@ -519,6 +532,7 @@ impl Outputs {
         std::mem::swap(&mut batch.values, &mut stream.values);
         std::mem::swap(&mut batch.anchors, &mut stream.anchors);
         std::mem::swap(&mut batch.more_anchors, &mut stream.more_anchors);
+        std::mem::swap(&mut batch.behind, &mut stream.behind);
         count(0, u64::from(stream.rows));
         batch.rows = stream.rows;
         batch.heap_bytes = stream.heap_bytes;
@@ -553,8 +567,10 @@ impl Outputs {
 
     /// Puts a mark behind everything on every edge that marks cross. The caller has routed, and flushed what came before.
     pub fn mark(&mut self, mark: Mark) {
-        if let Mark::Watermark(_) | Mark::Idle(_) = mark {
-            self.watermark = Some(mark);
+        match mark {
+            Mark::Watermark(_) | Mark::Idle(_) => self.watermark = Some(mark),
+            Mark::Rewind(to) => self.watermark = self.watermark.map(|mark| mark.rewound(to)),
+            _ => {}
         }
         for stream in &mut self.streams {
             for edge in stream.edges.iter_mut().filter(|edge| !edge.feedback) {

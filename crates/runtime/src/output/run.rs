@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall_types::{Anchor, EdgeId, TaskId, Timestamp};
+use squall_engine::event_time::BoltClock;
+use squall_types::{Anchor, Behind, EdgeId, TaskId};
 
 use super::heads::Heads;
 use crate::clock::Clock;
@@ -27,8 +28,10 @@ pub struct Run {
     pub has_input: bool,
     /// The reason for which the current call rejected its input tuple.
     pub rejection: Option<String>,
-    /// The watermark of each node.
-    pub watermarks: Vec<Option<Timestamp>>,
+    /// The event time of each node.
+    pub times: Vec<BoltClock>,
+    /// Set while a call handles a row that was behind its split's watermark.
+    pub behind: Option<Behind>,
     /// The number of tokens that have not come back. Counted only under checkpoints.
     pub open_tokens: Option<u64>,
     /// Asks for a checkpoint after a delay. `None` without checkpoints.
@@ -110,7 +113,8 @@ impl Run {
             more: Vec::new(),
             has_input: false,
             rejection: None,
-            watermarks: Vec::new(),
+            times: Vec::new(),
+            behind: None,
             open_tokens: None,
             request_checkpoint: None,
             kept: BTreeMap::new(),

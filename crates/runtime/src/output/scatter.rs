@@ -6,7 +6,7 @@ use std::sync::Arc;
 use squall_engine::edges::EdgeIds;
 use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::hash::{key_hash, value_hash};
-use squall_types::{Anchor, KeyGroup, Route, Value};
+use squall_types::{Anchor, Behind, KeyGroup, Route, Value};
 
 use super::acks::AckOut;
 use super::buffers::{Chosen, Moving, deal};
@@ -30,7 +30,7 @@ pub fn scatter(
         for (index, edge) in others.iter_mut().enumerate() {
             copy_all(stream, index, edge, ids, tracked, now_ns, acks, count);
         }
-        let plain = stream.more_anchors.is_empty();
+        let plain = stream.more_anchors.is_empty() && stream.behind.is_empty();
         match &mut last.router {
             Router::Fields { .. } | Router::PartialKey { .. } if plain => {
                 move_keyed(stream, last, tracked, now_ns, count);
@@ -258,6 +258,7 @@ fn copy_all(
             let at = target.batch.rows;
             target.push(anchor, route);
             target.batch.more_anchors.extend(further.iter().map(|anchor| (at, *anchor)));
+            target.batch.behind.extend(Behind::of(&stream.behind, row_number).map(|behind| (at, behind)));
             count(source, 1);
         }
     }

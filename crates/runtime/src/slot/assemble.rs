@@ -148,9 +148,10 @@ impl Assembler {
                 (Box::pin(run(lane, prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Bolt(_)) => {
+                let followers = self.sources.followers(&self.program.topology, head, lane.number.0);
                 let head = BoltHead(self.input(lane, inbox));
                 let lane = Lane::new(head, chain, control, ticks, transfer).with_checkpoints(checkpoints);
-                (Box::pin(run(lane, prepared)), inbox.clone())
+                (Box::pin(run(lane.with_followers(followers), prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Async(factory)) => {
                 let calls = match self.program.topology.component(head).execution {

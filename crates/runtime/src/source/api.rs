@@ -80,7 +80,8 @@ pub trait Source: Send + 'static {
     }
 
     /// Returns the position after the first `records` records of a batch from the latest poll. `end` is the position
-    /// that was handed over with the batch.
+    /// that was handed over with the batch. With [`OnLate::Forward`](super::OnLate::Forward), a split that waits for
+    /// others can be up to 16 MiB of batches behind the latest poll.
     ///
     /// Called when a checkpoint falls inside a batch. With `None`, the checkpoint saves the position before the batch
     /// and the number of records to skip. That is correct only if none of those records can disappear.

@@ -16,6 +16,8 @@ pub struct RecordBatch {
     /// The records that are not rows, in order.
     gaps: Vec<Gap>,
     rejected: Vec<RejectedRecord>,
+    /// Arrival times, each with the number of the first record that has it.
+    arrivals: Vec<(usize, Timestamp)>,
 }
 
 /// A record that did not become a row.
@@ -74,6 +76,34 @@ impl RecordBatch {
         self.heap_bytes += size_of::<RejectedRecord>() + record.len() + position.len() + reason.len();
         self.gaps.push(Gap { row: self.rows as u32, rejected: true, time: Timestamp::MIN });
         self.rejected.push(RejectedRecord { record: record.to_vec(), position, reason });
+    }
+
+    /// Sets the time at which the server stored the next records. Without it, a record arrives when it is read.
+    ///
+    /// A row advances event time no further than its arrival time, so a wrong clock does no harm even in a backlog.
+    #[inline]
+    pub fn arrived_at(&mut self, at: Timestamp) {
+        if self.arrivals.last().is_none_or(|(_, last)| *last != at) {
+            self.arrivals.push((self.records(), at));
+        }
+    }
+
+    /// Returns the arrival time of a record, if the source has set one.
+    #[inline]
+    pub(super) fn arrival(&self, record: usize) -> Option<Timestamp> {
+        self.arrivals[..self.arrivals.partition_point(|(first, _)| *first <= record)].last().map(|(_, at)| *at)
+    }
+
+    /// Appends each row's arrival time, or else `now`, to the row.
+    pub(super) fn append_arrival_times(&mut self, now: Timestamp) {
+        let mut old = std::mem::take(&mut self.values).into_iter();
+        self.values.reserve_exact(old.len() + self.rows);
+        for row in 0..self.rows {
+            let record = row + self.gaps.partition_point(|gap| gap.row as usize <= row);
+            let arrival = Value::Timestamp(self.arrival(record).unwrap_or(now));
+            self.values.extend(old.by_ref().take(self.width).chain([arrival]));
+        }
+        self.width += 1;
     }
 
     /// Returns the number of values in a row.

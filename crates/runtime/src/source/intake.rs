@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_types::{ComponentId, Timestamp, Value};
+use squall_engine::event_time::SplitClock;
+use squall_types::{Behind, ComponentId, Timestamp, Value};
 
 use super::batch::Gap;
+use super::settings::Computed;
 use super::window::Run;
-use super::{LATE, RecordBatch, SourceSettings};
+use super::{EventTime, OnLate, RecordBatch, SourceSettings};
+use crate::api::late::LateTally;
 use crate::api::reject::{FIELDS, Rejecter, escape_record, row_json};
-use crate::api::{OnError, REJECTED, Result, SpoutContext, StreamHandle};
+use crate::api::{LATE, OnError, REJECTED, Result, SpoutContext, StreamHandle};
 use crate::metrics::Counter;
 
-/// The number of late rows that each source logs in one slot.
+/// The number of late rows that each task logs.
 const LOGGED: u64 = 5;
 
 /// A batch and the number of its records that have been sorted.
@@ -57,17 +60,45 @@ impl Cursor {
 
     /// Returns a run without rows.
     pub fn empty_run(&self) -> Run {
-        Run { stream: StreamHandle::DEFAULT, batch: self.batch.clone(), rows: 0..0 }
+        Run::new(StreamHandle::DEFAULT, self.batch.clone(), 0..0)
     }
 }
 
 /// The event time of the split that is being read.
 pub(super) struct Times {
-    /// The highest event time so far.
-    pub high: Timestamp,
+    pub clock: SplitClock,
     /// The task's watermark. It exceeds the split's own only if the split is new or was idle.
     pub watermark: Timestamp,
     pub now: Timestamp,
+    /// Whether most of the split's recent rows were behind.
+    pub is_mostly_behind: bool,
+    /// The number of rows that were found to be behind.
+    pub behind: usize,
+}
+
+impl Times {
+    /// Advances the split's event time by a record. Returns the split's state instead if the record is behind.
+    #[inline]
+    fn observe(
+        &mut self,
+        at: Timestamp,
+        rules: &EventTime,
+        arrival: impl FnOnce() -> Option<Timestamp>,
+    ) -> Option<Behind> {
+        let newest = self.clock.high();
+        let watermark = newest - rules.max_delay;
+        if at < watermark {
+            return Some(Behind { watermark, newest, is_common: self.is_mostly_behind });
+        }
+        // A row from a wrong clock must not make the rows after it late. Without a limit, the source checks its times.
+        let is_capped = at > newest && rules.max_future != Duration::MAX;
+        let at = if is_capped { at.min(arrival().unwrap_or(self.now)).min(self.now) } else { at };
+        match rules.on_late {
+            OnLate::Forward => self.clock.observe(at, rules.max_delay),
+            OnLate::Divert => self.clock.raise(at),
+        }
+        None
+    }
 }
 
 /// The result of sorting records.
@@ -79,25 +110,29 @@ pub(super) struct Sorted {
     pub failed: bool,
 }
 
-/// The rows that leave the default stream.
-struct Diverted {
-    /// Their indices in the batch.
-    rows: Vec<usize>,
+/// The rows that need more than to be emitted on the default stream.
+struct Exceptions {
+    /// The indices in the batch of those that leave the stream.
+    diverted: Vec<usize>,
     late: RecordBatch,
     rejected: RecordBatch,
+    /// Those that stay although they are behind.
+    behind: Vec<(usize, Behind)>,
 }
 
 /// Applies the event-time rules and the error policy of one task.
 pub(super) struct Intake {
     component: ComponentId,
     fields: Vec<String>,
-    /// The index of the event time field, `max_delay` and `max_future`.
-    event_time: Option<(usize, Duration, Duration)>,
-    late_stream: StreamHandle,
+    /// The rules, and the index of the event time field unless the time is computed.
+    event_time: Option<(EventTime, usize)>,
+    pub late_stream: StreamHandle,
+    pub has_late_reader: bool,
     rejected_stream: StreamHandle,
     rejecter: Rejecter,
     records: Counter,
-    late: Counter,
+    pub late: LateTally,
+    logged: u64,
 }
 
 impl Intake {
@@ -105,8 +140,8 @@ impl Intake {
     /// Fails if the event time field does not exist.
     pub fn new(fields: Vec<String>, settings: &SourceSettings, context: &SpoutContext<'_>) -> Result<Self> {
         let event_time = settings.event_time.as_ref().map(|time| {
-            let index = fields.iter().position(|field| *field == time.field);
-            index.map(|index| (index, time.max_delay, time.max_future)).ok_or_else(|| {
+            let index = fields.iter().position(|field| *field == time.field).or(time.computed.as_ref().map(|_| 0));
+            index.map(|index| (time.clone(), index)).ok_or_else(|| {
                 format!("the event time field {:?} does not exist; the source has {}", time.field, fields.join(", "))
             })
         });
@@ -115,10 +150,12 @@ impl Intake {
             event_time: event_time.transpose()?,
             fields,
             late_stream: context.stream(LATE)?,
+            has_late_reader: false,
             rejected_stream: context.stream(REJECTED)?,
             rejecter: Rejecter::new(context.info, context.metrics, settings.on_error),
             records: context.counter("records"),
-            late: context.counter("late"),
+            late: LateTally::new(context.info, context.metrics)?,
+            logged: 0,
         })
     }
 
@@ -127,25 +164,25 @@ impl Intake {
     }
 
     /// Sorts the next records of a batch from `split`, at most `max_records` of them.
-    pub fn sort(&self, split: &str, cursor: &mut Cursor, max_records: usize, times: &mut Times) -> Sorted {
-        let batch = cursor.batch.clone();
+    pub fn sort(&mut self, split: &str, cursor: &mut Cursor, max_records: usize, times: &mut Times) -> Sorted {
+        let (batch, event_time) = (cursor.batch.clone(), self.event_time.take());
         let (first, remaining) = (cursor.row, cursor.remaining());
         let (late, rejected) = (RecordBatch::new(self.width()), RecordBatch::new(FIELDS.len()));
-        let mut diverted = Diverted { rows: Vec::new(), late, rejected };
-        let latest = self.event_time.map_or(Timestamp::MIN, |(.., max_future)| times.now + max_future);
-        // A row from a wrong clock must not make the rows after it late. Without a limit, the source checks its times.
-        let is_trusted = self.event_time.is_some_and(|(.., max_future)| max_future == Duration::MAX);
-        let ceiling = if is_trusted { Timestamp::MAX } else { times.now };
+        let mut found = Exceptions { diverted: Vec::new(), late, rejected, behind: Vec::new() };
+        let latest = event_time.as_ref().map_or(Timestamp::MIN, |(rules, _)| times.now + rules.max_future);
         let (mut left, mut ok) = (remaining.min(max_records), true);
+        self.late.rows += left as u64;
         while left > 0 && ok {
             let gap = cursor.gaps.get(cursor.gap).copied();
             if let Some(gap) = gap.filter(|gap| gap.row as usize == cursor.row) {
                 if gap.rejected {
                     let bad = &batch.rejected()[cursor.rejected];
                     cursor.rejected += 1;
-                    ok = self.reject(|| escape_record(&bad.record), &bad.position, &bad.reason, &mut diverted);
-                } else if gap.time <= latest {
-                    times.high = times.high.max(gap.time.min(ceiling));
+                    ok = self.reject(|| escape_record(&bad.record), &bad.position, &bad.reason, &mut found);
+                } else if let Some((rules, _)) = &event_time
+                    && (Timestamp::MIN < gap.time && gap.time <= latest)
+                {
+                    times.observe(gap.time, rules, || batch.arrival(cursor.consumed()));
                 }
                 cursor.gap += 1;
                 left -= 1;
@@ -153,77 +190,109 @@ impl Intake {
             }
             let end = gap.map_or(batch.len(), |gap| gap.row as usize).min(cursor.row + left);
             left -= end - cursor.row;
-            let Some((field, max_delay, _)) = self.event_time else {
+            let Some((rules, field)) = &event_time else {
                 cursor.row = end;
                 continue;
             };
             while cursor.row < end && ok {
-                let row = batch.row(cursor.row);
-                match row[field] {
-                    Value::Timestamp(at) if at <= latest && at >= times.watermark.max(times.high - max_delay) => {
-                        times.high = times.high.max(at.min(ceiling));
+                let (index, row) = (cursor.row, batch.row(cursor.row));
+                let arrival = || batch.arrival(cursor.consumed());
+                match (&rules.computed, &row[*field]) {
+                    (Some(Computed(times_of)), _) => {
+                        // The times of one record have no order, so the state before the record judges them all.
+                        let mut all = Vec::new();
+                        times_of(row, &mut |at| all.push(at));
+                        all.sort_unstable();
+                        let behind = all.into_iter().filter_map(|at| times.observe(at, rules, arrival));
+                        found.behind.extend(behind.reduce(|first, _| first).map(|behind| (index, behind)));
                     }
-                    _ => {
-                        diverted.rows.push(cursor.row);
-                        ok = self.divert(split, row, field, latest, &mut diverted);
+                    (None, &Value::Timestamp(at)) if at <= latest => {
+                        let is_passed = rules.on_late == OnLate::Divert && at < times.watermark;
+                        match times.observe(at, rules, arrival) {
+                            None if !is_passed => {}
+                            Some(behind) if rules.on_late == OnLate::Forward => found.behind.push((index, behind)),
+                            behind => {
+                                found.diverted.push(index);
+                                ok = self.divert(split, (row, at), (times.watermark, behind), &mut found);
+                            }
+                        }
+                    }
+                    (None, _) => {
+                        found.diverted.push(index);
+                        ok = self.reject_time(split, row, *field, &mut found);
                     }
                 }
                 cursor.row += 1;
             }
         }
+        self.event_time = event_time;
         self.records.add((remaining - cursor.remaining()) as u64);
-        let run = Run { stream: StreamHandle::DEFAULT, batch, rows: first..cursor.row };
-        self.runs(run, diverted, !ok)
+        times.behind = found.behind.len() + found.late.len();
+        self.runs(Run::new(StreamHandle::DEFAULT, batch, first..cursor.row), found, !ok)
     }
 
-    /// Handles a row whose event time is missing, late or too far ahead. Returns `false` if the task must stop.
+    /// Sends a late row to its stream. Returns `false` if the task must stop.
     #[cold]
-    fn divert(&self, split: &str, row: &[Value], field: usize, latest: Timestamp, diverted: &mut Diverted) -> bool {
+    fn divert(
+        &mut self,
+        split: &str,
+        (row, at): (&[Value], Timestamp),
+        (watermark, behind): (Timestamp, Option<Behind>),
+        found: &mut Exceptions,
+    ) -> bool {
+        self.logged += 1;
+        if self.logged <= LOGGED {
+            let message = "a row is later than max_delay allows and goes to the stream `late`";
+            tracing::warn!(component = %self.component, split, event_time = %at, "{message}");
+        }
+        found.late.push(row.iter().cloned());
+        self.late.behind += 1;
+        self.late.record(at, behind.map_or(watermark, |it| it.watermark), behind, self.has_late_reader)
+    }
+
+    /// Rejects a row whose event time is missing or too far ahead. Returns `false` if the task must stop.
+    #[cold]
+    fn reject_time(&self, split: &str, row: &[Value], field: usize, found: &mut Exceptions) -> bool {
         let name = &self.fields[field];
         let reason = match &row[field] {
-            Value::Timestamp(at) if *at > latest => {
-                format!("event time {at} is further ahead of the clock than max_future allows")
-            }
-            Value::Timestamp(at) => {
-                self.late.increment();
-                if self.late.get() <= LOGGED {
-                    let message = "a row is later than max_delay allows and goes to the stream `late`";
-                    tracing::warn!(component = %self.component, split, event_time = %at, "{message}");
-                }
-                diverted.late.push(row.iter().cloned());
-                return true;
-            }
+            Value::Timestamp(at) => format!("event time {at} is further ahead of the clock than max_future allows"),
             Value::Null => format!("the event time field {name:?} is missing or null"),
             other => format!("the event time field {name:?} is of type {}, not timestamp", other.type_name()),
         };
-        self.reject(|| row_json(self.fields.iter().map(String::as_str), row), split, &reason, diverted)
+        self.reject(|| row_json(self.fields.iter().map(String::as_str), row), split, &reason, found)
     }
 
     /// Applies the error policy. Returns `false` if the task must stop.
     #[cold]
-    fn reject(&self, record: impl FnOnce() -> String, position: &str, reason: &str, diverted: &mut Diverted) -> bool {
+    fn reject(&self, record: impl FnOnce() -> String, position: &str, reason: &str, found: &mut Exceptions) -> bool {
         let policy = self.rejecter.record(position, reason);
         if policy == OnError::Reject {
-            diverted.rejected.push([record().into(), position.into(), reason.into()]);
+            found.rejected.push([record().into(), position.into(), reason.into()]);
         }
         policy != OnError::Fail
     }
 
     /// Removes the diverted rows from `run`, and returns the runs of all streams that have rows.
-    fn runs(&self, run: Run, diverted: Diverted, failed: bool) -> Sorted {
+    fn runs(&self, mut run: Run, found: Exceptions, failed: bool) -> Sorted {
+        let Exceptions { diverted, late, rejected, mut behind } = found;
         let mut sorted = Sorted { runs: Vec::new(), copied_bytes: 0, failed };
-        let mut kept = RecordBatch::new(self.width());
-        if !diverted.rows.is_empty() {
-            let rows = run.rows.filter(|row| diverted.rows.binary_search(row).is_err());
+        if !diverted.is_empty() {
+            let mut kept = RecordBatch::new(self.width());
+            let rows = run.rows.clone().filter(|row| diverted.binary_search(row).is_err());
             rows.for_each(|row| kept.push(run.batch.row(row).iter().cloned()));
-        } else if !run.rows.is_empty() {
-            sorted.runs.push(run);
+            behind.iter_mut().for_each(|(row, _)| *row -= run.rows.start + diverted.partition_point(|it| *it < *row));
+            sorted.copied_bytes += kept.bytes();
+            (run.rows, run.batch) = (0..kept.len(), Arc::new(kept));
         }
-        let streams = [StreamHandle::DEFAULT, self.late_stream, self.rejected_stream];
-        for (stream, batch) in streams.into_iter().zip([kept, diverted.late, diverted.rejected]) {
+        if !behind.is_empty() {
+            run.behind = behind.into();
+        }
+        sorted.runs.extend((!run.rows.is_empty()).then_some(run));
+        for (stream, batch) in [(self.late_stream, late), (self.rejected_stream, rejected)] {
             if !batch.is_empty() {
                 sorted.copied_bytes += batch.bytes();
-                sorted.runs.push(Run { stream, rows: 0..batch.len(), batch: Arc::new(batch) });
+                let rows = 0..batch.len();
+                sorted.runs.push(Run::new(stream, Arc::new(batch), rows));
             }
         }
         sorted

@@ -5,11 +5,12 @@
 //! acked prefix is committed to the source and saved in the slot's store. Under checkpoints, barriers save the
 //! positions instead.
 
+mod align;
 mod api;
 mod batch;
 mod erased;
-mod event_time;
 mod intake;
+mod marks;
 mod positions;
 mod rate;
 mod rewind;
@@ -20,23 +21,21 @@ mod spout;
 mod throttle;
 mod window;
 
+pub use align::LEAD_SETTING;
 pub use api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
 pub use batch::{RecordBatch, RejectedRecord};
 pub(crate) use erased::{DynSource, Erased};
-pub use settings::{EventTime, Rewind, SourceSettings};
-pub(crate) use shared::{Shared, SourceRegistry};
+pub use settings::{EventTime, OnLate, Rewind, SourceSettings};
+pub(crate) use shared::{Followers, Shared, SourceRegistry};
 pub(crate) use spout::SourceSpout;
 pub(crate) use throttle::BacklogMeter;
 
-use crate::api::{Declarer, OnError};
-
-/// The name of the stream that carries a source's late rows. It has the same fields as the default stream.
-pub const LATE: &str = "late";
+use crate::api::{Declarer, LATE, OnError};
 
 /// Declares the streams of a source: default, late and rejected, in this order.
 #[doc(hidden)]
-pub fn declare_source(source: &impl Source, streams: &mut Declarer) {
-    declare_streams(&source.fields(), streams);
+pub fn declare_source(source: &impl Source, settings: &SourceSettings, streams: &mut Declarer) {
+    declare_streams(&settings.fields(source.fields()), streams);
 }
 
 fn declare_streams(fields: &[String], streams: &mut Declarer) {

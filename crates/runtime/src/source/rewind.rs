@@ -30,10 +30,11 @@ impl Barrier {
 
 impl Rewindable for Task {
     fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String> {
-        for (id, SplitEntry { position, event_time, skip }) in tasks.iter().flat_map(|task| &task.splits) {
+        for (id, SplitEntry { position, event_time, skip, jumps }) in tasks.iter().flat_map(|task| &task.splits) {
             let position =
                 serde_json::from_str(position).map_err(|error| format!("the position of {id:?}: {error}"))?;
             self.splits.restored.insert(id.clone(), (Saved { position, event_time: *event_time }, *skip));
+            self.splits.restored_jumps.extend((!jumps.is_empty()).then(|| (id.clone(), jumps.clone())));
         }
         let is_rescaled = self.barrier.as_ref().is_some_and(|barrier| barrier.tasks != tasks.len());
         self.tracker.watermark = restored_watermark(tasks, Some(self.index).filter(|_| !is_rescaled));
@@ -51,8 +52,9 @@ impl Rewindable for Task {
         barrier.uncommitted.append(&mut barrier.unsaved);
         for (split, id) in self.splits.ids.iter().enumerate() {
             let Saved { position, event_time } = &self.splits.progress[split];
-            let mut saved =
-                SplitEntry { position: position.to_string(), event_time: *event_time, skip: self.splits.skips[split] };
+            let (clock, skip) = (self.tracker.clock(split), self.splits.skips[split]);
+            let jumps = clock.jumps().iter().map(|at| at.micros()).collect();
+            let mut saved = SplitEntry { position: position.to_string(), event_time: *event_time, skip, jumps };
             // A rate limit or a slow sink can spread a batch over many checkpoints, so the barrier does not wait.
             if let Some((cursor, end)) = self.current.as_ref().filter(|(_, end)| end.split.0 == split)
                 && self.settings.rewind == Rewind::Replayable
@@ -63,7 +65,7 @@ impl Rewindable for Task {
                     // A position that cannot be encoded halts the task at the end of the batch.
                     _ => saved.skip += cursor.consumed() as u64,
                 }
-                saved.event_time = saved.event_time.max(micros(self.tracker.high(split)));
+                saved.event_time = saved.event_time.max(micros(clock.high()));
             }
             entry.splits.insert(id.clone(), saved);
         }

@@ -1,8 +1,47 @@
 //! Settings that the runtime applies to any source.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use squall_engine::event_time::Rules;
+use squall_types::{Timestamp, Value};
+
 use crate::api::OnError;
+
+/// The handling of a row that is behind its split's watermark.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnLate {
+    /// The source sends the row to its stream [`LATE`](crate::LATE). It does the same with a row that is behind the
+    /// task's watermark because its split is new or was idle.
+    #[default]
+    Divert,
+    /// The row flows on with its [watermark](crate::Collector::row_watermark), and each bolt decides whether it can use
+    /// it. The watermark goes back for a split that idleness has passed, and a row far ahead of its neighbours advances
+    /// it only when the next two rows confirm the jump.
+    Forward,
+}
+
+type Times = dyn Fn(&[Value], &mut dyn FnMut(Timestamp)) + Send + Sync;
+
+/// A function that computes the event times of a row.
+#[derive(Clone)]
+pub(super) struct Computed(pub Arc<Times>);
+
+impl fmt::Debug for Computed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Computed")
+    }
+}
+
+impl PartialEq for Computed {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Computed {}
 
 /// Derives watermarks from a timestamp field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,10 +55,13 @@ pub struct EventTime {
     pub idle_after: Duration,
     /// A row that is more than this far ahead of the clock is rejected. Defaults to 1 h.
     ///
-    /// Other rows advance event time no further than the clock, unless this is [`Duration::MAX`].
+    /// Other rows advance event time no further than their arrival time, unless this is [`Duration::MAX`].
     pub max_future: Duration,
     /// Whether event time advances at the clock's pace while all splits are idle. Defaults to `true`.
     pub advance_when_idle: bool,
+    /// The handling of a row that is more than `max_delay` behind.
+    pub on_late: OnLate,
+    pub(super) computed: Option<Computed>,
 }
 
 impl EventTime {
@@ -31,7 +73,29 @@ impl EventTime {
             idle_after: Duration::from_secs(30),
             max_future: Duration::from_secs(3_600),
             advance_when_idle: true,
+            on_late: OnLate::default(),
+            computed: None,
         }
+    }
+
+    /// Derives watermarks from times that a later bolt extracts from each row. `times` must pass the same times to its
+    /// second argument. No row is diverted or rejected for its time.
+    pub fn computed(
+        max_delay: Duration,
+        times: impl Fn(&[Value], &mut dyn FnMut(Timestamp)) + Send + Sync + 'static,
+    ) -> Self {
+        Self { on_late: OnLate::Forward, computed: Some(Computed(Arc::new(times))), ..Self::new("", max_delay) }
+    }
+
+    /// Sets the handling of late rows. It has no effect on [computed](Self::computed) times.
+    #[must_use]
+    pub fn on_late(self, on_late: OnLate) -> Self {
+        if self.computed.is_some() { self } else { Self { on_late, ..self } }
+    }
+
+    pub(super) fn rules(&self) -> Rules {
+        let Self { max_delay, idle_after, advance_when_idle, on_late, .. } = *self;
+        Rules { max_delay, idle_after, advance_when_idle, rewinds: on_late == OnLate::Forward }
     }
 
     /// Sets how long a split must be caught up to become idle.
@@ -89,12 +153,22 @@ pub struct SourceSettings {
     pub replay_in_order: bool,
     /// The way in which the source returns to a checkpoint.
     pub rewind: Rewind,
+    /// The name of a field that is appended to each row, and holds its [arrival time](super::RecordBatch::arrived_at).
+    pub arrival_field: Option<String>,
 }
 
 impl Default for SourceSettings {
     fn default() -> Self {
         let (on_error, rewind) = Default::default();
-        Self { event_time: None, rate: None, on_error, replay: true, replay_in_order: true, rewind }
+        Self {
+            event_time: None,
+            rate: None,
+            on_error,
+            replay: true,
+            replay_in_order: true,
+            rewind,
+            arrival_field: None,
+        }
     }
 }
 
@@ -103,6 +177,18 @@ impl SourceSettings {
     #[must_use]
     pub fn event_time(self, event_time: EventTime) -> Self {
         Self { event_time: Some(event_time), ..self }
+    }
+
+    /// Appends each row's arrival time as a field with this name. It can be the event time.
+    #[must_use]
+    pub fn arrival_field(self, name: impl Into<String>) -> Self {
+        Self { arrival_field: Some(name.into()), ..self }
+    }
+
+    /// Returns the fields of the rows that a source with the fields `own` emits.
+    pub(super) fn fields(&self, mut own: Vec<String>) -> Vec<String> {
+        own.extend(self.arrival_field.clone());
+        own
     }
 
     /// Limits the records per second. The source fails to open unless the rate is positive and finite.

@@ -1,16 +1,20 @@
 //! State that the tasks of one source share within a slot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use squall_types::ComponentId;
+use squall_engine::event_time::Alignment;
+use squall_types::topology::{Checked, Kind};
+use squall_types::{ComponentId, Timestamp, duration};
 use tokio::sync::watch;
 
-use super::event_time::Alignment;
+use super::align::{Consumers, LEAD_SETTING};
 use super::positions::Positions;
 use super::rate::RateLimiter;
 use super::throttle::Backlog;
+use crate::api::SpoutWaker;
 use crate::store::{MemoryStore, Store};
 
 /// The shared state of one source.
@@ -27,12 +31,63 @@ pub(crate) struct Shared {
     limiter: Mutex<RateLimiter>,
     alignment: Mutex<Alignment>,
     backlogs: Mutex<Vec<Arc<Backlog>>>,
+    followed: Mutex<Followed>,
+}
+
+/// The lanes whose watermarks a source follows, and the tasks that wait for them.
+#[derive(Default)]
+struct Followed {
+    lanes: BTreeMap<u16, Consumers>,
+    waiting: BTreeMap<usize, SpoutWaker>,
+}
+
+/// The slot's sources that follow the watermark of one lane.
+pub struct Followers {
+    sources: Vec<Arc<Shared>>,
+    lane: u16,
+    lead: Duration,
+}
+
+impl Followers {
+    /// Publishes the lane's watermark, and wakes the tasks that wait for it.
+    pub fn publish(&self, watermark: Option<Timestamp>) {
+        let progress = Consumers { watermark: watermark.unwrap_or(Timestamp::MIN), lead: self.lead };
+        for source in &self.sources {
+            let mut followed = source.followed();
+            followed.lanes.insert(self.lane, progress);
+            std::mem::take(&mut followed.waiting).values().for_each(SpoutWaker::wake);
+        }
+    }
+}
+
+impl Drop for Followers {
+    fn drop(&mut self) {
+        self.sources.iter().for_each(|source| _ = source.followed().lanes.remove(&self.lane));
+    }
 }
 
 impl Shared {
     /// Returns the backlogs of the sink lanes that limit the source's rate.
     pub(crate) fn backlogs(&self) -> MutexGuard<'_, Vec<Arc<Backlog>>> {
         self.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn followed(&self) -> MutexGuard<'_, Followed> {
+        self.followed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the progress of the bolts that the source follows, if the slot runs any.
+    pub(super) fn consumers(&self) -> Option<Consumers> {
+        let slower = |a: Consumers, b: Consumers| Consumers {
+            watermark: a.watermark.min(b.watermark),
+            lead: a.lead.min(b.lead),
+        };
+        self.followed().lanes.values().copied().reduce(slower)
+    }
+
+    /// Wakes a task when one of those bolts next receives a mark.
+    pub(super) fn wake_on_progress(&self, task: usize, waker: &SpoutWaker) {
+        self.followed().waiting.entry(task).or_insert_with(|| waker.clone());
     }
 
     pub(super) fn alignment(&self) -> MutexGuard<'_, Alignment> {
@@ -65,6 +120,27 @@ impl SourceRegistry {
         self.store.clone()
     }
 
+    /// Makes the sources of a bolt follow one of its lanes, if the bolt has [`LEAD_SETTING`].
+    ///
+    /// A bolt behind another stateful one is not followed, because its watermark lags even behind its slowest source.
+    pub fn followers(&self, topology: &Checked, bolt: usize, lane: u16) -> Option<Followers> {
+        let lead = duration::parse(topology.component(bolt).config.get(LEAD_SETTING)?.as_str()?).ok()?;
+        let (mut upstream, mut unvisited) = (BTreeSet::new(), vec![bolt]);
+        while let Some(component) = unvisited.pop() {
+            let inputs = 0..topology.component(component).inputs.len();
+            let senders = inputs.map(|input| topology.source(component, input).component);
+            unvisited.extend(senders.filter(|sender| upstream.insert(*sender)));
+        }
+        let upstream = || upstream.iter().map(|component| topology.component(*component));
+        if upstream().any(|component| !component.keeps.is_empty()) {
+            return None;
+        }
+        let sources = upstream().filter(|component| component.kind == Kind::Spout).map(|spout| self.get(&spout.id));
+        let followers = Followers { sources: sources.collect(), lane, lead };
+        followers.publish(None);
+        Some(followers)
+    }
+
     /// Returns the state of a source, creating it if needed.
     pub fn get(&self, component: &ComponentId) -> Arc<Shared> {
         let create = || Shared {
@@ -76,6 +152,7 @@ impl SourceRegistry {
             limiter: Mutex::default(),
             alignment: Mutex::default(),
             backlogs: Mutex::default(),
+            followed: Mutex::default(),
         };
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
         sources.entry(component.clone()).or_insert_with(|| Arc::new(create())).clone()

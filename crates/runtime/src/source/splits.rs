@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use squall_engine::event_time::SplitClock;
 use squall_types::Timestamp;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
@@ -47,6 +48,8 @@ pub(super) struct Splits {
     pub skips: Vec<u64>,
     /// The progress and skip count of the source's splits in the restored checkpoint.
     pub restored: BTreeMap<String, (Saved, u64)>,
+    /// The unconfirmed event times of those splits.
+    pub restored_jumps: BTreeMap<String, Vec<i64>>,
     /// Whether checkpoints save the progress. The store's cell then only records where splits start.
     has_checkpoints: bool,
     /// The IDs of all splits that this task has claimed. `None` before the first listing.
@@ -72,6 +75,7 @@ impl Splits {
             progress: Vec::new(),
             skips: Vec::new(),
             restored: BTreeMap::new(),
+            restored_jumps: BTreeMap::new(),
             has_checkpoints: context.has_checkpoints(),
             known: None,
             has_offered_positions: false,
@@ -113,7 +117,7 @@ impl Splits {
         &mut self,
         source: &mut dyn DynSource,
         now_ns: u64,
-        mut assigned: impl FnMut(Timestamp),
+        mut assigned: impl FnMut(SplitClock),
     ) -> Result<(), Stop> {
         if !self.has_offered_positions {
             self.has_offered_positions = self.offer_positions(source);
@@ -132,7 +136,8 @@ impl Splits {
                 ))
             })?;
             source.assign(SplitHandle(self.ids.len()), id, &from).map_err(Stop::Retry)?;
-            assigned(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros));
+            let jumps = self.restored_jumps.remove(id).unwrap_or_default().into_iter().map(Timestamp::from_micros);
+            assigned(SplitClock::new(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros), jumps));
             self.progress.push(saved.clone());
             self.skips.push(skip);
             self.ids.extend(self.unassigned.pop_front().map(|(id, _)| id));

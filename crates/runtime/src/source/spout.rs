@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use squall_engine::backoff::RestartPolicy;
+use squall_engine::event_time::{Status, Tracker};
 use squall_engine::ledger::FailureKind;
-use squall_types::Timestamp;
+use squall_types::{Mark, Timestamp};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::align::{Aligner, MARK_RECORDS};
 use super::api::{Reports, SourceEvent, SplitGauges};
 use super::erased::{DynSource, Position};
-use super::event_time::{Status, Tracker};
 use super::intake::{Cursor, Intake, Times};
 use super::rate::Permit;
 use super::rewind::Barrier;
@@ -20,14 +21,14 @@ use super::shared::Shared;
 use super::splits::{Splits, Stop};
 use super::throttle::{Pressure, Throttle};
 use super::window::{Root, Window};
-use super::{SourceCollector, SourceSettings, SplitHandle, nanos};
+use super::{EventTime, SourceCollector, SourceSettings, SplitHandle, nanos};
 use crate::api::{Boxed, Declarer, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use crate::checkpoint::Rewindable;
 use crate::clock::Clock;
 use crate::metrics::Gauge;
 
 /// The interval at which watermarks and gauges are updated.
-const UPDATE_NS: u64 = 100_000_000;
+pub(super) const UPDATE_NS: u64 = 100_000_000;
 /// A task reads no further batch while the source's tasks in the slot hold this many unacked bytes.
 const MAX_UNACKED_BYTES: usize = 32 << 20;
 /// A task may always hold this many, so that the others cannot starve it.
@@ -73,7 +74,7 @@ impl Spout for SourceSpout {
     type Id = Root;
 
     fn declare(&self, streams: &mut Declarer) {
-        self.source.iter().for_each(|source| super::declare_streams(&source.fields(), streams));
+        self.source.iter().for_each(|source| super::declare_streams(&self.settings.fields(source.fields()), streams));
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
@@ -143,7 +144,7 @@ impl Spout for SourceSpout {
 /// An open source.
 pub(super) struct Task {
     pub source: Box<dyn DynSource>,
-    shared: Arc<Shared>,
+    pub shared: Arc<Shared>,
     pub index: usize,
     clock: Clock,
     pub waker: SpoutWaker,
@@ -152,7 +153,8 @@ pub(super) struct Task {
     /// Set if the topology takes checkpoints.
     pub barrier: Option<Barrier>,
     pub splits: Splits,
-    reports: Reports<Position>,
+    pub reports: Reports<Position>,
+    pub aligner: Aligner,
     /// The batch that is partly read.
     pub current: Option<(Cursor, BatchEnd)>,
     intake: Intake,
@@ -162,7 +164,7 @@ pub(super) struct Task {
     permit: Permit,
     throttle: Throttle,
     /// Whether the source has answered a poll since the last update.
-    polled: bool,
+    pub polled: bool,
     /// The end of the backoff after an error from the source.
     retry_ns: Option<u64>,
     retries: RestartPolicy,
@@ -171,8 +173,12 @@ pub(super) struct Task {
     failures: u32,
     update_ns: u64,
     /// The last watermark sent and whether it was idle, and the earliest time for the next.
-    mark: (Timestamp, bool),
-    mark_ns: u64,
+    pub mark: (Timestamp, bool),
+    pub mark_ns: u64,
+    /// The last floor sent.
+    pub floor: Option<Timestamp>,
+    /// Marks that must leave before any more rows. A call can send only one.
+    pub outbox: VecDeque<Mark>,
     /// Whether the last call asked to wait, so that an ack must wake the task.
     waiting: bool,
     draining: bool,
@@ -197,7 +203,7 @@ impl Task {
         if let Some(rate) = settings.rate.filter(|rate| !(rate.is_finite() && *rate > 0.0)) {
             return Err(format!("rate must be a positive number of records per second, not {rate}").into());
         }
-        let intake = Intake::new(source.fields(), settings, context)?;
+        let intake = Intake::new(settings.fields(source.fields()), settings, context)?;
         source.open(context)?;
         let (positions, health) = (shared.positions.clone(), context.health());
         let saver = tokio::spawn(async move { positions.save_periodically(&health).await });
@@ -214,7 +220,8 @@ impl Task {
             reports: Reports { events: VecDeque::new(), gauges: Vec::new() },
             current: None,
             intake,
-            tracker: Tracker::new(settings.event_time.clone()),
+            tracker: Tracker::new(settings.event_time.as_ref().map(EventTime::rules)),
+            aligner: Aligner::default(),
             window: Window::new(settings.replay_in_order),
             unacked_bytes: 0,
             permit: Permit::default(),
@@ -227,6 +234,8 @@ impl Task {
             update_ns: 0,
             mark: (Timestamp::MIN, false),
             mark_ns: 0,
+            floor: None,
+            outbox: VecDeque::new(),
             waiting: false,
             draining: false,
             halted: false,
@@ -240,17 +249,34 @@ impl Task {
     }
 
     fn next(&mut self, out: &mut SpoutCollector<'_, Root>) -> Next {
+        if let Some(mark) = self.outbox.pop_front() {
+            out.push_mark(mark);
+            return Next::More;
+        }
         let now_ns = self.clock.now_ns();
+        self.intake.has_late_reader = out.has_readers(self.intake.late_stream);
+        if self.may_wait() {
+            if self.aligner.waiting().len() > 0 {
+                self.shared.wake_on_progress(self.index, &self.waker);
+            }
+            self.aligner.follow(self.shared.consumers().filter(|_| !self.draining), now_ns);
+        }
         let polled_ns = self.may_poll().then(|| self.poll(now_ns));
         let mut wake_ns = self.emit(now_ns, out);
         // This call may have consumed a wakeup from the source without polling it.
         wake_ns = wake_ns.min(polled_ns.unwrap_or(if self.may_poll() { now_ns } else { u64::MAX }));
         let done = if self.draining { self.is_drained() } else { self.is_finished() };
-        if now_ns >= self.update_ns || done {
+        // A split may be waiting for this task's own watermark.
+        let is_waiting = self.aligner.waiting().len() > 0;
+        if now_ns >= self.update_ns || done || is_waiting && self.aligner.unmarked >= MARK_RECORDS / 2 {
             wake_ns = wake_ns.min(self.update(now_ns));
         }
-        if now_ns >= self.mark_ns || done {
-            self.send_mark(now_ns, out);
+        if self.outbox.is_empty() && (now_ns >= self.mark_ns || done || is_waiting) {
+            self.queue_marks(now_ns);
+        }
+        self.outbox.pop_front().into_iter().for_each(|mark| out.push_mark(mark));
+        if !self.outbox.is_empty() {
+            return Next::More;
         }
         let wait_ns = wake_ns.min(self.update_ns).saturating_sub(now_ns);
         self.waiting = wait_ns > 0;
@@ -262,7 +288,9 @@ impl Task {
     }
 
     fn has_input(&self) -> bool {
-        self.current.is_some() || !self.reports.events.is_empty()
+        self.current.is_some()
+            || !self.reports.events.is_empty()
+            || self.aligner.ready(self.tracker.unfinished()).is_some()
     }
 
     /// Returns `true` if a fatal error or a barrier keeps the task from reading.
@@ -273,7 +301,9 @@ impl Task {
     fn may_poll(&self) -> bool {
         let has_memory =
             self.unacked_bytes < MIN_UNACKED_BYTES || self.shared.unacked_bytes.load(Relaxed) < MAX_UNACKED_BYTES;
-        has_memory && !self.draining && !self.is_held() && !self.has_input() && !self.window.has_unsent()
+        let all_wait =
+            (1..=self.aligner.waiting().len()).contains(&self.tracker.unfinished()) && self.splits.is_settled();
+        has_memory && !all_wait && !self.draining && !self.is_held() && !self.has_input() && !self.window.has_unsent()
     }
 
     /// Returns `true` if records that the source has handed over may be read. A draining task reads them all. If it has
@@ -283,8 +313,8 @@ impl Task {
         !self.is_held() && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
     }
 
-    fn has_no_more_splits(&self) -> bool {
-        self.splits.is_complete() && self.tracker.all_finished()
+    pub fn has_no_more_splits(&self) -> bool {
+        self.splits.is_complete() && self.tracker.unfinished() == 0
     }
 
     pub fn is_finished(&self) -> bool {
@@ -308,11 +338,12 @@ impl Task {
             return retry_ns;
         }
         let (tracker, gauges) = (&mut self.tracker, &mut self.reports.gauges);
-        let discovered = self.splits.step(self.source.as_mut(), now_ns, |high| {
-            tracker.add(high);
+        let discovered = self.splits.step(self.source.as_mut(), now_ns, |clock| {
+            tracker.add(clock);
+            self.aligner.add();
             gauges.push(SplitGauges::default());
         });
-        let polled = if self.tracker.all_finished() {
+        let polled = if self.tracker.unfinished() == 0 {
             Ok(Next::Wait)
         } else {
             self.source.poll(&mut SourceCollector::new(&mut self.reports, &self.clock)).map_err(Stop::Retry)
@@ -352,6 +383,9 @@ impl Task {
         while out.capacity() > 0 {
             if let Some((root, run)) = self.window.send(out.capacity()) {
                 out.emit_root(run.stream, root, run.rows.clone().map(|row| run.batch.row(row)));
+                if !run.behind.is_empty() {
+                    out.mark_behind(run.stream, root.rows as u32, run.behind());
+                }
                 if !self.tracked {
                     self.window.ack(root);
                 }
@@ -377,7 +411,11 @@ impl Task {
     /// limit or a slow sink holds them back.
     fn read(&mut self, now_ns: u64) -> Result<bool, u64> {
         if self.current.is_none() {
-            self.take_report();
+            self.take_report(now_ns);
+        }
+        let unread = self.current.as_ref().filter(|(cursor, _)| cursor.remaining() > 0).map(|(_, end)| end.split.0);
+        if unread.is_some_and(|split| self.rewind_for(split)) {
+            return Err(now_ns);
         }
         let Some((cursor, end)) = &mut self.current else { return Ok(false) };
         let (remaining, split) = (cursor.remaining(), end.split.0);
@@ -396,13 +434,19 @@ impl Task {
             self.permit.records -= max_records;
         }
         self.throttle.read = self.throttle.read.saturating_add(max_records);
-        let watermark = self.tracker.watermark;
-        let mut times = Times { high: self.tracker.high(split), watermark, now: self.clock.timestamp(now_ns) };
+        let (watermark, now) = (self.tracker.watermark, self.clock.timestamp(now_ns));
+        let (clock, is_mostly_behind) = (self.tracker.clock(split), self.tracker.is_mostly_behind(split));
+        let mut times = Times { clock, watermark, now, is_mostly_behind, behind: 0 };
         let mut sorted = self.intake.sort(&self.splits.ids[split], cursor, max_records, &mut times);
         if remaining > 0 {
-            self.tracker.read(split, times.high);
+            let records = remaining - cursor.remaining();
+            self.tracker.read(split, times.clock, (records, times.behind));
+            let size = (records, cursor.bytes() * records / (cursor.consumed() + cursor.remaining()));
+            if self.aligner.read(split, size, [self.tracker.split_watermark(split), self.mark.0, now]) {
+                (self.update_ns, self.mark_ns) = (now_ns, now_ns);
+            }
         }
-        (end.high, end.bytes) = (times.high, end.bytes + sorted.copied_bytes);
+        (end.high, end.bytes) = (times.clock.high(), end.bytes + sorted.copied_bytes);
         self.halted |= sorted.failed;
         let is_last = cursor.remaining() == 0 && !sorted.failed;
         let last = is_last.then(|| sorted.runs.pop().unwrap_or_else(|| cursor.empty_run()));
@@ -417,14 +461,27 @@ impl Task {
         Ok(remaining > 0)
     }
 
-    fn take_report(&mut self) {
-        let Some((split, event)) = self.reports.events.pop_front() else { return };
+    /// Returns the next report of a split that need not wait.
+    fn next_report(&mut self) -> Option<(SplitHandle, SourceEvent<Position>)> {
+        if let Some(split) = self.aligner.ready(self.tracker.unfinished()).map(SplitHandle) {
+            return Some((split, self.aligner.take(split.0, || self.source.pause(split, false))?));
+        }
+        let (split, event) = self.reports.events.pop_front()?;
+        Some((split, self.aligner.admit(split.0, event, || self.source.pause(split, true))?))
+    }
+
+    fn take_report(&mut self, now_ns: u64) {
+        let Some((split, event)) = self.next_report() else { return };
+        let fields = self.intake.width() - usize::from(self.settings.arrival_field.is_some());
         match event {
-            SourceEvent::Batch(_, batch) if !batch.is_empty() && batch.width() != self.intake.width() => {
-                let (width, fields) = (batch.width(), self.intake.width());
+            SourceEvent::Batch(_, batch) if !batch.is_empty() && batch.width() != fields => {
+                let width = batch.width();
                 self.halt(&format!("the source produced rows of {width} values, but it has {fields} fields"));
             }
-            SourceEvent::Batch(position, batch) => {
+            SourceEvent::Batch(position, mut batch) => {
+                if self.settings.arrival_field.is_some() {
+                    batch.append_arrival_times(self.clock.timestamp(now_ns));
+                }
                 let (mut cursor, skip) = (Cursor::new(batch), &mut self.splits.skips[split.0]);
                 *skip -= cursor.skip(*skip);
                 if self.tracker.has_ended() && cursor.remaining() > 0 {
@@ -448,49 +505,8 @@ impl Task {
             let sum = self.reports.gauges.iter().map(value).fold(0, u64::saturating_add);
             gauge.set(i64::try_from(sum).unwrap_or(i64::MAX));
         }
-        let mut wake_ns = u64::MAX;
-        // A split that is about to be assigned must not be overtaken.
-        if self.splits.is_settled() && !self.halted {
-            let queued = self.reports.events.iter().filter(|(_, event)| matches!(event, SourceEvent::Batch(..)));
-            let current = self.current.iter().map(|(_, end)| end.split);
-            queued.map(|(split, _)| *split).chain(current).for_each(|split| self.tracker.touch(split.0));
-            self.tracker.update(now_ns, std::mem::take(&mut self.polled));
-            let slowest = self.shared.alignment().report(self.index, self.tracker.slowest(), now_ns);
-            self.tracker.align(slowest, |split, paused| {
-                self.source.pause(SplitHandle(split), paused);
-                wake_ns = if paused { wake_ns } else { now_ns };
-            });
-        }
-        wake_ns
-    }
-
-    /// Sends the watermark if it has changed. It stays behind all rows that may still be emitted.
-    fn send_mark(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, Root>) {
-        let mark = match self.window.watermark(self.settings.replay) {
-            // A source without event time must not hold back the other inputs of its receivers.
-            _ if self.settings.event_time.is_none() => (Timestamp::MIN, true),
-            Some(held) => (held, false),
-            // The final watermark follows. An idle mark would let other inputs overtake the results that it releases.
-            None if self.has_no_more_splits() => (self.tracker.watermark, false),
-            None => (self.tracker.watermark, self.tracker.idle),
-        };
-        if std::mem::replace(&mut self.mark, mark) == mark {
-            return;
-        }
-        self.mark_ns = now_ns + UPDATE_NS;
-        let (watermark, idle) = mark;
-        // After a restart, a row of an idle split must not reopen a window that this watermark closes.
-        if let Some(time) = self.settings.event_time.as_ref().filter(|_| watermark > Timestamp::MIN)
-            && (self.settings.replay || self.window.is_empty())
-        {
-            self.tracker.overtaken().for_each(|split| self.splits.record(split, None, watermark + time.max_delay));
-        }
-        if watermark > Timestamp::MIN || !idle {
-            out.watermark(watermark);
-        }
-        if idle {
-            out.idle();
-        }
+        self.intake.late.report();
+        self.update_event_time(now_ns)
     }
 
     fn ack(&mut self, root: Root) {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use squall_types::Timestamp;
+use squall_types::{Behind, Timestamp};
 
 use super::RecordBatch;
 use crate::api::StreamHandle;
@@ -29,6 +29,21 @@ pub(super) struct Run {
     pub stream: StreamHandle,
     pub batch: Arc<RecordBatch>,
     pub rows: Range<usize>,
+    /// The batch's rows that were behind the split's watermark, in ascending order. Some may be outside `rows`.
+    pub behind: Arc<[(usize, Behind)]>,
+}
+
+impl Run {
+    /// Creates a run in which no row is behind.
+    pub fn new(stream: StreamHandle, batch: Arc<RecordBatch>, rows: Range<usize>) -> Self {
+        Self { stream, batch, rows, behind: Arc::default() }
+    }
+
+    /// Returns the rows that were behind, by their offsets in the run.
+    pub fn behind(&self) -> impl Iterator<Item = (u32, Behind)> {
+        let [first, end] = [self.rows.start, self.rows.end].map(|at| self.behind.partition_point(|(row, _)| *row < at));
+        self.behind[first..end].iter().map(|(row, behind)| ((row - self.rows.start) as u32, *behind))
+    }
 }
 
 #[derive(Debug)]
@@ -83,6 +98,11 @@ impl<T> Window<T> {
     /// Returns the watermark that holds for all unacked rows, or only for the unsent ones.
     pub fn watermark(&self, unacked: bool) -> Option<Timestamp> {
         self.entries.get(if unacked { 0 } else { self.sent }).map(|entry| entry.watermark)
+    }
+
+    /// Lowers the entries' watermarks to at most `to`, so that they also hold for the rows that come next.
+    pub fn lower_watermarks(&mut self, to: Timestamp) {
+        self.entries.iter_mut().for_each(|entry| entry.watermark = entry.watermark.min(to));
     }
 
     /// Opens a root for the next unsent rows, at most `max_rows` of them.
@@ -183,7 +203,7 @@ mod tests {
         ) {
             let (mut window, mut total) = (Window::new(true), 0);
             for size in &sizes {
-                let run = Run { stream: StreamHandle::DEFAULT, batch: Arc::default(), rows: total..total + size };
+                let run = Run::new(StreamHandle::DEFAULT, Arc::default(), total..total + size);
                 total += size;
                 window.push(run, Timestamp::MIN, Some(total));
             }

@@ -28,6 +28,8 @@ pub enum Kind {
     State = 8,
     /// A batch of rows, after which its sender is idle.
     Idle = 9,
+    /// A batch that has rows behind their watermark, or whose mark is a floor or a rewind.
+    Timed = 10,
 }
 
 /// What a frame is, by its first bytes.
@@ -50,6 +52,7 @@ pub fn kind(frame: &[u8]) -> Result<Kind, FrameError> {
         7 => Ok(Kind::Ended),
         8 => Ok(Kind::State),
         9 => Ok(Kind::Idle),
+        10 => Ok(Kind::Timed),
         other => Err(FrameError::Kind(other)),
     }
 }

@@ -12,11 +12,14 @@
 //! ```
 //!
 //! A frame of kind 9 has the same layout, and marks its sender as idle after the rows and the optional watermark.
+//!
+//! A frame of kind 10 has more flags (16 idle, 32 floor, 64 rewind). It ends with a count u32 and, for each row that is
+//! behind its split's watermark: row u32, watermark i64, newest time i64, and 1 if most of the split's rows are behind.
 
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use squall_types::{Anchor, Batch, EdgeId, KeyGroup, Mark, RootId, Route, Timestamp};
+use squall_types::{Anchor, Batch, Behind, EdgeId, KeyGroup, Mark, RootId, Route, Timestamp};
 
 use super::header::{self, Kind, VERSION};
 use super::reader::Reader;
@@ -26,11 +29,15 @@ const ANCHORS: u8 = 1;
 const ROUTES: u8 = 2;
 const WATERMARK: u8 = 4;
 const BARRIER: u8 = 8;
+const IDLE: u8 = 16;
+const FLOOR: u8 = 32;
+const REWIND: u8 = 64;
 
 const HEADER: usize = 32;
 const ANCHOR: usize = 16;
 const MORE: usize = 20;
 const ROUTE: usize = 6;
+const BEHIND: usize = 21;
 
 /// A batch on its way into frames: as many as its rows need.
 pub struct Rows<'a> {
@@ -147,20 +154,43 @@ impl<'a> Rows<'a> {
         let routes = batch.routes.get(rows.clone()).unwrap_or_default();
         routes.iter().for_each(|route| put_route(out, *route));
         let mark = batch.mark.filter(|_| self.done);
-        let kind = if let Some(Mark::Idle(_)) = mark { Kind::Idle } else { Kind::Rows };
+        let [first, end] =
+            [rows.start, rows.end].map(|at| batch.behind.partition_point(|(row, _)| (*row as usize) < at));
+        let is_idle = matches!(mark, Some(Mark::Idle(_)));
+        let kind = if first < end || matches!(mark, Some(Mark::Floor(_) | Mark::Rewind(_))) {
+            put_behind(out, &batch.behind[first..end], rows.start as u32);
+            Kind::Timed
+        } else if is_idle {
+            Kind::Idle
+        } else {
+            Kind::Rows
+        };
         let (mark, number) = match mark {
             // `Ended` and `Left` stay within a slot.
             None | Some(Mark::Idle(None) | Mark::Ended(_) | Mark::Left(_)) => (0, 0),
             Some(Mark::Watermark(until) | Mark::Idle(Some(until))) => (WATERMARK, until.micros() as u64),
+            Some(Mark::Floor(to)) => (FLOOR, to.micros() as u64),
+            Some(Mark::Rewind(to)) => (REWIND, to.micros() as u64),
             Some(Mark::Barrier(number)) => (BARRIER, number),
         };
         let flag = |is: bool, flag: u8| if is { flag } else { 0 };
+        let mark = mark | flag(is_idle && kind == Kind::Timed, IDLE);
         let flags = flag(!anchors.is_empty(), ANCHORS) | flag(!routes.is_empty(), ROUTES) | mark;
         let mut header = &mut out[begin..begin + HEADER];
         header.put_slice(&[VERSION, kind as u8, flags, 0]);
         [batch.input, batch.sender, batch.width, 0].into_iter().for_each(|it| header.put_u16_le(it));
         [rows.len(), more.len(), values].into_iter().for_each(|it| header.put_u32_le(it as u32));
         header.put_u64_le(number);
+    }
+}
+
+fn put_behind(out: &mut BytesMut, rows: &[(u32, Behind)], first_row: u32) {
+    out.put_u32_le(rows.len() as u32);
+    for (row, Behind { watermark, newest, is_common }) in rows {
+        out.put_u32_le(row - first_row);
+        out.put_i64_le(watermark.micros());
+        out.put_i64_le(newest.micros());
+        out.put_u8(u8::from(*is_common));
     }
 }
 
@@ -198,16 +228,18 @@ pub fn read_rows(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
 
 fn read_into(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
     let mut reader = Reader::new(frame);
-    let idle = header::kind(frame)? == Kind::Idle;
-    header::expect(&mut reader, if idle { Kind::Idle } else { Kind::Rows })?;
+    let kind = header::kind(frame)?;
+    header::expect(&mut reader, if matches!(kind, Kind::Idle | Kind::Timed) { kind } else { Kind::Rows })?;
     let [flags, reserved] = reader.array()?;
+    let idle = kind == Kind::Idle || flags & IDLE != 0;
+    let known = ANCHORS | ROUTES | WATERMARK | BARRIER | if kind == Kind::Timed { IDLE | FLOOR | REWIND } else { 0 };
     [batch.input, batch.sender, batch.width] = [reader.u16()?, reader.u16()?, reader.u16()?];
-    if flags & !(ANCHORS | ROUTES | WATERMARK | BARRIER) != 0 || reserved != 0 || reader.u16()? != 0 {
+    if flags & !known != 0 || reserved != 0 || reader.u16()? != 0 {
         return Err(FrameError::Header);
     }
     let [rows, more, bytes] = [reader.u32()?, reader.u32()?, reader.u32()?].map(|count| count as usize);
     batch.mark = match mark(flags, reader.u64()?)? {
-        Some(Mark::Barrier(_)) if idle => return Err(FrameError::Header),
+        Some(Mark::Barrier(_) | Mark::Floor(_) | Mark::Rewind(_)) if idle => return Err(FrameError::Header),
         mark if idle => Some(Mark::Idle(mark.and_then(Mark::watermark))),
         mark => mark,
     };
@@ -229,14 +261,34 @@ fn read_into(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
     if flags & ROUTES != 0 {
         batch.routes.extend(chunks(reader.bytes(rows * ROUTE)?).map(route));
     }
+    if kind == Kind::Timed {
+        read_behind(&mut reader, rows, &mut batch.behind)?;
+    }
     batch.rows = rows as u32;
     reader.end()
 }
 
+fn read_behind(reader: &mut Reader<'_>, rows: usize, to: &mut Vec<(u32, Behind)>) -> Result<(), FrameError> {
+    let count = reader.u32()? as usize;
+    let mut reader = Reader::new(reader.bytes(count.saturating_mul(BEHIND))?);
+    for _ in 0..count {
+        let row = reader.u32()?;
+        let [watermark, newest] = [reader.u64()?, reader.u64()?].map(|micros| Timestamp::from_micros(micros as i64));
+        if row as usize >= rows || to.last().is_some_and(|(last, _)| *last >= row) {
+            return Err(FrameError::Order("rows behind their watermark"));
+        }
+        to.push((row, Behind { watermark, newest, is_common: reader.u8()? != 0 }));
+    }
+    Ok(())
+}
+
 fn mark(flags: u8, number: u64) -> Result<Option<Mark>, FrameError> {
-    match (flags & (WATERMARK | BARRIER), number) {
+    let time = Timestamp::from_micros(number as i64);
+    match (flags & (WATERMARK | BARRIER | FLOOR | REWIND), number) {
         (0, 0) => Ok(None),
-        (WATERMARK, number) => Ok(Some(Mark::Watermark(Timestamp::from_micros(number as i64)))),
+        (WATERMARK, _) => Ok(Some(Mark::Watermark(time))),
+        (FLOOR, _) => Ok(Some(Mark::Floor(time))),
+        (REWIND, _) => Ok(Some(Mark::Rewind(time))),
         (BARRIER, number) => Ok(Some(Mark::Barrier(number))),
         _ => Err(FrameError::Header),
     }

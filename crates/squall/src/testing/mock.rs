@@ -324,7 +324,7 @@ impl Rewindable for MockSpout {
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
         let task = &self.shared.lock().tasks[self.task];
         let (position, event_time) = (task.steps.len().to_string(), task.resume_at.map(Timestamp::micros));
-        entry.splits.insert(self.task.to_string(), SplitEntry { position, event_time, skip: 0 });
+        entry.splits.insert(self.task.to_string(), SplitEntry { position, event_time, ..SplitEntry::default() });
         SaveOutcome::Complete
     }
 

@@ -67,6 +67,11 @@ impl View {
         Self::new(Kind::Number, None, owned([value]), 1)
     }
 
+    /// Returns `true` if a row replaces an earlier one, which is so for all views except a table without a key.
+    pub fn replaces_rows(&self) -> bool {
+        self.kind != Kind::Table || !self.key.is_empty()
+    }
+
     /// Sets the heading. Defaults to the view's name.
     pub fn title(self, title: &str) -> Self {
         Self { title: Some(title.to_owned()), ..self }

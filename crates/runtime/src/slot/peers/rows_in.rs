@@ -236,7 +236,7 @@ impl RowsIn {
             && (routed && plain)
             && anchored
             && batch.more_anchors.iter().all(|(row, _)| (*row as usize) < rows)
-            && !matches!(batch.mark, Some(Mark::Watermark(_) | Mark::Idle(_)) if input.feedback)
+            && !matches!(batch.mark, Some(Mark::Watermark(_) | Mark::Idle(_) | Mark::Floor(_) | Mark::Rewind(_)) if input.feedback)
     }
 }
 

@@ -92,7 +92,7 @@ impl Receiver {
 
     fn read_plain(&mut self, frame: &Bytes) -> Result<Incoming, FrameError> {
         match (wire::kind(frame)?, self.channel) {
-            (Kind::Rows | Kind::Idle, Channel::Lane(_)) => {
+            (Kind::Rows | Kind::Idle | Kind::Timed, Channel::Lane(_)) => {
                 let mut batch = self.inbound.spare();
                 wire::read_rows(frame, &mut batch)?;
                 Ok(Incoming::Rows(batch))

@@ -123,7 +123,7 @@ fn a_later_format_and_another_kind_are_told_apart() {
     bytes[0] = 2;
     assert_eq!(refusal(&bytes), FrameError::Version(2));
     assert_eq!(refusal(&[1, 2, 0, 0]), FrameError::Kind(2));
-    assert_eq!(kind(&[1, 10]), Err(FrameError::Kind(10)));
+    assert_eq!(kind(&[1, 11]), Err(FrameError::Kind(11)));
     assert_eq!(kind(&[1]), Err(FrameError::Truncated));
 }
 

@@ -13,6 +13,7 @@ fn join(parts: Vec<Batch>) -> Batch {
     for part in parts {
         (all.input, all.sender, all.width) = (part.input, part.sender, part.width);
         all.more_anchors.extend(part.more_anchors.into_iter().map(|(row, anchor)| (row + all.rows, anchor)));
+        all.behind.extend(part.behind.into_iter().map(|(row, behind)| (row + all.rows, behind)));
         all.values.extend(part.values);
         all.anchors.extend(part.anchors);
         all.routes.extend(part.routes);
@@ -43,6 +44,7 @@ fn a_large_batch_goes_in_several_frames_and_keeps_its_order_columns_and_mark() {
         values: (0..rows).map(value).collect(),
         anchors: (0..rows).map(|row| anchor(row.into(), 1)).collect(),
         more_anchors: (0..rows).filter(|row| row % 3 == 0).map(|row| (row, anchor(7, row.into()))).collect(),
+        behind: (0..rows).step_by(7).map(|row| (row, super::made::behind_by(row.into()))).collect(),
         routes: (0..rows).map(route).collect(),
         heap_bytes: rows as usize * 100,
         mark: Some(Mark::Watermark(Timestamp::MAX)),

@@ -1,17 +1,23 @@
 //! Generates batches for the codec's tests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
-use squall_types::{Anchor, Batch, EdgeId, KeyGroup, Mark, RootId, Route, Str, Timestamp, Value};
+use squall_types::{Anchor, Batch, Behind, EdgeId, KeyGroup, Mark, RootId, Route, Str, Timestamp, Value};
 
 use crate::AckBatch;
 use crate::wire::{Rows, Step};
 
 pub fn anchor(root: u64, edge: u64) -> Anchor {
     Anchor { root: RootId::from_bits(root), edge: EdgeId::from_bits(edge) }
+}
+
+pub fn behind_by(micros: i64) -> Behind {
+    let [watermark, newest] = [micros, !micros].map(Timestamp::from_micros);
+    Behind { watermark, newest, is_common: micros % 2 == 0 }
 }
 
 pub fn value() -> impl Strategy<Value = Value> {
@@ -39,6 +45,8 @@ fn mark() -> impl Strategy<Value = Option<Mark>> {
         Just(None),
         any::<i64>().prop_map(|micros| Some(Mark::Watermark(Timestamp::from_micros(micros)))),
         any::<Option<i64>>().prop_map(|micros| Some(Mark::Idle(micros.map(Timestamp::from_micros)))),
+        any::<i64>().prop_map(|micros| Some(Mark::Floor(Timestamp::from_micros(micros)))),
+        any::<i64>().prop_map(|micros| Some(Mark::Rewind(Timestamp::from_micros(micros)))),
         any::<u64>().prop_map(|number| Some(Mark::Barrier(number))),
     ]
 }
@@ -49,6 +57,7 @@ prop_compose! {
         anchors in prop_oneof![Just(vec![]), vec((any::<u64>(), any::<u64>()), rows as usize)],
         more in vec((0..rows.max(1), any::<u64>()), 0..8),
         routes in prop_oneof![Just(vec![]), vec((any::<u16>(), any::<u16>(), any::<u16>()), rows as usize)],
+        behind in prop_oneof![Just(BTreeMap::new()), btree_map(0..rows.max(1), any::<i64>(), 0..2)],
         mark in mark(),
         (input, sender) in (any::<u16>(), any::<u16>()),
         (width, rows) in Just((width, rows)),
@@ -66,6 +75,7 @@ prop_compose! {
             values,
             anchors: anchors.into_iter().map(|(root, edge)| anchor(root, edge)).collect(),
             more_anchors: more,
+            behind: behind.into_iter().filter(|(row, _)| *row < rows).map(|(row, bits)| (row, behind_by(bits))).collect(),
             routes: routes.into_iter().map(route).collect(),
             sent_ns: 0,
             mark,
@@ -118,6 +128,6 @@ pub fn shown(batch: &Batch) -> String {
         other => format!("{other:?}"),
     };
     let values: Vec<_> = batch.values.iter().map(bits).collect();
-    let Batch { input, sender, width, rows, anchors, more_anchors, routes, mark, .. } = batch;
-    format!("{input} {sender} {width} {rows} {values:?} {anchors:?} {more_anchors:?} {routes:?} {mark:?}")
+    let Batch { input, sender, width, rows, anchors, more_anchors, behind, routes, mark, .. } = batch;
+    format!("{input} {sender} {width} {rows} {values:?} {anchors:?} {more_anchors:?} {behind:?} {routes:?} {mark:?}")
 }

@@ -20,8 +20,13 @@ proptest! {
     fn a_batch_comes_back_as_it_was(batch in batch()) {
         let (frames, refused) = frames(&batch);
         prop_assert_eq!((frames.len(), refused.len()), (1, 0));
-        let is_idle = matches!(batch.mark, Some(squall_types::Mark::Idle(_)));
-        prop_assert_eq!(kind(&frames[0]), Ok(if is_idle { Kind::Idle } else { Kind::Rows }));
+        let expected = match batch.mark {
+            _ if !batch.behind.is_empty() => Kind::Timed,
+            Some(squall_types::Mark::Floor(_) | squall_types::Mark::Rewind(_)) => Kind::Timed,
+            Some(squall_types::Mark::Idle(_)) => Kind::Idle,
+            _ => Kind::Rows,
+        };
+        prop_assert_eq!(kind(&frames[0]), Ok(expected));
         let mut read = Batch::default();
         read_rows(&frames[0].clone().freeze(), &mut read).unwrap();
         prop_assert_eq!(shown(&read), shown(&batch));

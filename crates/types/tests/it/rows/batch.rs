@@ -21,6 +21,7 @@ fn full() -> Batch {
         values: (0..4).map(Value::Int).collect(),
         anchors: vec![anchor(1), anchor(2)],
         more_anchors: vec![(1, anchor(3))],
+        behind: Vec::new(),
         routes: vec![route(4), route(5)],
         heap_bytes: 100,
         sent_ns: 7,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use squall_types::Timestamp;
 
-use super::{EventTime, nanos};
+use super::SplitClock;
 
 /// One update adds at most this much to a split's quiet time. Longer gaps come from back-pressure or a pause, and say
 /// nothing about the split.
@@ -19,39 +19,64 @@ const MAX_DRIFT: Duration = Duration::from_secs(60);
 const MAX_LEAD_NS: u64 = 500_000_000;
 /// A split that has delivered nothing for this long no longer causes others to pause.
 const STALE_NS: u64 = 2_000_000_000;
+/// The task's watermark follows an unconfirmed jump once its split has been caught up for this long.
+const UNCONFIRMED_NS: u64 = 1_000_000_000;
+/// The share of a split's rows that are behind is taken over about this many records.
+const RECENT_RECORDS: usize = 2_000;
 
 /// The last state that a source reported for a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub enum Status {
     /// It may hold unread records, but is not delivering any.
     Behind,
+    /// It is delivering records.
     Reading,
+    /// Its server has nothing more for it.
     CaughtUp,
+    /// It has no further records.
     Finished,
+}
+
+/// The settings from which a task derives its watermark.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// The distance of a split's watermark from its newest time.
+    pub max_delay: Duration,
+    /// The time after which a split that is caught up stops holding the watermark.
+    pub idle_after: Duration,
+    /// Whether the watermark follows the clock while all splits are idle.
+    pub advance_when_idle: bool,
+    /// Whether the watermark goes back for a split that it has passed.
+    pub rewinds: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct SplitTime {
-    /// The highest event time so far, or [`Timestamp::MIN`].
-    high: Timestamp,
+    clock: SplitClock,
+    /// The number of recent records, and of those that were behind the split's watermark.
+    recent: (usize, usize),
     status: Status,
     /// The time for which the source was polled without news of this split.
     quiet_ns: u64,
     /// Whether there was news since the last update.
     touched: bool,
-    /// An earlier value of `high` that the slowest split must reach, and the time at which it was taken.
+    /// An earlier event time that the slowest split must reach, and the time at which it was taken.
     lead: (Timestamp, u64),
     paused: bool,
 }
 
 /// The event time of one task.
 #[derive(Debug)]
-pub(super) struct Tracker {
-    settings: Option<EventTime>,
+pub struct Tracker {
+    rules: Option<Rules>,
     splits: Vec<SplitTime>,
     finished: usize,
-    /// No row before this time is accepted. [`Timestamp::MIN`] until every active split has a time.
+    /// The task's watermark. It is [`Timestamp::MIN`] until every active split has a time.
     pub watermark: Timestamp,
+    /// The lowest watermark of an unfinished split, idle or not. It is [`Timestamp::MAX`] without splits.
+    pub floor: Timestamp,
+    /// Whether receivers may be ahead of `watermark`, because the task has been idle or has just started.
+    may_be_passed: bool,
     /// Whether no split holds the watermark.
     pub idle: bool,
     /// Whether the last update found all splits quiet.
@@ -60,27 +85,63 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub fn new(settings: Option<EventTime>) -> Self {
-        let watermark = Timestamp::MIN;
-        Self { settings, splits: Vec::new(), finished: 0, watermark, idle: false, all_quiet: false, updated_ns: 0 }
+    /// Creates a tracker without splits. Without rules, it only records which splits have finished.
+    pub fn new(rules: Option<Rules>) -> Self {
+        Self {
+            rules,
+            splits: Vec::new(),
+            finished: 0,
+            watermark: Timestamp::MIN,
+            floor: Timestamp::MIN,
+            may_be_passed: true,
+            idle: false,
+            all_quiet: false,
+            updated_ns: 0,
+        }
     }
 
-    /// Adds the next split, with the highest event time of an earlier run.
-    pub fn add(&mut self, high: Timestamp) {
-        let lead = (Timestamp::MIN, 0);
-        self.splits.push(SplitTime { high, status: Status::Behind, quiet_ns: 0, touched: true, lead, paused: false });
+    /// Adds the next split, with its clock from an earlier run.
+    pub fn add(&mut self, clock: SplitClock) {
+        let (lead, status) = ((Timestamp::MIN, 0), Status::Behind);
+        self.splits.push(SplitTime { clock, recent: (0, 0), status, quiet_ns: 0, touched: true, lead, paused: false });
         self.idle = false;
+        self.floor = self.floor.min(self.split_watermark(self.splits.len() - 1));
     }
 
-    /// Returns the highest event time of a split.
-    pub fn high(&self, split: usize) -> Timestamp {
-        self.splits[split].high
+    /// Returns the clock of a split.
+    pub fn clock(&self, split: usize) -> SplitClock {
+        self.splits[split].clock
     }
 
-    /// Records that a split has delivered records, and that its highest event time is now `high`.
-    pub fn read(&mut self, split: usize, high: Timestamp) {
+    /// Returns the watermark that a split's own rows support.
+    pub fn split_watermark(&self, split: usize) -> Timestamp {
+        self.splits[split].clock.high() - self.rules.map_or(Duration::ZERO, |rules| rules.max_delay)
+    }
+
+    /// Returns `true` if most of a split's recent records were behind its watermark.
+    pub fn is_mostly_behind(&self, split: usize) -> bool {
+        let (records, behind) = self.splits[split].recent;
+        behind * 2 > records
+    }
+
+    /// Prepares for a split's next records. Returns the time to which receivers must rewind before they get them.
+    pub fn rewind_for(&mut self, split: usize) -> Option<Timestamp> {
+        let own = self.split_watermark(split);
+        if !self.rules?.rewinds || !self.may_be_passed && own >= self.watermark {
+            return None;
+        }
         self.set_status(split, Status::Reading);
-        (self.splits[split].high, self.splits[split].touched) = (high, true);
+        (self.watermark, self.may_be_passed) = (self.watermark.min(own), false);
+        Some(self.watermark)
+    }
+
+    /// Records that a split has delivered `records`, of which `behind` were behind its watermark.
+    pub fn read(&mut self, split: usize, clock: SplitClock, (records, behind): (usize, usize)) {
+        self.set_status(split, Status::Reading);
+        let split = &mut self.splits[split];
+        let scale = if split.recent.0 >= RECENT_RECORDS { 2 } else { 1 };
+        split.recent = (split.recent.0 / scale + records, split.recent.1 / scale + behind);
+        (split.clock, split.touched) = (clock, true);
     }
 
     /// Records a split's state. A finished split stays finished.
@@ -100,39 +161,44 @@ impl Tracker {
 
     /// Returns the splits that are caught up, but whose own watermark is behind the task's.
     pub fn overtaken(&self) -> impl Iterator<Item = usize> {
-        let max_delay = self.settings.as_ref().map_or(Duration::ZERO, |settings| settings.max_delay);
-        let is_overtaken =
-            move |split: &SplitTime| split.status == Status::CaughtUp && split.high - max_delay < self.watermark;
-        (0..).zip(&self.splits).filter_map(move |(index, split)| is_overtaken(split).then_some(index))
+        let is_caught_up = |split: &usize| self.splits[*split].status == Status::CaughtUp;
+        (0..self.splits.len()).filter(is_caught_up).filter(|split| self.split_watermark(*split) < self.watermark)
     }
 
     /// Returns `true` if the task has resumed from a checkpoint that was taken after the final watermark.
     pub fn has_ended(&self) -> bool {
-        self.settings.is_some() && self.watermark == Timestamp::MAX
+        self.rules.is_some() && self.watermark == Timestamp::MAX
     }
 
-    pub fn all_finished(&self) -> bool {
-        self.finished == self.splits.len()
+    /// Returns the number of splits that have not finished.
+    pub fn unfinished(&self) -> usize {
+        self.splits.len() - self.finished
     }
 
     /// Recomputes the watermark. `polled` tells whether the source could deliver records since the last update.
     pub fn update(&mut self, now_ns: u64, polled: bool) {
-        let Some(EventTime { max_delay, idle_after, advance_when_idle, .. }) = self.settings else { return };
+        let Some(Rules { max_delay, idle_after, advance_when_idle, .. }) = self.rules else { return };
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));
         let elapsed_ns = if polled { elapsed_ns.min(MAX_QUIET_STEP_NS) } else { 0 };
         let (mut lowest, mut highest, mut all_quiet) = (None::<Timestamp>, Timestamp::MIN, true);
+        let mut floor = None::<Timestamp>;
         for split in &mut self.splits {
             let touched = std::mem::take(&mut split.touched);
             split.quiet_ns = if touched { 0 } else { split.quiet_ns + elapsed_ns };
             let at_end = matches!(split.status, Status::CaughtUp | Status::Finished);
-            let quiet = at_end && !touched && split.quiet_ns >= nanos(idle_after);
-            if !quiet && split.status != Status::Finished {
-                lowest = Some(lowest.map_or(split.high, |lowest| lowest.min(split.high)));
+            let quiet = at_end && !touched && Duration::from_nanos(split.quiet_ns) >= idle_after;
+            let follows_jumps = quiet || at_end && split.quiet_ns >= UNCONFIRMED_NS;
+            let high = if follows_jumps { split.clock.newest() } else { split.clock.high() };
+            if split.status != Status::Finished {
+                floor = Some(floor.unwrap_or(Timestamp::MAX).min(split.clock.high()));
+                lowest = lowest.into_iter().chain((!quiet).then_some(high)).min();
             }
-            highest = highest.max(split.high);
+            highest = highest.max(high);
             all_quiet &= quiet;
         }
+        self.floor = if self.splits.is_empty() { Timestamp::MAX } else { floor.unwrap_or(highest) - max_delay };
         self.idle = lowest.is_none();
+        self.may_be_passed |= self.idle;
         self.watermark = self.watermark.max(lowest.unwrap_or(highest) - max_delay);
         let was_quiet = std::mem::replace(&mut self.all_quiet, all_quiet);
         if advance_when_idle && all_quiet && was_quiet && self.watermark > Timestamp::MIN {
@@ -143,19 +209,19 @@ impl Tracker {
     /// Returns the event time of the slowest split that is delivering records.
     pub fn slowest(&self) -> Option<Timestamp> {
         let is_delivering = |split: &&SplitTime| {
-            split.status == Status::Reading && split.high > Timestamp::MIN && split.quiet_ns < STALE_NS
+            split.status == Status::Reading && split.clock.high() > Timestamp::MIN && split.quiet_ns < STALE_NS
         };
-        self.splits.iter().filter(is_delivering).map(|split| split.high).min()
+        self.splits.iter().filter(is_delivering).map(|split| split.clock.high()).min()
     }
 
     /// Calls `pause` for each split that must be paused or resumed. `slowest` is the minimum of
     /// [`slowest`](Self::slowest) over the slot's tasks.
     pub fn align(&mut self, slowest: Option<Timestamp>, mut pause: impl FnMut(usize, bool)) {
-        let Some(EventTime { max_delay, .. }) = self.settings else { return };
+        let Some(Rules { max_delay, .. }) = self.rules else { return };
         let limit = slowest.map_or(Timestamp::MAX, |slowest| slowest + max_delay.max(MAX_DRIFT));
         for (index, split) in self.splits.iter_mut().enumerate() {
             if split.status != Status::Reading || split.lead.0 <= limit {
-                split.lead = (split.high, self.updated_ns);
+                split.lead = (split.clock.high(), self.updated_ns);
             }
             let paused = self.updated_ns - split.lead.1 >= MAX_LEAD_NS;
             // A paused split is silent, but it is not stale.
@@ -169,7 +235,7 @@ impl Tracker {
 
 /// The slowest split of each task in a slot.
 #[derive(Debug, Default)]
-pub(super) struct Alignment(BTreeMap<usize, (Timestamp, u64)>);
+pub struct Alignment(BTreeMap<usize, (Timestamp, u64)>);
 
 impl Alignment {
     /// Records a task's slowest split, and returns the slowest of all tasks that have reported recently.
@@ -191,10 +257,14 @@ mod tests {
     }
 
     fn tracker(splits: usize) -> Tracker {
-        let settings = EventTime::new("at", Duration::from_secs(5)).idle_after(Duration::from_secs(1));
-        let mut tracker = Tracker::new(Some(settings));
-        (0..splits).for_each(|_| tracker.add(Timestamp::MIN));
+        let [max_delay, idle_after] = [5, 1].map(Duration::from_secs);
+        let mut tracker = Tracker::new(Some(Rules { max_delay, idle_after, advance_when_idle: true, rewinds: true }));
+        (0..splits).for_each(|_| tracker.add(SplitClock::new(Timestamp::MIN, [])));
         tracker
+    }
+
+    fn read(tracker: &mut Tracker, split: usize, high: Timestamp) {
+        tracker.read(split, SplitClock::new(high, []), (1, 0));
     }
 
     /// Updates `steps` times, and returns the pause calls.
@@ -210,13 +280,25 @@ mod tests {
     #[test]
     fn a_silent_split_holds_the_watermark_until_it_has_been_caught_up_for_long_enough() {
         let mut tracker = tracker(2);
-        tracker.read(0, at(100));
+        read(&mut tracker, 0, at(100));
         run(&mut tracker, 50);
         tracker.set_status(1, Status::CaughtUp);
         run(&mut tracker, 10);
         assert_eq!(tracker.watermark, Timestamp::MIN);
         run(&mut tracker, 1);
         assert_eq!((tracker.watermark, tracker.idle), (at(95), false));
+    }
+
+    #[test]
+    fn the_watermark_goes_back_for_a_split_that_idleness_has_passed() {
+        let mut tracker = tracker(1);
+        assert_eq!([tracker.rewind_for(0), tracker.rewind_for(0)], [Some(Timestamp::MIN), None]);
+        read(&mut tracker, 0, at(100));
+        tracker.set_status(0, Status::CaughtUp);
+        run(&mut tracker, 111);
+        assert_eq!((tracker.watermark, tracker.floor), (at(105), at(95)));
+        assert_eq!([tracker.rewind_for(0), tracker.rewind_for(0)], [Some(at(95)), None]);
+        assert!(!tracker.idle);
     }
 
     #[test]
@@ -233,7 +315,7 @@ mod tests {
     fn quiet_splits_follow_the_clock_until_one_is_disconnected() {
         let mut tracker = tracker(2);
         for (split, high) in [(0, 100), (1, 110)] {
-            tracker.read(split, at(high));
+            read(&mut tracker, split, at(high));
             tracker.set_status(split, Status::CaughtUp);
         }
         run(&mut tracker, 11);
@@ -248,7 +330,7 @@ mod tests {
     #[test]
     fn event_time_does_not_follow_the_clock_across_a_pause() {
         let mut tracker = tracker(1);
-        tracker.read(0, at(100));
+        read(&mut tracker, 0, at(100));
         tracker.set_status(0, Status::CaughtUp);
         run(&mut tracker, 21);
         assert_eq!(tracker.watermark, at(96));
@@ -259,10 +341,10 @@ mod tests {
     #[test]
     fn a_split_is_paused_only_while_a_slower_one_delivers() {
         let mut tracker = tracker(3);
-        tracker.read(0, at(0));
-        tracker.read(1, at(1_000));
+        read(&mut tracker, 0, at(0));
+        read(&mut tracker, 1, at(1_000));
         assert_eq!(run(&mut tracker, 6), [(1, true)]);
-        tracker.read(0, at(2_000));
+        read(&mut tracker, 0, at(2_000));
         assert_eq!(run(&mut tracker, 6), [(1, false), (0, true)]);
         assert_eq!(run(&mut tracker, 25), [(0, false)]);
     }
@@ -271,8 +353,8 @@ mod tests {
     fn splits_that_advance_together_are_not_paused() {
         let mut tracker = tracker(2);
         for hour in 1..100 {
-            tracker.read(0, at(hour * 3_600));
-            tracker.read(1, at((hour + 2) * 3_600));
+            read(&mut tracker, 0, at(hour * 3_600));
+            read(&mut tracker, 1, at((hour + 2) * 3_600));
             assert_eq!(run(&mut tracker, 1), []);
         }
     }

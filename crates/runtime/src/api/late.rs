@@ -1,0 +1,180 @@
+//! Late rows: their stream, their counter, and the health issue for those that reach no reader.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use squall_types::{Behind, Code, Timestamp, Value, duration};
+
+use super::reject::{FIELDS, row_json};
+use super::{BoltContext, Collector, Declarer, HealthReporter, OnError, Result, Severity, StreamHandle, TaskInfo};
+use crate::metrics::{Counter, Gauge, UserMetrics};
+
+/// The name of the stream that carries a component's late rows.
+///
+/// A source's has the fields of its default stream. A bolt's has those of [`rejected_columns`](super::rejected_columns).
+pub const LATE: &str = "late";
+/// The setting that makes a component `"report"` its late rows even if they have a reader, or `"fail"` on the first.
+pub const LATE_SETTING: &str = "squall.on_late";
+
+/// Late rows were dropped.
+const DROPPED: Code = Code::new(2504);
+/// Shares are taken over about this many recent rows.
+const RECENT_ROWS: u64 = 10_000;
+/// Fewer recent late rows than this are never most of the input.
+const MIN_FOR_RED: u64 = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Policy {
+    Report,
+    Fail,
+}
+
+/// Counts the late rows of one task, and reports those that are lost.
+#[derive(Debug)]
+pub(crate) struct LateTally {
+    policy: Option<Policy>,
+    count: Counter,
+    /// In milliseconds: the greatest distance behind the watermark, and behind the newest row of a split.
+    lateness: Gauge,
+    needed_delay: Gauge,
+    health: HealthReporter,
+    /// Recent rows: all, those behind their split's watermark, and those that were dropped.
+    pub rows: u64,
+    pub behind: u64,
+    dropped: u64,
+    /// The severity of the drops since the last report.
+    unreported: Option<Severity>,
+}
+
+impl LateTally {
+    /// # Errors
+    /// Fails if [`LATE_SETTING`] is invalid.
+    pub fn new(info: &TaskInfo, metrics: &UserMetrics) -> Result<Self> {
+        let policy = info.config.get(LATE_SETTING).map(Policy::deserialize).transpose();
+        Ok(Self {
+            policy: policy.map_err(|error| format!("setting {LATE_SETTING:?} is invalid: {error}"))?,
+            count: metrics.counter("late"),
+            lateness: Gauge::default(),
+            needed_delay: Gauge::default(),
+            health: metrics.health(info),
+            rows: 0,
+            behind: 0,
+            dropped: 0,
+            unreported: None,
+        })
+    }
+
+    /// Records a row of time `at` that was late by `watermark`. Returns `false` if that is a fatal error.
+    pub fn record(&mut self, at: Timestamp, watermark: Timestamp, behind: Option<Behind>, has_reader: bool) -> bool {
+        if has_reader && self.policy.is_none() {
+            self.count.increment();
+            return true;
+        }
+        let raise = |gauge: &Gauge, to: Timestamp| {
+            let millis = to.micros().saturating_sub(at.micros()).saturating_add(999) / 1_000;
+            gauge.set(gauge.get().max(if to == Timestamp::MAX { 0 } else { millis }));
+        };
+        raise(&self.lateness, watermark);
+        behind.iter().for_each(|behind| raise(&self.needed_delay, behind.newest));
+        if self.policy == Some(Policy::Fail) {
+            self.health.fatal(&format!("the row with event time {at} is late; {}", self.advice()));
+            return false;
+        }
+        self.count.increment();
+        if self.rows > 2 * RECENT_ROWS {
+            let scale = self.rows / RECENT_ROWS;
+            [self.rows, self.behind, self.dropped] = [self.rows, self.behind, self.dropped].map(|rows| rows / scale);
+        }
+        self.dropped += 1;
+        let share_of = if behind.is_some_and(|behind| behind.is_common) { self.behind } else { self.rows };
+        let is_most = self.dropped >= MIN_FOR_RED && self.dropped * 2 > share_of;
+        self.unreported = Some(if is_most { Severity::Red } else { Severity::Amber });
+        true
+    }
+
+    fn advice(&self) -> String {
+        let remedy = match self.needed_delay.get().unsigned_abs() {
+            0 => "raise idle_after, set advance_when_idle = false or add files in time order".to_owned(),
+            millis => format!("set max_delay = \"{}\"", duration::format(Duration::from_secs(millis.div_ceil(1_000)))),
+        };
+        format!("to keep such rows, {remedy}; or read this component's stream `{LATE}` with a sink")
+    }
+
+    /// Raises the health issue if rows were dropped since the last call.
+    pub fn report(&mut self) {
+        let Some(severity) = self.unreported.take() else { return };
+        let mut cause = format!("dropped {} late row(s)", self.count.get());
+        if let millis @ 1.. = self.lateness.get().unsigned_abs() {
+            cause += &format!(", up to {} behind the watermark", duration::format(Duration::from_millis(millis)));
+        }
+        if severity == Severity::Red {
+            cause += "; most rows of a file or partition are late";
+        }
+        self.health.raise(severity, DROPPED, &cause, &self.advice());
+    }
+}
+
+/// Handles the rows that a bolt cannot use because they are late.
+///
+/// Such a row is counted as `late` and goes to the stream [`LATE`], or to `rejected` if only that has a reader. If
+/// neither has one, the bolt's health turns amber, or red once most rows of a split are late.
+///
+/// If no source [forwards](crate::OnLate::Forward) late rows and `late` has no reader, the row is rejected instead, so
+/// the bolt must also declare that stream.
+#[derive(Debug)]
+pub struct LateRows {
+    stream: StreamHandle,
+    tally: LateTally,
+}
+
+impl LateRows {
+    /// Declares the stream [`LATE`]. Call it after declaring the default stream.
+    pub fn declare(streams: &mut Declarer) {
+        streams.stream(LATE, FIELDS);
+    }
+
+    /// Creates the handler of one task.
+    ///
+    /// # Errors
+    /// Fails if the bolt has not [declared](Self::declare) the stream.
+    pub fn new(context: &BoltContext<'_>) -> Result<Self> {
+        Ok(Self { stream: context.stream(LATE)?, tally: LateTally::new(context.info, context.metrics)? })
+    }
+
+    /// Counts the input tuple, and returns its [watermark](Collector::row_watermark).
+    #[inline]
+    pub fn admit(&mut self, out: &Collector<'_>) -> Timestamp {
+        self.tally.rows += 1;
+        self.tally.behind += u64::from(out.run.behind.is_some());
+        out.row_watermark()
+    }
+
+    /// Drops a row with these fields and the event time `at`. The call's other output is kept.
+    #[cold]
+    pub fn drop_row(
+        &mut self,
+        out: &mut Collector<'_>,
+        (fields, row): (&[impl AsRef<str>], &[Value]),
+        at: Timestamp,
+        reason: &str,
+    ) {
+        let reason = format!("the row is late: {reason}");
+        if out.watermark_floor().is_none() && !out.is_behind() && !out.outputs.has_takers(self.stream) {
+            return out.reject_row(fields, row, reason);
+        }
+        let rejects = out.outputs.rejects.first().filter(|(rejecter, _)| rejecter.on_error() == OnError::Reject);
+        let streams = [self.stream].into_iter().chain(rejects.map(|(_, stream)| *stream));
+        let read = { streams }.find(|stream| out.outputs.has_takers(*stream));
+        if !self.tally.record(at, out.row_watermark(), out.run.behind, read.is_some()) {
+            return out.fail();
+        }
+        let record = row_json(fields.iter().map(AsRef::as_ref), row);
+        out.emit_on(read.unwrap_or(self.stream), (record, "", reason));
+    }
+
+    /// Updates the bolt's health. Call it in [`flush`](super::Bolt::flush).
+    pub fn report(&mut self) {
+        self.tally.report();
+    }
+}

@@ -1,0 +1,80 @@
+//! Computes a source task's watermark, and queues the marks that announce it.
+
+use squall_types::{Mark, Timestamp};
+
+use super::spout::{Task, UPDATE_NS};
+use super::{OnLate, Rewind, SourceEvent, SplitHandle};
+
+impl Task {
+    /// Returns `true` if the watermark can go back, and rows behind it flow on.
+    pub(super) fn forwards_late_rows(&self) -> bool {
+        self.settings.event_time.as_ref().is_some_and(|time| time.on_late == OnLate::Forward)
+    }
+
+    /// Returns `true` if the task's splits may wait for slower ones.
+    pub(super) fn may_wait(&self) -> bool {
+        self.forwards_late_rows() && self.settings.rewind != Rewind::Never && self.settings.rate.is_none()
+    }
+
+    /// Updates the event time. Returns `now_ns` if it resumed a split.
+    pub(super) fn update_event_time(&mut self, now_ns: u64) -> u64 {
+        let mut wake_ns = u64::MAX;
+        // A split that is about to be assigned must not be overtaken.
+        if !self.splits.is_settled() || self.halted {
+            return wake_ns;
+        }
+        let queued = self.reports.events.iter().filter(|(_, event)| matches!(event, SourceEvent::Batch(..)));
+        let current = self.current.iter().map(|(_, end)| end.split);
+        let unread = queued.map(|(split, _)| *split).chain(current).map(|split| split.0).chain(self.aligner.waiting());
+        unread.for_each(|split| self.tracker.touch(split));
+        self.tracker.update(now_ns, std::mem::take(&mut self.polled));
+        self.aligner.unmarked = 0;
+        // Without a bolt to follow, the source's splits follow the slowest of them in this slot.
+        if self.settings.rewind != Rewind::Never && !(self.may_wait() && self.shared.consumers().is_some()) {
+            let slowest = self.shared.alignment().report(self.index, self.tracker.slowest(), now_ns);
+            self.tracker.align(slowest, |split, paused| {
+                self.source.pause(SplitHandle(split), paused);
+                wake_ns = if paused { wake_ns } else { now_ns };
+            });
+        }
+        wake_ns
+    }
+
+    /// Takes back the watermarks that have passed a split. Returns `true` if a mark must precede its next rows.
+    pub(super) fn rewind_for(&mut self, split: usize) -> bool {
+        let Some(to) = self.tracker.rewind_for(split) else { return false };
+        self.window.lower_watermarks(to);
+        self.mark = (self.mark.0.min(to), false);
+        self.outbox.push_back(Mark::Rewind(to));
+        true
+    }
+
+    /// Queues the watermark if it has changed. It stays behind all rows that may still be emitted.
+    pub(super) fn queue_marks(&mut self, now_ns: u64) {
+        let mark = match self.window.watermark(self.settings.replay) {
+            // A source without event time must not hold back the other inputs of its receivers.
+            _ if self.settings.event_time.is_none() => (Timestamp::MIN, true),
+            Some(held) => (held, false),
+            // The final watermark follows. An idle mark would let other inputs overtake the results that it releases.
+            None if self.has_no_more_splits() => (self.tracker.watermark, false),
+            None => (self.tracker.watermark, self.tracker.idle),
+        };
+        if std::mem::replace(&mut self.mark, mark) == mark {
+            return;
+        }
+        self.mark_ns = now_ns + UPDATE_NS;
+        let (watermark, idle) = mark;
+        if self.forwards_late_rows() {
+            if self.floor.replace(self.tracker.floor) != Some(self.tracker.floor) {
+                self.outbox.push_back(Mark::Floor(self.tracker.floor));
+            }
+        } else if let Some(time) = self.settings.event_time.as_ref().filter(|_| watermark > Timestamp::MIN)
+            && (self.settings.replay || self.window.is_empty())
+        {
+            // After a restart, a row of an idle split must not reopen a window that this watermark closes.
+            self.tracker.overtaken().for_each(|split| self.splits.record(split, None, watermark + time.max_delay));
+        }
+        let reached = (watermark > Timestamp::MIN).then_some(watermark);
+        self.outbox.push_back(if idle { Mark::Idle(reached) } else { Mark::Watermark(watermark) });
+    }
+}
