@@ -1,23 +1,35 @@
 //! Aggregates rows by key and pane before the shuffle.
+//!
+//! A row that may belong to a closed window is sent alone, so that the window bolt can drop it or take it in part. Its
+//! last field, [`ORIGIN`], is the input row, or `true` if the row has already been reported as late.
 
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Timestamp, Tuple, Value};
+use squall::{Bolt, BoltContext, Collector, Declarer, LateRows, Result, StreamHandle, Timestamp, Tuple, Value};
 use squall_sql::stage::{Accumulator, Aggregation, Window};
 
-use crate::transform::{Checked, Row, Transformer, event_time, timestamp};
+use crate::Corrections;
+use crate::transform::{Checked, Row, Setup, Transformer, event_time, timestamp};
 
 /// The bolt flushes early when it holds this many groups, or about this many bytes.
 const MAX_GROUPS: usize = 16_384;
 const MAX_BYTES: usize = 4 << 20;
 
+/// The field that follows those of the stage. It is null for a group of rows.
+const ORIGIN: &str = "origin";
+
 pub(crate) struct CombineBolt {
+    setup: Arc<Setup>,
     transformer: Transformer,
     window: Window,
     partials: Partials,
-    /// Whether the task has had no row yet.
-    is_new: bool,
+    late: Option<LateRows>,
+    /// Whether the window bolt can take every row that is on time, even after idleness has closed its window.
+    takes_all: bool,
+    /// The watermark from which `Partials::open_from` was computed.
+    closed_until: Timestamp,
 }
 
 /// The rows with one key in one pane.
@@ -32,8 +44,10 @@ struct Group {
 struct Partials {
     aggregation: Aggregation,
     pane: i64,
-    /// Earlier rows are late.
+    /// Earlier rows may belong to a closed window.
     open_from: i64,
+    /// The time of such rows from the current input row, and their groups.
+    alone: Option<(i64, Vec<Vec<Value>>)>,
     hasher: DefaultHashBuilder,
     /// Positions in `groups`.
     index: HashTable<u32>,
@@ -50,10 +64,8 @@ impl Partials {
         let (keys, calls) = (self.aggregation.keys, self.aggregation.aggregates.len());
         let time = event_time(row.get(keys))?;
         if time < self.open_from {
-            return Err(format!(
-                "the row is late: the watermark has passed its event time {}",
-                Timestamp::from_micros(time)
-            ));
+            self.set_aside(row, time);
+            return Ok(());
         }
         let pane = time.div_euclid(self.pane);
         let mut hasher = self.hasher.build_hasher();
@@ -79,6 +91,17 @@ impl Partials {
         Ok(())
     }
 
+    #[cold]
+    fn set_aside(&mut self, row: Row<'_>, time: i64) {
+        let keys = self.aggregation.keys;
+        let mut group: Vec<_> = (0..keys).map(|key| row.get(key).clone()).chain([time, time].map(timestamp)).collect();
+        for (call, mut accumulator) in self.aggregation.start().enumerate() {
+            accumulator.update(row.get(keys + 1 + call));
+            accumulator.write(&mut group);
+        }
+        self.alone.get_or_insert((time, Vec::new())).1.push(group);
+    }
+
     fn insert(&mut self, group: Group, row: Row<'_>) -> usize {
         let (position, hash) = (self.groups.len(), group.hash);
         self.groups.push(group);
@@ -102,6 +125,7 @@ impl Partials {
             row.extend(keys.by_ref().take(self.aggregation.keys));
             row.extend([timestamp(group.first), timestamp(group.last)]);
             accumulators.by_ref().take(self.aggregation.aggregates.len()).for_each(|it| it.write(&mut row));
+            row.push(Value::Null);
             out.emit_unanchored(StreamHandle::DEFAULT, Drained(&mut row));
         }
         self.index.clear();
@@ -123,11 +147,12 @@ impl squall::IntoRow for Drained<'_> {
 }
 
 impl CombineBolt {
-    pub fn new(transformer: Transformer, aggregation: Aggregation, window: Window) -> Self {
+    pub fn new(setup: Arc<Setup>, aggregation: Aggregation, window: Window, corrections: Corrections) -> Self {
         let partials = Partials {
             aggregation,
             pane: window.pane(),
             open_from: i64::MIN,
+            alone: None,
             hasher: DefaultHashBuilder::default(),
             index: HashTable::new(),
             groups: Vec::new(),
@@ -135,30 +160,62 @@ impl CombineBolt {
             accumulators: Vec::new(),
             bytes: 0,
         };
-        Self { transformer, window, partials, is_new: true }
+        let (transformer, takes_all) = (Transformer::new(Arc::clone(&setup)), corrections == Corrections::Additive);
+        Self { setup, transformer, window, partials, late: None, takes_all, closed_until: Timestamp::MIN }
+    }
+
+    /// Reports an input row if one of its windows has closed at `watermark`, and sends its groups unless all have.
+    #[cold]
+    fn send_alone(&mut self, input: &[Value], watermark: i64, out: &mut Collector<'_>) {
+        let (Some((time, groups)), Some(late)) = (self.partials.alone.take(), &mut self.late) else { return };
+        let mut origin = Value::Bool(true);
+        if time >= self.window.open_from(watermark) {
+            origin = Value::List(input.into());
+        } else {
+            let at = Timestamp::from_micros(time);
+            let is_usable =
+                matches!(self.window, Window::Fixed(it) if time - time.rem_euclid(it.slide) + it.size > watermark);
+            let reason = if is_usable {
+                format!("some of the windows of its event time {at} have closed; it counts in the others")
+            } else {
+                format!("the watermark has passed its event time {at}")
+            };
+            late.drop_row(out, (self.transformer.input(), input), at, &reason);
+            if !is_usable {
+                return;
+            }
+        }
+        for mut group in groups {
+            group.push(origin.clone());
+            out.emit_unanchored(StreamHandle::DEFAULT, Drained(&mut group));
+        }
     }
 }
 
 impl Bolt for CombineBolt {
     fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
+        let fields = self.setup.stage.fields.iter().map(String::as_str).chain([ORIGIN]);
+        LateRows::declare(streams.stream("default", fields).rejected(self.setup.on_error));
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.late = Some(LateRows::new(context)?);
         self.transformer.prepare(context)
     }
 
     #[inline]
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        // A restored task has a watermark without having received one.
-        if std::mem::take(&mut self.is_new)
-            && let Some(watermark) = out.current_watermark()
-        {
-            self.watermark(watermark, out)?;
+        let watermark = self.late.as_mut().map_or(Timestamp::MIN, |late| late.admit(out));
+        let closed_until = out.watermark_peak().filter(|_| !self.takes_all).map_or(watermark, |it| it.max(watermark));
+        if std::mem::replace(&mut self.closed_until, closed_until) != closed_until {
+            self.partials.open_from = self.window.open_from(closed_until.micros());
         }
         // All rows from one input row have its event time, so `add` fails on the first or not at all.
         match self.transformer.run(tuple.values(), |row| self.partials.add(row)) {
             Err(reason) => out.reject(reason),
+            Ok(()) if self.partials.alone.is_some() => self.send_alone(tuple.values(), watermark.micros(), out),
+            // The groups would inherit the watermark of a row that was behind.
+            Ok(()) if out.is_behind() => {}
             Ok(()) if self.partials.groups.len() >= MAX_GROUPS || self.partials.bytes >= MAX_BYTES => {
                 self.partials.flush(out);
             }
@@ -169,11 +226,7 @@ impl Bolt for CombineBolt {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.partials.flush(out);
-        Ok(())
-    }
-
-    fn watermark(&mut self, watermark: Timestamp, _: &mut Collector<'_>) -> Result {
-        self.partials.open_from = self.window.open_from(watermark.micros());
+        self.late.iter_mut().for_each(LateRows::report);
         Ok(())
     }
 

@@ -6,10 +6,13 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::metrics::Counter;
-use squall::{Bolt, BoltContext, Collector, Declarer, OnError, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, LateRows, OnError, Result, TimeDomain, Timer, Timestamp, Tuple, Value,
+};
 use squall_sql::stage::layout_version;
 
-use crate::keyed::Keyed;
+use crate::history::{Found, History, Span};
+use crate::keyed::{Keyed, limit_lead, was_passed};
 use crate::operator::{Operator, OperatorError, OperatorInput, OperatorOptions};
 use crate::transform::event_time;
 
@@ -66,17 +69,21 @@ impl OperatorOptions for DedupeOptions {
             key,
             output: schema.clone(),
             is_single_task: false,
+            drops_late_rows: time.is_some(),
             state_version: Some(layout_version(&format!("dedupe by {} in {clock} time", columns.join(", ")))),
             add_bolt: Arc::new(move |builder, id, on_error| {
-                let plan = Arc::clone(&plan);
-                builder.bolt(id, move || DedupeBolt {
+                let (plan, reach) = (Arc::clone(&plan), plan.reach());
+                let bolt = builder.bolt(id, move || DedupeBolt {
                     plan: Arc::clone(&plan),
                     on_error,
                     keyed: Keyed::default(),
+                    history: History::new(None, reach),
+                    late: None,
                     duplicates: Counter::default(),
                     now: None,
                     key: Vec::new(),
-                })
+                });
+                if time.is_some() { limit_lead(bolt, reach) } else { bolt }
             }),
         })
     }
@@ -90,11 +97,22 @@ struct Plan {
     within: Duration,
 }
 
+impl Plan {
+    /// Returns `within` in microseconds.
+    fn reach(&self) -> i64 {
+        i64::try_from(self.within.as_micros()).unwrap_or(i64::MAX)
+    }
+}
+
 struct DedupeBolt {
     plan: Arc<Plan>,
     on_error: OnError,
     /// For each key, the times of the passed rows that a later row can still duplicate, in ascending order.
     keyed: Keyed<Vec<i64>>,
+    /// The times at which a row duplicates one that idleness has expired.
+    history: History<()>,
+    /// Set in event time.
+    late: Option<LateRows>,
     duplicates: Counter,
     /// The time of the first row since the last flush, which saves a clock read per row.
     now: Option<Timestamp>,
@@ -105,10 +123,16 @@ impl Bolt for DedupeBolt {
     fn declare(&self, streams: &mut Declarer) {
         streams.stream("default", &self.plan.fields).rejected(self.on_error);
         self.keyed.declare(streams, self.plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event));
+        self.history.declare(streams);
+        if self.plan.time.is_some() {
+            LateRows::declare(streams);
+        }
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.duplicates = context.counter("duplicates");
+        self.late = self.plan.time.map(|_| LateRows::new(context)).transpose()?;
+        self.history.prepare(context)?;
         self.keyed.prepare(context)
     }
 
@@ -124,6 +148,24 @@ impl Bolt for DedupeBolt {
         };
         self.key.clear();
         self.key.extend(self.plan.key.iter().map(|column| row[*column].clone()));
+        // Behind a source that diverts late rows, a row behind the watermark is a replay, and is passed on.
+        if let Some(late) = self.late.as_mut().filter(|_| out.watermark_floor().is_some() || out.is_behind()) {
+            let (is_behind, span) = (time < late.admit(out), (time.micros(), time.micros() + 1));
+            let found = if was_passed(out, span.0) {
+                self.history.find(out, &self.key, span, |()| true)
+            } else {
+                Found::Nothing
+            };
+            let (is_duplicate, is_unknown) = (matches!(found, Found::Span(())), matches!(found, Found::Forgotten));
+            if is_behind || is_unknown {
+                let reason = format!("the watermark has passed its event time {time}");
+                late.drop_row(out, (&self.plan.fields, row), time, &reason);
+                return Ok(());
+            } else if is_duplicate {
+                self.duplicates.increment();
+                return Ok(());
+            }
+        }
         let passed = self.keyed.state(out).get_or_insert_with(self.key.as_slice(), Vec::new);
         let next = passed.partition_point(|at| *at <= (time - self.plan.within).micros());
         let expires = (time + self.plan.within).micros();
@@ -142,15 +184,25 @@ impl Bolt for DedupeBolt {
         let state = self.keyed.state(out);
         let Some(passed) = state.get_mut(key) else { return Ok(()) };
         // An update may have changed `within` since the timer was set, so each timer removes exactly one time.
-        passed.drain(..passed.len().min(1));
+        let expired = passed.drain(..passed.len().min(1)).next();
         if passed.is_empty() {
             state.remove(key);
+        }
+        if let Some(at) = expired.filter(|_| self.plan.time.is_some()) {
+            let (start, end) = (at.saturating_sub(self.plan.reach() - 1), at.saturating_add(self.plan.reach()));
+            self.history.record(out, key, Span { start, end, value: () }, |()| true);
         }
         Ok(())
     }
 
     fn flush(&mut self, _: &mut Collector<'_>) -> Result {
         self.now = None;
+        self.late.iter_mut().for_each(LateRows::report);
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.history.sweep(out);
         Ok(())
     }
 }

@@ -6,10 +6,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall::{Bolt, BoltContext, Collector, Declarer, LateRows, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
 use squall_sql::stage::IntervalJoin;
 
-use crate::keyed::{self, Keyed};
+use crate::history::{Found, History, Span};
+use crate::keyed::{self, Keyed, was_passed};
 use crate::transform::{Checked, Transformer, all_hold, event_time};
 
 #[derive(Serialize, Deserialize)]
@@ -48,6 +49,9 @@ pub(crate) struct JoinBolt {
     keys: usize,
     join: IntervalJoin,
     keyed: Keyed<Sides>,
+    /// The times at which a row would have matched one that idleness has expired, and whether that was a left one.
+    history: History<bool>,
+    late: Option<LateRows>,
     /// The joined rows of the current call, one after another.
     joined: Vec<Value>,
     /// The positions of the current row's matches.
@@ -55,19 +59,27 @@ pub(crate) struct JoinBolt {
 }
 
 impl JoinBolt {
-    pub fn new(transformer: Transformer, keys: usize, join: IntervalJoin) -> Self {
-        Self { transformer, keys, join, keyed: Keyed::default(), joined: Vec::new(), matches: Vec::new() }
+    pub fn new(transformer: Transformer, keys: usize, join: IntervalJoin, keep_closed: Option<Duration>) -> Self {
+        let (keyed, history) = (Keyed::default(), History::new(keep_closed, join.upper - join.lower));
+        Self { transformer, keys, join, keyed, history, late: None, joined: Vec::new(), matches: Vec::new() }
+    }
+
+    /// Returns the reason why a row is late, if it is.
+    fn lateness(&mut self, key: &[Value], is_left: bool, time: i64, out: &mut Collector<'_>) -> Option<String> {
+        if time < self.late.as_mut()?.admit(out).micros() {
+            return Some(format!("the watermark has passed its event time {}", Timestamp::from_micros(time)));
+        }
+        let may_have_missed = was_passed(out, time)
+            && !matches!(
+                self.history.find(out, key, (time, time + 1), |was_left| *was_left != is_left),
+                Found::Nothing
+            );
+        may_have_missed.then(|| "a row that it could have matched expired while its input was idle".to_owned())
     }
 
     /// Joins a row with the other side and keeps it. State changes only after every condition has been evaluated.
-    fn add(&mut self, key: &[Value], is_left: bool, time: &Value, row: &[Value], out: &mut Collector<'_>) -> Checked {
-        let (join, time) = (&self.join, event_time(time)?);
-        if time < keyed::watermark(out) {
-            return Err(format!(
-                "the row is late: the watermark has passed its event time {}",
-                Timestamp::from_micros(time)
-            ));
-        }
+    fn add(&mut self, key: &[Value], is_left: bool, time: i64, row: &[Value], out: &mut Collector<'_>) -> Checked {
+        let join = &self.join;
         if key.iter().any(Value::is_null) {
             if is_left && join.outer {
                 self.joined.extend(row.iter().cloned().chain(repeat_n(Value::Null, join.right_width)));
@@ -111,7 +123,9 @@ impl JoinBolt {
 impl Bolt for JoinBolt {
     fn declare(&self, streams: &mut Declarer) {
         self.transformer.declare(streams);
+        LateRows::declare(streams);
         self.keyed.declare(streams, TimeDomain::Event);
+        self.history.declare(streams);
     }
 
     fn emits_on_event_timers(&self) -> bool {
@@ -120,6 +134,8 @@ impl Bolt for JoinBolt {
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.keyed.prepare(context)?;
+        self.history.prepare(context)?;
+        self.late = Some(LateRows::new(context)?);
         self.transformer.prepare(context)
     }
 
@@ -127,35 +143,61 @@ impl Bolt for JoinBolt {
         let (key, rest) = tuple.values().split_at(self.keys);
         let (is_left, row) = (rest[0] == Value::Bool(true), &rest[2..]);
         self.joined.clear();
-        match self.add(key, is_left, &rest[1], row, out) {
+        let (time, first) = (event_time(&rest[1]), if is_left { 0 } else { self.join.left_width });
+        if let Ok(time) = time
+            && let Some(reason) = self.lateness(key, is_left, time, out)
+            && let Some(late) = &mut self.late
+        {
+            late.drop_row(out, (&self.transformer.input()[first..], row), Timestamp::from_micros(time), &reason);
+            return Ok(());
+        }
+        match time.and_then(|time| self.add(key, is_left, time, row, out)) {
             Ok(()) => self.emit(out),
-            Err(reason) => {
-                let first = if is_left { 0 } else { self.join.left_width };
-                out.reject_row(&self.transformer.input()[first..], row, reason);
-            }
+            Err(reason) => out.reject_row(&self.transformer.input()[first..], row, reason),
         }
         Ok(())
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let ((key, at), watermark, join) = (self.keyed.fired(timer)?, keyed::watermark(out), &self.join);
+        let (floor, mut expired) = (out.watermark_floor().map_or(i64::MAX, Timestamp::micros), Vec::new());
+        let mut expire = |first: i64, last: i64, value| {
+            expired.extend((last >= floor).then_some(Span { start: first, end: last + 1, value }));
+        };
         // A timer that an earlier one replaced is ignored.
         let Some(sides) = self.keyed.state(out).get_mut(key).filter(|sides| sides.timer == Some(at)) else {
             return Ok(());
         };
         self.joined.clear();
         while let Some(kept) = sides.left.pop_front_if(|kept| kept.time + join.upper < watermark) {
+            expire(kept.time + join.lower, kept.time + join.upper, true);
             if join.outer && !kept.matched {
                 self.joined.extend(kept.row.into_iter().chain(repeat_n(Value::Null, join.right_width)));
             }
         }
-        while sides.right.pop_front_if(|kept| kept.time - join.lower < watermark).is_some() {}
+        while let Some(kept) = sides.right.pop_front_if(|kept| kept.time - join.lower < watermark) {
+            expire(kept.time - join.upper, kept.time - join.lower, false);
+        }
         sides.timer = None;
         match sides.arm(join) {
             Some(at) => self.keyed.set_timer(out, key, at),
             None => drop(self.keyed.state(out).remove(key)),
         }
+        for span in expired {
+            let is_left = span.value;
+            self.history.record(out, key, span, |was_left| *was_left == is_left);
+        }
         self.emit(out);
+        Ok(())
+    }
+
+    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+        self.late.iter_mut().for_each(LateRows::report);
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.history.sweep(out);
         Ok(())
     }
 

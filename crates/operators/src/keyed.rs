@@ -4,7 +4,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use squall::metrics::Gauge;
 use squall::{
-    BoltContext, Collector, Declarer, GroupMap, Result, StateHandle, TimeDomain, Timer, TimerHandle, Timestamp, Value,
+    BoltContext, BoltDeclarer, Collector, Declarer, GroupMap, LEAD_SETTING, Result, StateHandle, TimeDomain, Timer,
+    TimerHandle, Timestamp, Value,
 };
 
 /// The name of the gauge that counts a bolt's open windows, once for each key. `HOP` counts panes.
@@ -54,6 +55,17 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Keyed<V> {
 /// Returns the task's watermark in microseconds.
 pub(crate) fn watermark(out: &Collector<'_>) -> i64 {
     out.current_watermark().unwrap_or(Timestamp::MIN).micros()
+}
+
+/// Returns `true` if the task may have emitted or expired something that rows at `time` belong to.
+pub(crate) fn was_passed(out: &Collector<'_>, time: i64) -> bool {
+    out.watermark_peak().is_some_and(|peak| time < peak.micros())
+}
+
+/// Asks the sources to stay close to a bolt whose state covers `reach` microseconds.
+pub(crate) fn limit_lead(bolt: BoltDeclarer<'_>, reach: i64) -> BoltDeclarer<'_> {
+    const SHORTEST_MS: i64 = 250;
+    bolt.config(LEAD_SETTING, format!("{}ms", (reach / 4_000).max(SHORTEST_MS)))
 }
 
 /// One task's part of the [`OPEN_WINDOWS`] gauge.

@@ -50,10 +50,13 @@
 //! the result with [`add_operator`].
 
 mod combine;
+mod computed_time;
+mod corrections;
 mod dedupe;
 mod events;
 mod expression;
 mod group;
+mod history;
 mod join;
 mod keyed;
 mod learning;
@@ -69,6 +72,8 @@ mod topology;
 mod transform;
 mod window;
 
+pub use computed_time::computed_event_time;
+pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_through, can_complete};
 pub use dedupe::{DedupeOptions, DedupeTime};
 pub use events::{AlertOptions, PatternOptions, PatternStep};
 pub use keyed::OPEN_WINDOWS;

@@ -110,6 +110,7 @@ pub struct Operator {
     pub(crate) key: Vec<usize>,
     pub(crate) output: StreamSchema,
     pub(crate) is_single_task: bool,
+    pub(crate) drops_late_rows: bool,
     /// The version of the keyed state, or `None` if the operator has no state.
     pub(crate) state_version: Option<u32>,
     pub(crate) add_bolt: Arc<AddBolt>,
@@ -124,6 +125,11 @@ impl Operator {
     /// Returns `true` if the operator runs as one task, for example because it has no key.
     pub fn is_single_task(&self) -> bool {
         self.is_single_task
+    }
+
+    /// Returns `true` if the operator has the stream [`LATE`](squall::LATE).
+    pub fn drops_late_rows(&self) -> bool {
+        self.drops_late_rows
     }
 
     /// Returns `true` if the output depends on earlier rows.
@@ -157,7 +163,7 @@ pub fn add_operator(
         let is_chained = can_chain_to(builder, &inputs, parallelism);
         let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
         subscribe_in_order(bolt, &inputs, is_chained);
-        return Ok(Added::new(vec![id.to_owned()]));
+        return Ok(Added::new(builder, vec![id.to_owned()]));
     };
     let mut key: Vec<_> = operator.key.iter().map(|column| operator.input[*column].as_str()).collect();
     let mut components = Vec::new();
@@ -173,7 +179,7 @@ pub fn add_operator(
     let bolt = bolt.state_version(state_version, state_version);
     inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.fields((from.as_str(), stream.as_str()), &key));
     components.push(id.to_owned());
-    Ok(Added::new(components))
+    Ok(Added::new(builder, components))
 }
 
 /// Subscribes a bolt without state to its inputs, keeping the order of each sender's rows.

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use squall::{OnError, Value};
 
+use crate::Corrections;
+
 /// The run-time settings of a query. Start from the default and set fields.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -21,6 +23,10 @@ pub struct QueryOptions {
     pub on_error: OnError,
     /// For `GROUP BY` without a window: the time after its last row at which a key is forgotten. Defaults to never.
     pub ttl: Option<Duration>,
+    /// The output of a window that gets more rows after idleness has closed it. It must suit the query and its readers.
+    pub corrections: Corrections,
+    /// The time for which a bolt remembers what idleness has closed or expired. Defaults to 24 hours.
+    pub keep_closed: Option<Duration>,
     /// The tables that the query joins, by name.
     pub tables: BTreeMap<String, Table>,
     /// The components and streams behind a stream name. By default, `a` is the default stream of component `a`, and

@@ -1,11 +1,13 @@
 //! `QUALIFY`: keeps the first rows of each partition, and emits them when their window closes.
 
 use std::cmp::Ordering;
+use std::time::Duration;
 
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall::{Bolt, BoltContext, Collector, Declarer, LateRows, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
 use squall_sql::stage::{SortOrder, TopN};
 
-use crate::keyed::{self, Keyed, OpenWindows};
+use crate::history::{Found, History, Span};
+use crate::keyed::{Keyed, OpenWindows, was_passed};
 use crate::transform::{Transformer, event_time};
 
 pub(crate) struct TopNBolt {
@@ -14,6 +16,9 @@ pub(crate) struct TopNBolt {
     top: TopN,
     /// Each partition's rows in rank order.
     keyed: Keyed<Vec<Vec<Value>>>,
+    /// The partitions that idleness has closed.
+    history: History<()>,
+    late: Option<LateRows>,
     open: OpenWindows,
 }
 
@@ -31,15 +36,18 @@ fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
 }
 
 impl TopNBolt {
-    pub fn new(transformer: Transformer, keys: usize, top: TopN) -> Self {
-        Self { transformer, keys, top, keyed: Keyed::default(), open: OpenWindows::default() }
+    pub fn new(transformer: Transformer, keys: usize, top: TopN, keep_closed: Option<Duration>) -> Self {
+        let history = History::new(keep_closed, 0);
+        Self { transformer, keys, top, keyed: Keyed::default(), history, late: None, open: OpenWindows::default() }
     }
 }
 
 impl Bolt for TopNBolt {
     fn declare(&self, streams: &mut Declarer) {
         self.transformer.declare(streams);
+        LateRows::declare(streams);
         self.keyed.declare(streams, TimeDomain::Event);
+        self.history.declare(streams);
     }
 
     fn emits_on_event_timers(&self) -> bool {
@@ -49,6 +57,8 @@ impl Bolt for TopNBolt {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.open.prepare(context);
         self.keyed.prepare(context)?;
+        self.history.prepare(context)?;
+        self.late = Some(LateRows::new(context)?);
         self.transformer.prepare(context)
     }
 
@@ -56,12 +66,22 @@ impl Bolt for TopNBolt {
         self.open.count_once(&self.keyed, out, |_| 1);
         let (key, row) = tuple.values().split_at(self.keys);
         let end = match event_time(&key[self.top.window_key]).map(|time| time + self.top.window_offset + 1) {
-            Ok(end) if end > keyed::watermark(out) => end,
-            other => {
-                out.reject(other.err().as_deref().unwrap_or("the row is late: its window has closed"));
+            Ok(end) => end,
+            Err(reason) => {
+                out.reject(reason);
                 return Ok(());
             }
         };
+        let late = self.late.as_mut().ok_or("the bolt is not prepared")?;
+        if end <= late.admit(out).micros()
+            || was_passed(out, end - 1)
+                && !matches!(self.history.find(out, key, (end - 1, end), |()| true), Found::Nothing)
+        {
+            let columns = self.top.order.len();
+            let row = (&self.transformer.input()[columns..], &row[columns..]);
+            late.drop_row(out, row, Timestamp::from_micros(end - 1), "its window has closed");
+            return Ok(());
+        }
         let rows = self.keyed.state(out).get_or_default(key);
         let is_new = rows.is_empty();
         let position = rows.partition_point(|kept| compare(&self.top.order, kept, row).is_le());
@@ -79,9 +99,10 @@ impl Bolt for TopNBolt {
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         self.open.count_once(&self.keyed, out, |_| 1);
-        let (key, _) = self.keyed.fired(timer)?;
+        let (key, end) = self.keyed.fired(timer)?;
         let Some(rows) = self.keyed.state(out).remove(key) else { return Ok(()) };
         self.open.change(1, 0);
+        self.history.record(out, key, Span { start: end - 1, end, value: () }, |()| true);
         for (rank, mut row) in (1..).zip(rows).skip(self.top.first - 1) {
             row.push(Value::Int(rank));
             self.transformer.emit(&row, out);
@@ -91,10 +112,12 @@ impl Bolt for TopNBolt {
 
     fn flush(&mut self, _: &mut Collector<'_>) -> Result {
         self.open.publish();
+        self.late.iter_mut().for_each(LateRows::report);
         Ok(())
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.history.sweep(out);
         self.flush(out)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall::{BoltDeclarer, CustomGrouping, REJECTED, TaskId, TopologyBuilder, Value};
+use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, TaskId, TopologyBuilder, Value};
 use squall_sql::Query;
 use squall_sql::stage::{Operator, Stage, StageInput, Step, Window};
 use squall_types::topology::{Component, Execution, Kind};
@@ -11,11 +11,12 @@ use crate::QueryOptions;
 use crate::combine::CombineBolt;
 use crate::group::GroupBolt;
 use crate::join::JoinBolt;
+use crate::keyed::limit_lead;
 use crate::map::MapBolt;
 use crate::table::SharedTable;
 use crate::top_n::TopNBolt;
 use crate::transform::{Setup, Transformer};
-use crate::window::{Panes, Sessions, WindowBolt};
+use crate::window::{Panes, Plan, Sessions, WindowBolt};
 
 /// The components that were added to a topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,11 +26,18 @@ pub struct Added {
     pub components: Vec<String>,
     /// The components and streams that carry rejected rows.
     pub rejected: Vec<(String, String)>,
+    /// The components and streams that carry late rows. They have the same fields as rejected rows.
+    pub late: Vec<(String, String)>,
 }
 
 impl Added {
-    pub(crate) fn new(components: Vec<String>) -> Self {
-        Self { rejected: components.iter().map(|id| (id.clone(), REJECTED.to_owned())).collect(), components }
+    pub(crate) fn new(builder: &TopologyBuilder, components: Vec<String>) -> Self {
+        let streams = |name: &str| {
+            let declares =
+                |id: &&String| find(builder, id).is_some_and(|it| it.streams.iter().any(|it| it.id.as_str() == name));
+            components.iter().filter(declares).map(|id| (id.clone(), name.to_owned())).collect()
+        };
+        Self { rejected: streams(REJECTED), late: streams(LATE), components }
     }
 }
 
@@ -52,7 +60,7 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
         // The first rows must wait for the tables to load, which must not block a core.
         let is_blocking = setup.tables.iter().any(Option::is_some);
         let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
-        let mut bolt = add_bolt(builder, name, setup, &options).parallelism(parallelism).tasks(tasks);
+        let mut bolt = add_bolt(builder, name, query, setup, &options).parallelism(parallelism).tasks(tasks);
         if is_blocking {
             bolt = bolt.blocking();
         }
@@ -70,7 +78,7 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
             };
         }
     }
-    Added::new(names)
+    Added::new(builder, names)
 }
 
 fn component_names(id: &str, stages: &[Stage]) -> Vec<String> {
@@ -156,24 +164,51 @@ fn setup(
     Setup { stage: stage.clone(), on_error: options.on_error, tables, error }
 }
 
-fn add_bolt<'a>(builder: &'a mut TopologyBuilder, id: &str, setup: Setup, options: &QueryOptions) -> BoltDeclarer<'a> {
-    let (operator, keys, ttl) = (setup.stage.operator.clone(), setup.stage.keys, options.ttl);
-    let setup = Arc::new(setup);
-    let transformer = move || Transformer::new(Arc::clone(&setup));
-    match operator {
+fn add_bolt<'a>(
+    builder: &'a mut TopologyBuilder,
+    id: &str,
+    query: &Query,
+    setup: Setup,
+    options: &QueryOptions,
+) -> BoltDeclarer<'a> {
+    let QueryOptions { ttl, corrections, keep_closed, .. } = *options;
+    let (stage, setup) = (setup.stage.clone(), Arc::new(setup));
+    let keys = stage.keys;
+    let transformer = {
+        let setup = Arc::clone(&setup);
+        move || Transformer::new(Arc::clone(&setup))
+    };
+    match stage.operator {
         Operator::Map => builder.bolt(id, move || MapBolt(transformer())),
         Operator::Combine(groups, window) => {
-            builder.bolt(id, move || CombineBolt::new(transformer(), groups.clone(), window))
+            builder.bolt(id, move || CombineBolt::new(Arc::clone(&setup), groups.clone(), window, corrections))
         }
-        Operator::Window(groups, Window::Fixed(window)) => {
-            builder.bolt(id, move || WindowBolt::<Panes>::new(transformer(), groups.clone(), window))
-        }
-        Operator::Window(groups, Window::Session { gap }) => {
-            builder.bolt(id, move || WindowBolt::<Sessions>::new(transformer(), groups.clone(), gap))
+        Operator::Window(aggregation, window) => {
+            let input = match stage.inputs.first() {
+                Some(StageInput::Stage(combine)) => query.stages()[*combine].transform.input.clone(),
+                _ => Vec::new(),
+            };
+            let plan = Plan { aggregation, window, input, output: stage.fields, corrections, keep_closed };
+            let reach = plan.reach();
+            let bolt = match window {
+                Window::Fixed(shape) => {
+                    builder.bolt(id, move || WindowBolt::<Panes>::new(transformer(), plan.clone(), shape))
+                }
+                Window::Session { gap } => {
+                    builder.bolt(id, move || WindowBolt::<Sessions>::new(transformer(), plan.clone(), gap))
+                }
+            };
+            limit_lead(bolt, reach)
         }
         Operator::Group(groups) => builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl)),
-        Operator::TopN(top) => builder.bolt(id, move || TopNBolt::new(transformer(), keys, top.clone())),
-        Operator::Join(join) => builder.bolt(id, move || JoinBolt::new(transformer(), keys, join.clone())),
+        Operator::TopN(top) => {
+            let reach = top.window_offset;
+            limit_lead(builder.bolt(id, move || TopNBolt::new(transformer(), keys, top.clone(), keep_closed)), reach)
+        }
+        Operator::Join(join) => {
+            let reach = join.upper - join.lower;
+            limit_lead(builder.bolt(id, move || JoinBolt::new(transformer(), keys, join.clone(), keep_closed)), reach)
+        }
     }
 }
 

@@ -63,7 +63,7 @@ impl Pipeline {
     }
 
     /// Returns the components whose rows can reach `sink`.
-    fn upstream(&self, sink: &Component) -> impl Iterator<Item = &Component> {
+    pub(crate) fn upstream(&self, sink: &Component) -> impl Iterator<Item = &Component> {
         let mut ids: BTreeSet<String> = sink.inputs.iter().map(|input| owner(input).to_owned()).collect();
         for component in self.components.iter().rev() {
             if ids.contains(&component.id) {

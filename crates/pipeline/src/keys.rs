@@ -78,6 +78,9 @@ pub(crate) struct CommonKeys {
 pub(crate) struct SpoutKeys {
     /// The field that holds each row's time, and its tolerances. Windows and interval joins need it.
     pub event_time: Option<EventTimeKeys>,
+    /// Adds a `timestamp` column with this name, which holds the time at which the broker stored each row, or else the
+    /// time at which it was read. It can be the event time.
+    pub arrival_column: Option<String>,
     /// The most rows to read per second, over all tasks.
     #[schemars(range(min = 0.001, max = 1e12))]
     pub rate: Option<f64>,
@@ -86,22 +89,34 @@ pub(crate) struct SpoutKeys {
     pub shared: bool,
 }
 
-/// The event time of a spout.
+/// The handling of a row that is more than `max_delay` behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LatePolicy {
+    Forward,
+    Fail,
+    Divert,
+}
+
+/// The event time of a spout or query.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub(crate) struct EventTimeKeys {
     /// A field of type `timestamp`.
     pub field: String,
-    /// A row is late if it is further than this behind the newest row of its file or partition, such as `"5s"`. A file
-    /// that appears later starts at the spout's current event time, so its first rows can be late too.
+    /// The watermark of a file or partition is this far behind its newest row, such as `"5s"`.
     pub max_delay: Period,
     /// A file or partition without new rows for this long no longer holds back event time. Defaults to `"30s"`.
     pub idle_after: Option<Period>,
     /// A row that is further than this ahead of the clock is rejected. Other rows advance event time no further than
-    /// the clock. Defaults to `"1h"`.
+    /// their arrival time. Defaults to `"1h"`.
     pub max_future: Option<Period>,
     /// Whether event time follows the clock while all input is idle, so that the last window closes. Defaults to
     /// `true`.
     pub advance_when_idle: Option<bool>,
+    /// With `forward`, a row behind the watermark flows on, and only a bolt that cannot use it drops it. `fail` also
+    /// makes it an error if that row reaches no sink. With `divert`, the spout sends it to `NAME.late`. Defaults to
+    /// `divert` if that stream is read or tested, and otherwise to `forward`.
+    pub on_late: Option<LatePolicy>,
 }
 
 /// The keys of a SQL bolt.
@@ -112,6 +127,10 @@ pub(crate) struct SqlKeys {
     pub sql: String,
     /// For `GROUP BY` without a window: forgets a key that has had no row for this long, such as `"24h"`.
     pub ttl: Option<Period>,
+    /// Makes a result column the event time. The query may only select, filter and unnest the rows of one spout.
+    pub event_time: Option<EventTimeKeys>,
+    /// The longest time for which a window or join remembers what idleness has closed. Defaults to `"24h"`.
+    pub keep_closed: Option<Period>,
 }
 
 /// The input of a bolt that is not a query.

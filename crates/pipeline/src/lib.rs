@@ -11,6 +11,7 @@ pub mod codes;
 mod connectors;
 mod deploy;
 mod document;
+mod event_time;
 mod fixtures;
 mod guarantee;
 mod keys;

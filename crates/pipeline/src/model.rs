@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use squall::{Checkpoints, Column};
 use squall_operators::Operator;
@@ -13,7 +12,7 @@ use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
 use crate::document::params::Params;
 use crate::fixtures::Fixture;
-use crate::keys::{CheckpointKeys, CommonKeys, SpoutKeys, TableKeys, TopKeys};
+use crate::keys::{CheckpointKeys, CommonKeys, EventTimeKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
 use crate::problem::{Quotable, Span};
 
 /// A topology file that has passed all checks that need no data or server.
@@ -52,7 +51,7 @@ pub(crate) struct Component {
 
 pub(crate) enum Kind {
     Source { connector: Arc<dyn AnySource>, keys: SpoutKeys },
-    Query { query: Box<Query>, tables: Vec<String>, ttl: Option<Duration> },
+    Query { query: Box<Query>, tables: Vec<String>, keys: SqlKeys },
     Operator(Box<Operators>),
     Sink { connector: Arc<dyn AnySink>, shared: bool },
     View(Box<squall::View>),
@@ -95,6 +94,15 @@ impl Component {
             Kind::Query { query, .. } => query.is_stateful(),
             Kind::Operator(operators) => operators.live.is_stateful(),
             Kind::Source { .. } | Kind::Sink { .. } | Kind::View(_) => false,
+        }
+    }
+
+    /// Returns the component's own `event_time`.
+    pub fn event_time(&self) -> Option<&EventTimeKeys> {
+        match &self.kind {
+            Kind::Source { keys, .. } => keys.event_time.as_ref(),
+            Kind::Query { keys, .. } => keys.event_time.as_ref(),
+            Kind::Operator(_) | Kind::Sink { .. } | Kind::View(_) => None,
         }
     }
 

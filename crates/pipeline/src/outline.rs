@@ -67,6 +67,9 @@ pub struct ComponentOutline {
     pub loses_rejected: bool,
     /// Whether late rows are delivered to no sink.
     pub loses_late: bool,
+    /// The behaviour of a window that gets more rows after idleness has closed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_idleness: Option<&'static str>,
     /// The guarantee of a sink.
     pub guarantee: Option<Guarantee>,
 }
@@ -101,7 +104,7 @@ impl Pipeline {
             Kind::Sink { .. } => (Role::Sink, &[][..]),
             Kind::View(_) => (Role::View, &[][..]),
         };
-        let is_kept = |stream: &str| self.reaches_sink(&format!("{}.{stream}", component.id));
+        let keeps_rejected = self.reaches_sink(&format!("{}.rejected", component.id));
         ComponentOutline {
             name: component.id.clone(),
             role,
@@ -111,13 +114,14 @@ impl Pipeline {
             event_time: schema.event_time.as_ref().map(name),
             update_key: schema.update_key.as_ref().map(|key| key.iter().map(name).collect()),
             stateful: component.is_stateful(),
-            loses_rejected: component.common.on_error != ErrorPolicy::Skip && !is_kept("rejected"),
-            loses_late: !is_kept("late"),
+            loses_rejected: component.common.on_error != ErrorPolicy::Skip && !keeps_rejected,
+            loses_late: self.loses_late(component),
+            after_idleness: self.after_idleness(component),
             guarantee: self.guarantee(component),
         }
     }
 
-    fn reaches_sink(&self, stream: &str) -> bool {
+    pub(crate) fn reaches_sink(&self, stream: &str) -> bool {
         let mut reached = BTreeSet::from([stream]);
         self.components.iter().any(|component| {
             let reads = component.inputs.iter().any(|input| reached.contains(input.as_str()));
@@ -139,6 +143,7 @@ fn table_outline(table: &Table) -> ComponentOutline {
         stateful: false,
         loses_rejected: false,
         loses_late: false,
+        after_idleness: None,
         guarantee: None,
     }
 }
@@ -172,6 +177,9 @@ impl fmt::Display for Outline {
                     _ => "",
                 };
                 writeln!(f, "  {:width$}  {data_type}{note}", printable(name))?;
+            }
+            if let Some(behaviour) = it.after_idleness {
+                writeln!(f, "  a window that gets more rows after idleness has closed it {behaviour}")?;
             }
         }
         Ok(())

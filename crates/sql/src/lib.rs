@@ -11,5 +11,5 @@ pub use error::{EvalError, SqlError};
 pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};
 pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};
-pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage};
+pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage, uses_proctime};
 pub use sqlparser;

@@ -34,29 +34,29 @@ path = "${output}"
 /// Makes records long enough for a file to be decoded in many chunks.
 const PADDING: &str = ", \"unused\": \"................................................................\"}";
 
-struct Folder(TempDir);
+pub struct Folder(TempDir);
 
 impl Folder {
-    fn with(files: &[(&str, &str)]) -> Self {
+    pub fn with(files: &[(&str, &str)]) -> Self {
         let folder = Self(tempfile::tempdir().unwrap());
         files.iter().for_each(|(name, text)| folder.write(name, text));
         folder
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.0.path().join(name), text).unwrap();
     }
 
-    fn append(&self, name: &str, text: &str) {
+    pub fn append(&self, name: &str, text: &str) {
         let mut file = std::fs::OpenOptions::new().append(true).open(self.0.path().join(name)).unwrap();
         file.write_all(text.as_bytes()).unwrap();
     }
 
-    fn read(&self, name: &str) -> String {
+    pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.0.path().join(name)).unwrap_or_default()
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(SQUALL);
         command.env_clear().env("HOME", "/nowhere").current_dir(self.0.path()).args(line.split(' '));
         command.stdin(Stdio::null());
@@ -65,7 +65,7 @@ impl Folder {
 
     /// Runs a command, asserts its exit code, and returns its stdout and stderr.
     #[track_caller]
-    fn run(&self, line: &str, code: i32) -> (String, String) {
+    pub fn run(&self, line: &str, code: i32) -> (String, String) {
         let Output { status, stdout, stderr } = self.command(line).output().unwrap();
         let (stdout, stderr) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
         assert_eq!(status.code(), Some(code), "squall {line}\n{stdout}\n{stderr}");
@@ -74,7 +74,7 @@ impl Folder {
 }
 
 /// Kills the process if a test fails while it runs.
-struct Running(Child);
+pub struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -94,7 +94,7 @@ fn numbers(range: impl IntoIterator<Item = i64>) -> String {
     })
 }
 
-fn column(lines: &str, name: &str) -> Vec<i64> {
+pub fn column(lines: &str, name: &str) -> Vec<i64> {
     lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?[name].as_i64()).collect()
 }
 

@@ -262,6 +262,7 @@ impl Logic for Pattern {
     type State = State;
 
     const COUNTER: &'static str = "evicted";
+    const MATCHES_ROWS: bool = true;
 
     fn row(&self, state: &mut State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String> {
         // All conditions run before any change, so that an error leaves the state as it was.

@@ -7,6 +7,7 @@
 //! waiting rows, so they wait in its [`Entry`] instead. An update can switch between the two, so both are always read.
 
 mod key;
+mod plan;
 mod queue;
 
 use std::sync::Arc;
@@ -16,15 +17,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
-    ALERT_SETTING, AlertList, Bolt, BoltContext, BoltDeclarer, Collector, Declarer, OnError, Result, StateHandle,
-    TimeDomain, Timer, TimerHandle, Timestamp, TopologyBuilder, Tuple, Value,
+    ALERT_SETTING, AlertList, Bolt, BoltContext, BoltDeclarer, Collector, Declarer, LateRows, OnError, Result,
+    StateHandle, TimeDomain, Timer, TimerHandle, Timestamp, TopologyBuilder, Tuple, Value,
 };
 use squall_sql::StreamSchema;
 use squall_sql::stage::layout_version;
 
 use self::key::Key;
 use self::queue::Queues;
-use crate::keyed::watermark;
+use crate::history::{Found, History, Span};
+use crate::keyed::{limit_lead, was_passed, watermark};
 use crate::operator::{Operator, OperatorInput, Values};
 use crate::transform::event_time;
 
@@ -38,6 +40,9 @@ pub(crate) trait Logic: Send + Sync + 'static {
 
     /// Whether `squall alerts` lists the operator's open episodes.
     const LISTS_ALERTS: bool = false;
+
+    /// Whether the state consists of rows that wait for a match. A row from before an expired deadline is then late.
+    const MATCHES_ROWS: bool = false;
 
     /// Processes a row. An error rejects the row, and must leave the state unchanged.
     fn row(&self, state: &mut Self::State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String>;
@@ -138,6 +143,7 @@ pub(crate) fn operator<L: Logic>(
         key: plan.key.clone(),
         output,
         is_single_task,
+        drops_late_rows: time.is_some(),
         state_version: Some(state_version),
         add_bolt: Arc::new(move |builder, id, on_error| add_bolt(builder, id, on_error, Arc::clone(&plan))),
     }
@@ -149,15 +155,19 @@ fn add_bolt<'a, L: Logic>(
     on_error: OnError,
     plan: Arc<Plan<L>>,
 ) -> BoltDeclarer<'a> {
+    let has_event_time = plan.time.is_some();
     let bolt = builder.bolt(id, move || OrderedBolt {
         plan: Arc::clone(&plan),
         on_error,
         handles: None,
+        history: History::new(None, 0),
+        late: None,
         task: Task::default(),
         key: Vec::new(),
         alerts: None,
         has_listed: false,
     });
+    let bolt = if has_event_time { limit_lead(bolt, REACH) } else { bolt };
     if L::LISTS_ALERTS { bolt.config(ALERT_SETTING, true) } else { bolt }
 }
 
@@ -174,6 +184,13 @@ struct Plan<L> {
     /// The time for which a deadline is [`Fixed`] before it expires. `None` if restarts postpone no deadline.
     fixed_for: Option<i64>,
 }
+
+/// The span of event time for which rows may wait beyond `max_delay`.
+const REACH: i64 = 4_000_000;
+/// A key group keeps up to this many entries that only hold the time of their key's last row.
+const EMPTY_ENTRIES: usize = 16;
+
+const NEWER_ROW: &str = "its key has already seen a newer row or deadline";
 
 /// The indexes of the two kinds of timers.
 const EVENT: usize = 0;
@@ -218,6 +235,8 @@ struct Task {
     scratch: Vec<Value>,
     count: u64,
     rejected: Vec<(Vec<Value>, String)>,
+    /// Late rows, with their times.
+    late: Vec<(Vec<Value>, i64)>,
 }
 
 impl Task {
@@ -239,138 +258,15 @@ struct OrderedBolt<L: Logic> {
     plan: Arc<Plan<L>>,
     on_error: OnError,
     handles: Option<Handles<L::State>>,
+    /// For a logic that matches rows: the times up to which idleness has expired a key that has no entry any more.
+    history: History<()>,
+    /// Set if rows have an event time.
+    late: Option<LateRows>,
     task: Task,
     key: Vec<Value>,
     alerts: Option<AlertList>,
     /// Whether `alerts` has the episodes of the state that the task started with.
     has_listed: bool,
-}
-
-impl<L: Logic> Plan<L> {
-    /// Expires the deadlines before `time`.
-    fn expire(&self, state: &mut L::State, time: i64, step: &mut Step<'_>) {
-        while let Some(at) = self.logic.deadline(state).filter(|at| *at < time) {
-            self.logic.expire(state, at, step);
-        }
-    }
-
-    /// Returns the next deadline on the wall clock. A key is not forgotten while it has waiting rows, because they
-    /// would create a state that has no deadline.
-    fn wall_deadline(&self, entry: &Entry<L::State>) -> Option<i64> {
-        self.logic.deadline(&entry.state).filter(|_| entry.times.is_empty() || !self.logic.forgets_next(&entry.state))
-    }
-
-    fn expire_by_wall_clock(&self, entry: &mut Entry<L::State>, key: &[Value], now: i64, task: &mut Task) {
-        while let Some(at) = self.wall_deadline(entry).filter(|at| task.due(*at) <= now) {
-            self.logic.expire(&mut entry.state, at, &mut task.step(key));
-        }
-    }
-
-    /// Fixes the next wall-clock deadline if it is near.
-    fn fix_deadline(&self, entry: &Entry<L::State>, now: i64, task: &mut Task) {
-        if let Some((deadline, fixed_for)) = self.wall_deadline(entry).zip(self.fixed_for) {
-            let due = task.due(deadline);
-            if due - fixed_for <= now {
-                task.fixed = Some(Fixed { deadline, due });
-            }
-        }
-    }
-
-    /// Rejects a row that is older than its key's last processed row. Returns `true` if it did.
-    fn reject_late(entry: &Entry<L::State>, row: &[Value], time: i64, task: &mut Task) -> bool {
-        let is_late = entry.last.is_some_and(|last| time < last);
-        if is_late {
-            task.rejected.push((row.to_vec(), "the row is late: a newer row of its key has been processed".to_owned()));
-        }
-        is_late
-    }
-
-    /// Accepts a row if deadlines use the wall clock. `time` is the row's event time if it has one.
-    fn arrive(&self, entry: &mut Entry<L::State>, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
-        if self.time.is_some() && Self::reject_late(entry, row, time, task) {
-            return;
-        }
-        if let Some(now) = task.now {
-            self.expire_by_wall_clock(entry, key, now, task);
-            if self.silence.is_some() {
-                self.logic.heard(&mut entry.state, now, &mut task.step(key));
-            }
-        }
-        if self.time.is_none() {
-            // The wall clock can step back.
-            let time = entry.last.map_or(time, |last| last.max(time));
-            entry.last = Some(time);
-            return self.process(&mut entry.state, key, row, time, task);
-        }
-        if entry.times.last().is_none_or(|last| *last <= time) {
-            entry.times.push(time);
-            entry.rows.extend_from_slice(row);
-        } else {
-            let index = entry.times.partition_point(|at| *at <= time);
-            entry.times.insert(index, time);
-            entry.rows.splice(index * row.len()..index * row.len(), row.iter().cloned());
-        }
-    }
-
-    fn process(&self, state: &mut L::State, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
-        if let Err(reason) = self.logic.row(state, row, time, &mut task.step(key)) {
-            task.rejected.push((row.to_vec(), reason));
-        }
-    }
-
-    /// Processes the key's next row in event time, after the deadlines before it.
-    fn process_next(&self, state: &mut L::State, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
-        if !self.wall_clock {
-            self.expire(state, time, &mut task.step(key));
-            if self.silence.is_some() {
-                self.logic.heard(state, time, &mut task.step(key));
-            }
-        }
-        self.process(state, key, row, time, task);
-    }
-
-    /// Processes the entry's waiting rows that are older than `until`.
-    fn process_waiting(&self, entry: &mut Entry<L::State>, key: &[Value], until: i64, task: &mut Task) {
-        let (due, width) = (entry.times.partition_point(|at| *at < until), self.input.len());
-        if due == 0 {
-            return;
-        }
-        for (time, row) in entry.times.drain(..due).zip(entry.rows.chunks_exact(width)) {
-            self.process_next(&mut entry.state, key, row, time, task);
-            entry.last = Some(time);
-        }
-        entry.rows.drain(..due * width);
-    }
-
-    /// Processes a row from the queue of the key's group.
-    fn process_queued(&self, entry: &mut Entry<L::State>, key: &[Value], row: &[Value], time: i64, task: &mut Task) {
-        if !Self::reject_late(entry, row, time, task) {
-            self.process_waiting(entry, key, time + 1, task);
-            self.process_next(&mut entry.state, key, row, time, task);
-            entry.last = Some(time);
-        }
-    }
-
-    /// Processes the rows and deadlines before the watermark. A row at the watermark waits, because more can follow.
-    fn advance(&self, entry: &mut Entry<L::State>, key: &[Value], watermark: i64, task: &mut Task) {
-        self.process_waiting(entry, key, watermark, task);
-        if !self.wall_clock {
-            let until = task.end.unwrap_or(watermark);
-            self.expire(&mut entry.state, until, &mut task.step(key));
-        }
-    }
-
-    /// Returns the times at which the key next needs attention.
-    fn timers(&self, entry: &Entry<L::State>, task: &Task) -> [Option<i64>; 2] {
-        let row = entry.times.first().map(|at| at + 1);
-        if self.wall_clock {
-            let early = |at| self.fixed_for.filter(|_| task.fixed_at(at).is_none()).unwrap_or(0);
-            [row, self.wall_deadline(entry).map(|at| task.due(at) - early(at))]
-        } else {
-            let deadline = self.logic.deadline(&entry.state).filter(|at| task.end.is_none_or(|end| *at < end));
-            [row.into_iter().chain(deadline.map(|at| at.saturating_add(1))).min(), None]
-        }
-    }
 }
 
 impl<L: Logic> OrderedBolt<L> {
@@ -411,7 +307,9 @@ impl<L: Logic> OrderedBolt<L> {
         if plan.fixed_for.is_some() {
             task.fixed = out.state(&handles.fixed).remove(key);
         }
+        let (can_rewind, mut removed) = (out.watermark_floor().is_some(), None);
         let state = out.state(&handles.state);
+        let keeps_empty = L::MATCHES_ROWS && can_rewind && state.len() < EMPTY_ENTRIES;
         let entry = state.get_or_default(key);
         change(plan, entry, key, task);
         let fixed = task.fixed.filter(|it| plan.wall_deadline(entry) == Some(it.deadline));
@@ -419,10 +317,15 @@ impl<L: Logic> OrderedBolt<L> {
         // A timer that is too early stays, and sets the next one when it fires. Most rows then change no timer.
         let mut after = [EVENT, WALL].map(|clock| before[clock].into_iter().chain(wanted[clock]).min());
         if entry.times.is_empty() && plan.logic.is_empty(&entry.state) {
-            after = [None; 2];
-            state.remove(key);
+            (after, entry.timers) = ([None; 2], [None; 2]);
+            if !keeps_empty {
+                removed = state.remove(key).and_then(|entry| entry.last);
+            }
         } else {
             entry.timers = after;
+        }
+        if let Some(end) = removed.filter(|_| L::MATCHES_ROWS) {
+            self.history.record(out, key, Span { start: i64::MIN, end, value: () }, |()| true);
         }
         if let Some(fixed) = fixed {
             out.state(&handles.fixed).insert(key.to_vec().into(), fixed);
@@ -447,6 +350,38 @@ impl<L: Logic> OrderedBolt<L> {
         if !task.rejected.is_empty() {
             task.rejected.drain(..).for_each(|(row, reason)| out.reject_row(&plan.input, &row, reason));
         }
+        if let Some(late) = self.late.as_mut().filter(|_| !task.late.is_empty()) {
+            for (row, time) in task.late.drain(..) {
+                late.drop_row(out, (&plan.input, &row), Timestamp::from_micros(time), NEWER_ROW);
+            }
+        }
+    }
+
+    /// Drops the input row if it is behind a watermark, and its key has seen a newer row. Returns `true` if it did.
+    ///
+    /// Rows that still wait count as seen, so that the result does not depend on when watermarks arrive.
+    fn drop_if_late(&mut self, row: &[Value], time: i64, out: &mut Collector<'_>) -> bool {
+        let Some(watermark) = self.late.as_mut().map(|late| late.admit(out).micros()) else { return false };
+        let is_behind = out.is_behind() && time < watermark;
+        if !(is_behind || L::MATCHES_ROWS && was_passed(out, time)) {
+            return false;
+        }
+        self.select_key(row);
+        let (key, columns) = (self.key.as_slice(), &self.plan.key);
+        let entries = out.state(&self.handles().state);
+        let is_late = match entries.get(key) {
+            Some(entry) => entry.times.last().copied().max(entry.last) > Some(time),
+            // The key's entry may have been removed after a newer row.
+            None => is_behind && L::MATCHES_ROWS && entries.len() + 1 >= EMPTY_ENTRIES,
+        };
+        let has_key = |other: &[Value]| columns.iter().map(|column| &other[*column]).eq(key);
+        let is_late = is_late
+            || !matches!(self.history.find(out, key, (time, time + 1), |()| true), Found::Nothing)
+            || is_behind && self.handles().queues.has_newer(out, time, has_key);
+        if let Some(late) = self.late.as_mut().filter(|_| is_late) {
+            late.drop_row(out, (&self.plan.input, row), Timestamp::from_micros(time), NEWER_ROW);
+        }
+        is_late
     }
 
     /// Has a deadline that was fixed at `now` saved before it expires, whatever the checkpoint interval.
@@ -479,6 +414,10 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         streams.stream("default", &self.plan.output).rejected(self.on_error);
         streams.keyed_state::<Key, Entry<L::State>>("state").keyed_state::<Key, Fixed>("fixed");
         Queues::declare(streams);
+        self.history.declare(streams);
+        if self.plan.time.is_some() {
+            LateRows::declare(streams);
+        }
         streams.timers::<Key>("order", TimeDomain::Event).timers::<Key>("clock", TimeDomain::Processing);
     }
 
@@ -490,6 +429,8 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let timers = [context.timers("order")?, context.timers("clock")?];
         let (state, fixed) = (context.keyed_state("state")?, context.keyed_state("fixed")?);
         self.handles = Some(Handles { state, timers, queues: Queues::open(context)?, fixed });
+        self.history.prepare(context)?;
+        self.late = self.plan.time.map(|_| LateRows::new(context)).transpose()?;
         self.task.name = context.component().to_string();
         if L::LISTS_ALERTS {
             self.alerts = Some(AlertList::new(context, self.plan.output.clone()));
@@ -503,6 +444,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let row = &tuple.values()[..self.plan.input.len()];
         let now = *self.task.now.get_or_insert_with(|| out.now().micros());
         match self.plan.time.map_or(Ok(now), |column| event_time(&row[column])) {
+            Ok(time) if self.drop_if_late(row, time, out) => {}
             Ok(time) if !self.plan.wall_clock => self.handles().queues.push(out, time, row),
             Ok(time) => {
                 self.select_key(row);
@@ -543,6 +485,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.history.sweep(out);
         self.flush(out)
     }
 
@@ -551,6 +494,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
             self.list_open_episodes(out);
         }
         self.task.now = None;
+        self.late.iter_mut().for_each(LateRows::report);
         self.task.counter.add(std::mem::take(&mut self.task.count));
         Ok(())
     }

@@ -75,6 +75,12 @@ impl Queues {
         (times, values)
     }
 
+    /// Returns `true` if the current key group's queue has a row after `time` that `matches`.
+    pub fn has_newer(&self, out: &mut Collector<'_>, time: i64, matches: impl Fn(&[Value]) -> bool) -> bool {
+        let queue = out.state(&self.state).get(SLOT);
+        queue.is_some_and(|queue| queue.rows.iter().rev().any(|Reverse((at, _, row))| *at > time && matches(row)))
+    }
+
     /// Returns the time of the newest row in any queue.
     pub fn newest_time(&self, out: &mut Collector<'_>) -> Option<i64> {
         let newest = |queue: &Queue| queue.rows.iter().map(|Reverse((time, ..))| *time).max();

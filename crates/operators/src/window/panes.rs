@@ -52,8 +52,8 @@ impl Panes {
 impl Windows for Panes {
     type Shape = FixedWindow;
 
-    fn is_late(&self, window: FixedWindow, first: i64, watermark: i64) -> bool {
-        window.first_end(first) <= self.closed.map_or(watermark, |closed| closed.max(watermark))
+    fn has_passed(&self, window: FixedWindow, first: i64) -> bool {
+        self.closed.is_some_and(|closed| first < closed && window.first_end(first) <= closed)
     }
 
     fn open(
@@ -75,7 +75,7 @@ impl Windows for Panes {
 
     fn close(&mut self, window: FixedWindow, end: i64, calls: &Aggregation) -> Merged<(Option<Closed>, Option<i64>)> {
         let count = self.panes.partition_point(|(start, _)| *start < end);
-        if count == 0 {
+        if count == 0 || self.closed >= Some(end) {
             return Ok((None, None));
         }
         self.closed = Some(end);

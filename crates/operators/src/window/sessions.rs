@@ -25,8 +25,8 @@ impl Windows for Sessions {
     /// The gap.
     type Shape = i64;
 
-    fn is_late(&self, _: i64, first: i64, watermark: i64) -> bool {
-        first < watermark
+    fn has_passed(&self, _: i64, _: i64) -> bool {
+        false
     }
 
     fn open(

@@ -4,8 +4,10 @@ mod alert;
 mod common;
 mod dedupe;
 mod errors;
+mod event_time;
 mod idle;
 mod learning;
+mod log;
 #[cfg(feature = "onnx")]
 mod onnx;
 mod oracle;

@@ -12,10 +12,10 @@ use crate::common::{Pipeline, rejected, rows, sites};
 /// Rows are this many milliseconds out of order at most.
 const DISORDER: i64 = 3_000;
 
-struct Random(u64);
+pub struct Random(pub u64);
 
 impl Random {
-    fn below(&mut self, bound: i64) -> i64 {
+    pub fn below(&mut self, bound: i64) -> i64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as i64 % bound
     }

@@ -5,9 +5,9 @@ mod pushdown;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall::{BoltDeclarer, Checkpoints, EventTime, SourceSettings, TopologyBuilder};
+use squall::{BoltDeclarer, Checkpoints, LATE_SETTING, SourceSettings, TopologyBuilder};
 use squall_connectors::registry::OptionError;
-use squall_operators::{Pinned, QueryOptions, add_operator, add_query};
+use squall_operators::{Added, COMPLETE, Corrections, Pinned, QueryOptions, add_operator, add_query};
 
 use crate::codes;
 use crate::connectors::{AnySink, AnySource};
@@ -78,6 +78,7 @@ impl Pipeline {
             parallelism: self.top.parallelism.unwrap_or(cores).clamp(1, MAX_TASKS),
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
+            complete: BTreeMap::new(),
         };
         if let Some(checkpoints) = self.checkpoints().filter(|_| matches!(target, Target::Resumable | Target::Cluster))
         {
@@ -105,36 +106,46 @@ struct Builder<'a> {
     topology: TopologyBuilder,
     /// For each stream of the file, the runtime's components and streams that make it up.
     streams: BTreeMap<String, Vec<(String, String)>>,
+    /// The same for readers that replace rows, where they need another stream than those that append.
+    complete: BTreeMap<String, Vec<(String, String)>>,
 }
 
 impl Builder<'_> {
     fn add(&mut self, component: &Component) -> Result<(), OptionError> {
         let id = &component.id;
         let own = |stream: &str| vec![(id.clone(), stream.to_owned())];
-        let rejected = match &component.kind {
+        let added = |added: Added| (added.rejected, added.late);
+        let (rejected, late) = match &component.kind {
             Kind::Source { connector, keys } => {
                 self.source(component, connector.as_ref(), keys)?;
-                self.streams.insert(format!("{id}.late"), own("late"));
-                own(squall::REJECTED)
+                (
+                    own(squall::REJECTED),
+                    self.pipeline.streams.get(&format!("{id}.late")).map_or_else(Vec::new, |_| own("late")),
+                )
             }
-            Kind::Query { query, tables, ttl } => {
+            Kind::Query { query, tables, keys } => {
                 let mut options = self.query_options(component);
-                options.ttl = *ttl;
+                (options.ttl, options.keep_closed) = (keys.ttl.map(|it| it.0), keys.keep_closed.map(|it| it.0));
+                options.corrections = self.pipeline.corrections(component);
+                if options.corrections == Corrections::Both {
+                    self.complete.insert(id.clone(), own(COMPLETE));
+                }
                 options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
-                add_query(&mut self.topology, id, query, options).rejected
+                added(add_query(&mut self.topology, id, query, options))
             }
             Kind::Operator(operators) => {
                 let operator = if self.reads_recorded_data() { &operators.recorded } else { &operators.live };
                 let (input, options) = (&component.inputs[0], self.query_options(component));
-                let added = add_operator(&mut self.topology, id, input, operator, &options);
-                added.map_err(|error| OptionError::new(error.option, error.message))?.rejected
+                let result = add_operator(&mut self.topology, id, input, operator, &options);
+                added(result.map_err(|error| OptionError::new(error.option, error.message))?)
             }
             Kind::Sink { connector, .. } => {
                 self.sink(component, connector.as_ref())?;
-                own(squall::REJECTED)
+                (own(squall::REJECTED), Vec::new())
             }
             Kind::View(view) => {
-                let mut inputs = self.streams[&component.inputs[0]].iter().map(|it| (it.0.as_str(), it.1.as_str()));
+                let streams = self.input(component, &component.inputs[0]);
+                let mut inputs = streams.iter().map(|it| (it.0.as_str(), it.1.as_str()));
                 if let Some(first) = inputs.next() {
                     inputs.fold(self.topology.view(id, (**view).clone(), first), BoltDeclarer::global);
                 }
@@ -143,7 +154,19 @@ impl Builder<'_> {
         };
         self.streams.insert(id.clone(), own("default"));
         self.streams.insert(format!("{id}.rejected"), rejected);
+        // A test checks its late rows itself.
+        let setting = self.pipeline.late_setting(component).filter(|_| !matches!(self.target, Target::Test(_)));
+        for ((part, _), setting) in late.iter().zip(setting.into_iter().cycle()) {
+            let result = self.topology.set_config(Some(part), LATE_SETTING, setting.into());
+            result.map_err(|error| OptionError::new("", error.to_string()))?;
+        }
+        self.streams.insert(format!("{id}.late"), late);
         Ok(())
+    }
+
+    /// Returns the runtime's components and streams from which `reader` gets the stream `name`.
+    fn input(&self, reader: &Component, name: &str) -> Vec<(String, String)> {
+        self.complete.get(name).filter(|_| self.pipeline.replaces_rows(reader)).unwrap_or(&self.streams[name]).clone()
     }
 
     /// Returns `true` if no source delivers rows as they happen. Standard input ends, but can be a live pipe.
@@ -174,19 +197,7 @@ impl Builder<'_> {
         keys: &SpoutKeys,
     ) -> Result<(), OptionError> {
         let mut settings = SourceSettings::default().on_error(component.common.on_error.into());
-        if let Some(keys) = &keys.event_time {
-            let mut time = EventTime::new(&keys.field, keys.max_delay.0);
-            if let Some(after) = keys.idle_after {
-                time = time.idle_after(after.0);
-            }
-            if let Some(limit) = keys.max_future {
-                time = time.max_future(limit.0);
-            }
-            if let Some(advance) = keys.advance_when_idle {
-                time = time.advance_when_idle(advance);
-            }
-            settings = settings.event_time(time);
-        }
+        settings.event_time = self.pipeline.event_time_of(component);
         // A replayed row would be counted twice. A cluster accepts that in order to keep running.
         let is_stateful = self.pipeline.components.iter().any(Component::is_stateful);
         if is_stateful && matches!(self.target, Target::Local | Target::Test(_)) {
@@ -196,6 +207,7 @@ impl Builder<'_> {
             fixture.add_source(&mut self.topology, &component.id, settings, self.pipeline.schema_of(component));
             return Ok(());
         }
+        settings.arrival_field.clone_from(&keys.arrival_column);
         if let Some(rate) = keys.rate {
             settings = settings.rate(rate);
         }
@@ -213,7 +225,7 @@ impl Builder<'_> {
             (options.parallelism, options.tasks) = (Some(parallelism), Some(tasks));
         }
         options.on_error = component.common.on_error.into();
-        options.inputs = component.inputs.iter().map(|name| (name.clone(), self.streams[name].clone())).collect();
+        options.inputs = component.inputs.iter().map(|name| (name.clone(), self.input(component, name))).collect();
         options
     }
 
@@ -233,13 +245,14 @@ impl Builder<'_> {
 
     fn sink(&mut self, component: &Component, connector: &dyn AnySink) -> Result<(), OptionError> {
         let (parallelism, tasks) = self.counts(component);
+        let inputs: Vec<_> = component.inputs.iter().flat_map(|input| self.input(component, input)).collect();
         let (id, columns) = (&component.id, &self.pipeline.schema_of(component).columns);
         let mut sink: BoltDeclarer<'_> = match self.target {
             Target::Test(_) | Target::Backtest => crate::fixtures::add_sink(&mut self.topology, id),
             _ => connector.add(&mut self.topology, id, component.common.on_error.into(), columns)?,
         };
         sink = sink.parallelism(parallelism).tasks(tasks);
-        for (from, stream) in component.inputs.iter().flat_map(|input| &self.streams[input]) {
+        for (from, stream) in &inputs {
             let stream = (from.as_str(), stream.as_str());
             sink = match connector.key() {
                 _ if connector.is_single_task() => sink.global(stream),

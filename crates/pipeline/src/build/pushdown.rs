@@ -14,7 +14,9 @@ use crate::model::{Component, Kind, Pipeline};
 pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
     let schema = pipeline.schema_of(source);
     let is_read = |id: &str, stream: &str| !pipeline.readers(&format!("{id}.{stream}")).is_empty();
-    let mut pushdown = Pushdown { event_time: schema.event_time, ..Pushdown::default() };
+    // The runtime adds the arrival time after the decoder has run.
+    let is_decoded = |column: &usize| Some(*column) != schema.arrival_time;
+    let mut pushdown = Pushdown { event_time: schema.event_time.filter(is_decoded), ..Pushdown::default() };
     // Late rows are passed on whole, and a skipped field could hide a bad record.
     if is_read(&source.id, "late") || is_read(&source.id, "rejected") || source.common.on_error == ErrorPolicy::Fail {
         return pushdown;
@@ -32,14 +34,17 @@ pub(super) fn plan(pipeline: &Pipeline, source: &Component) -> Pushdown {
         let required = path.into_iter().try_fold(&pipeline.root, Node::get);
         column.data_type != DataType::Text || required.is_some_and(|node| node.item == Item::Bool(true))
     };
-    let validated: BTreeSet<usize> = (0..schema.columns.len()).filter(can_fail).collect();
-    // A bolt's rejected stream shows the whole input row.
-    if !readers.iter().any(|reader| is_read(&reader.id, "rejected")) {
+    let validated: BTreeSet<usize> = (0..schema.columns.len()).filter(is_decoded).filter(can_fail).collect();
+    // A bolt's rejected and late streams show the whole input row.
+    if !readers.iter().any(|reader| is_read(&reader.id, "rejected") || is_read(&reader.id, "late")) {
         let used = queries.iter().flat_map(|query| query.used_columns(&source.id));
-        pushdown.used = Some(used.chain(validated.iter().copied()).collect());
+        pushdown.used = Some(used.filter(is_decoded).chain(validated.iter().copied()).collect());
     }
     let filters = queries.iter().map(|query| query.filter(&source.id)).collect::<Option<Vec<_>>>();
-    if let Some(filters) = filters.filter(|filters| !filters.is_empty()) {
+    // A skipped record advances event time only by a field that the decoder knows.
+    let keeps_time = pushdown.event_time.is_some() || pipeline.event_time_of(source).is_none();
+    let can_run = |filters: &Vec<Expr>| !filters.is_empty() && filters.iter().flat_map(Expr::columns).all(is_decoded);
+    if let Some(filters) = filters.filter(|filters| keeps_time && can_run(filters)) {
         let columns: BTreeSet<usize> = filters.iter().flat_map(Expr::columns).copied().chain(validated).collect();
         pushdown.filter = Some((columns.into_iter().collect(), squall_operators::prefilter(filters)));
     }

@@ -5,9 +5,11 @@ use squall_connectors::registry::{OptionError, missing_feature};
 use squall_formats::Fields;
 use squall_operators::OperatorInput;
 use squall_sql::StreamSchema;
+use squall_sql::stage::{Operator, Stage};
 
 use super::Checker;
-use super::graph::{Declared, Section, report_sql};
+use super::event_time::IMPLICIT_ARRIVAL;
+use super::graph::{Declared, LATE_HELP, Section, report_sql};
 use crate::connectors::ConnectorType;
 use crate::document::{Item, Node, span_in_string, write};
 use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
@@ -74,6 +76,7 @@ impl Checker<'_> {
 
     pub(super) fn component(&mut self, it: &Declared<'_>) -> Option<Component> {
         let node = &it.entry.node;
+        self.check_late_inputs(it);
         let mut common = Some(CommonKeys::default());
         if it.section != Section::View {
             common = self.reader.read_own::<CommonKeys>(node);
@@ -85,6 +88,7 @@ impl Checker<'_> {
             Section::View => self.view(it),
             Section::Bolt | Section::Table => self.bolt(it),
         }?;
+        self.bolts.extend((it.section == Section::Bolt).then(|| it.id().to_owned()));
         let mut inputs: Vec<String> = Vec::new();
         for (name, _) in it.inputs() {
             if self.catalog.streams.contains_key(name) && !inputs.contains(name) {
@@ -116,7 +120,7 @@ impl Checker<'_> {
 
     fn spout(&mut self, it: &Declared<'_>) -> Option<(&'static str, Kind)> {
         let node = &it.entry.node;
-        let keys = self.reader.read_own::<SpoutKeys>(node);
+        let mut keys = self.reader.read_own::<SpoutKeys>(node);
         let found = find_type(it, &self.registry.sources, &mut self.reader.problems);
         let type_name = found.map(|found| found.name);
         let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<SpoutKeys>()]);
@@ -124,6 +128,19 @@ impl Checker<'_> {
         let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
         let mut schema = StreamSchema::new(checked.or_else(|| Self::declared_columns(node))?);
         self.check_field_names(node);
+        if let Some(SpoutKeys { arrival_column, .. }) = &mut keys {
+            let implicit = self.need_arrival.contains(it.id()).then(|| IMPLICIT_ARRIVAL.to_owned());
+            *arrival_column = arrival_column.take().or(implicit);
+            if let Some(name) = arrival_column {
+                if schema.columns.iter().any(|column| column.name == *name) {
+                    let problem =
+                        self.reader.problems.at(&node.span_of(["arrival_column"]), "the spout already has this column");
+                    problem.help("choose another name");
+                }
+                schema.arrival_time = Some(schema.columns.len());
+                schema.columns.push(Column::new(name.as_str(), DataType::Timestamp));
+            }
+        }
         if let Some(event_time) = node.get("event_time") {
             let field = event_time.get("field")?;
             // Late rows are behind the watermark, so their stream has no event time.
@@ -155,7 +172,8 @@ impl Checker<'_> {
         };
         if columns[index].data_type != DataType::Timestamp {
             let message = format!("the event time `{name}` has type {}", columns[index].data_type);
-            problems.at(&field.span, message).help(format!("declare it as {name} = \"timestamp\""));
+            let help = format!("declare it as {name} = \"timestamp\", or convert it in a query that has `event_time`");
+            problems.at(&field.span, message).help(help);
             return None;
         }
         Some(index)
@@ -200,8 +218,20 @@ impl Checker<'_> {
             errors.iter().for_each(|error| report_sql(error, sql, self.text, &mut self.reader.problems));
         });
         let query = planned.ok()?;
-        self.catalog.streams.insert(it.id().to_owned(), query.output().clone());
-        let ttl = keys?.ttl.map(|ttl| ttl.0);
+        let mut output = query.output().clone();
+        if let Some(event_time) = node.get("event_time") {
+            output.event_time = Some(self.time_column(event_time.get("field")?, &output.columns)?);
+        }
+        self.catalog.streams.insert(it.id().to_owned(), output);
+        let drops_late = |stage: &Stage| stage.keys > 0 && !matches!(stage.operator, Operator::Group(_));
+        if query.stages().iter().any(drops_late) {
+            self.add_late_stream(it);
+        } else if node.get("keep_closed").is_some() {
+            let problem = self.reader.problems.at(&node.span_of(["keep_closed"]), "`keep_closed` has no effect here");
+            problem.help("remove it; it applies to windows and joins of two streams");
+        }
+        let keys = keys?;
+        let ttl = keys.ttl.map(|ttl| ttl.0);
         if ttl.is_some() && query.output().update_key.is_none() {
             let problem = self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` has no effect on this query");
             problem.help("remove it; it applies to GROUP BY without a window");
@@ -209,7 +239,20 @@ impl Checker<'_> {
             self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` must be greater than zero");
         }
         let tables = it.inputs().iter().map(|(name, _)| name).filter(|name| self.catalog.tables.contains_key(*name));
-        Some(Kind::Query { query: Box::new(query), tables: tables.cloned().collect(), ttl })
+        Some(Kind::Query { query: Box::new(query), tables: tables.cloned().collect(), keys })
+    }
+
+    fn add_late_stream(&mut self, it: &Declared<'_>) {
+        self.catalog.streams.insert(format!("{}.late", it.id()), StreamSchema::new(squall::rejected_columns()));
+    }
+
+    /// Reports the inputs that name the `late` stream of a valid bolt which has none.
+    fn check_late_inputs(&mut self, it: &Declared<'_>) {
+        for (name, span) in it.inputs().iter().filter(|(name, _)| !self.catalog.streams.contains_key(name)) {
+            if name.strip_suffix(".late").is_some_and(|bolt| self.bolts.contains(bolt)) {
+                self.reader.problems.at(span, format!("unknown input `{name}`")).help(LATE_HELP);
+            }
+        }
     }
 
     fn operator(&mut self, it: &Declared<'_>, operator: &OperatorType) -> Option<Kind> {
@@ -224,6 +267,9 @@ impl Checker<'_> {
         match planned {
             Ok(operators) => {
                 self.catalog.streams.insert(it.id().to_owned(), operators.live.output().clone());
+                if operators.live.drops_late_rows() {
+                    self.add_late_stream(it);
+                }
                 Some(Kind::Operator(Box::new(operators)))
             }
             Err(error) => {

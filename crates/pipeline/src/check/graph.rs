@@ -7,6 +7,10 @@ use crate::document::{Entry, Node, span_in_string};
 use crate::model::owner;
 use crate::problem::{Problems, Span};
 
+/// The advice for an input that names a `late` stream which does not exist.
+pub(super) const LATE_HELP: &str =
+    "only a spout with `event_time` has late rows, and a bolt that keeps state by event time, such as a window";
+
 /// The kind of a named section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
@@ -78,7 +82,8 @@ impl<'n> Declared<'n> {
             Section::Table if reader.entry.node.get("sql").is_some() => &[""],
             Section::Table | Section::View => &[],
             Section::Spout if self.entry.node.get("event_time").is_some() => &["", ".rejected", ".late"],
-            Section::Spout | Section::Bolt => &["", ".rejected"],
+            Section::Spout => &["", ".rejected"],
+            Section::Bolt => &["", ".rejected", ".late"],
             Section::Sink => &[".rejected"],
         };
         suffixes.iter().map(|suffix| format!("{}{suffix}", self.id())).collect()
@@ -104,7 +109,7 @@ fn report_unknown(name: &str, span: &Span, declared: &[Declared<'_>], known: &[S
     match (declared.iter().find(|it| it.id() == owner(name)).map(|it| it.section), quoted) {
         (Some(Section::Table), _) => problem.help("a table can only be joined in SQL"),
         (Some(Section::View), _) => problem.help("a view has no output; read the view's input"),
-        (Some(_), _) if name.ends_with(".late") => problem.help("only a spout with `event_time` has late rows"),
+        (Some(_), _) if name.ends_with(".late") => problem.help(LATE_HELP),
         (Some(Section::Sink), _) if name == owner(name) => problem.help("a sink has no output; read the sink's input"),
         (_, Some(quoted)) => problem.help(format!("did you mean `{quoted}`? In SQL, write it in double quotes")),
         _ => {

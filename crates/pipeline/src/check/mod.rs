@@ -5,6 +5,7 @@
 
 mod checkpoints;
 mod components;
+mod event_time;
 mod graph;
 mod paths;
 mod view;
@@ -40,6 +41,10 @@ struct Checker<'a> {
     reader: Reader,
     /// The streams and tables whose columns are known so far.
     catalog: Catalog,
+    /// The streams that are read by a query that calls `proctime()`.
+    need_arrival: BTreeSet<String>,
+    /// The valid bolts so far.
+    bolts: BTreeSet<String>,
 }
 
 impl Pipeline {
@@ -60,7 +65,8 @@ impl Pipeline {
         let mut catalog = Catalog::default();
         catalog.env.params = params.sql_values();
         let reader = Reader { problems, ..Reader::default() };
-        let mut checker = Checker { text, registry: Registry::new(), reader, catalog };
+        let (need_arrival, bolts) = Default::default();
+        let mut checker = Checker { text, registry: Registry::new(), reader, catalog, need_arrival, bolts };
         let top = checker.top_level(&root);
         let checkpoints = checker.checkpoints(&root);
         let (components, tables, declared) = checker.components(&root);
@@ -162,6 +168,11 @@ impl Checker<'_> {
     /// Returns the valid components and tables, and the names of all, valid or not.
     fn components(&mut self, root: &Node) -> (Vec<Component>, Vec<Table>, BTreeSet<String>) {
         let declared = self.declare(root);
+        let calls_proctime = |it: &&Declared<'_>| {
+            it.entry.node.get("sql").and_then(Node::as_text).is_some_and(squall_sql::uses_proctime)
+        };
+        let inputs = declared.iter().filter(calls_proctime).flat_map(Declared::inputs);
+        self.need_arrival = inputs.map(|(name, _)| name.clone()).collect();
         let (mut components, mut tables) = (Vec::new(), Vec::new());
         for it in graph::sort(&declared, &mut self.reader.problems) {
             match it.section {
@@ -170,6 +181,7 @@ impl Checker<'_> {
             }
         }
         paths::refuse_overlaps(&components, &tables, root, &mut self.reader.problems);
+        event_time::check(&components, root, &mut self.reader.problems);
         (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
     }
 

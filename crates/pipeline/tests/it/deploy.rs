@@ -29,6 +29,7 @@ fn a_slot_rebuilds_the_submitted_topology() {
     assert!(submitted.config["squall.pipeline"]["file"].as_str().unwrap().contains("path = \"/data/2\""));
     let rebuilt = rebuild(&submitted.config).unwrap().unwrap();
     submitted.config.remove("squall.pipeline");
+    submitted.config.remove(squall::GUARANTEES_SETTING);
     assert_eq!(rebuilt.topology(), &submitted);
     let bolt = submitted.components.iter().find(|it| it.id.as_str() == "q").unwrap();
     assert_eq!((submitted.components[0].parallelism, bolt.parallelism, bolt.tasks), (1, 3, 12));

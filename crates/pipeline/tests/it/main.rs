@@ -6,6 +6,7 @@ mod backtest;
 mod check;
 mod deploy;
 mod docs;
+mod event_time;
 mod fixtures;
 mod onnx;
 mod released;

@@ -177,6 +177,16 @@ impl Aggregate {
         self.function.finish(&accumulator.0)
     }
 
+    /// Returns `true` for a `sum` without `DISTINCT`.
+    pub fn is_sum(&self) -> bool {
+        !self.distinct && matches!(self.function, Function::SumInt | Function::SumFloat)
+    }
+
+    /// Returns `true` if the result over some rows is the sum of the results over their parts.
+    pub fn is_additive(&self) -> bool {
+        self.is_sum() || !self.distinct && self.function == Function::Count
+    }
+
     /// Returns `true` if the state is a set or a sketch, which grows with its input and is expensive to copy.
     pub fn is_collection(&self) -> bool {
         self.distinct || matches!(self.function, Function::ApproxDistinct | Function::ApproxQuantile(_))

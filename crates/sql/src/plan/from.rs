@@ -188,7 +188,14 @@ impl Planner<'_> {
         let field = |(index, column): (usize, &Column)| {
             let window = schema.window.iter().find(|(own, _)| *own == index).map(|(_, offset)| *offset);
             let time = Time { event: schema.event_time == Some(index), window };
-            Field { time, origin: Some((name.clone(), index)), ..Field::new(&named.qualifier, column.clone()) }
+            let is_implicit = schema.arrival_time == Some(index) && column.name.starts_with("squall.");
+            let visibility = if is_implicit { Visibility::Implicit } else { Visibility::Listed };
+            Field {
+                time,
+                visibility,
+                origin: Some((name.clone(), index)),
+                ..Field::new(&named.qualifier, column.clone())
+            }
         };
         let mut relation =
             Relation { fields: schema.columns.iter().enumerate().map(field).collect(), ..Relation::default() };

@@ -7,6 +7,7 @@ mod from;
 mod group;
 mod join;
 mod planner;
+mod proctime;
 mod rank;
 mod relation;
 mod schema;
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
+pub use proctime::uses_proctime;
 pub use schema::{Catalog, StreamSchema};
 
 use crate::{Expr, SqlError};
@@ -51,7 +53,8 @@ pub fn inputs(sql: &str) -> Result<Vec<Mention>, SqlError> {
 /// # Errors
 /// Returns every error found, in the order of the text.
 pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
-    let query = clauses::parse_query(sql).map_err(|error| vec![error])?;
+    let mut query = clauses::parse_query(sql).map_err(|error| vec![error])?;
+    proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
     let mut planner = Planner::new(sql, catalog);
     let output = planner.query(&query);
     planner.into_query(output)

@@ -195,6 +195,7 @@ impl<'a> Planner<'a> {
             event_time: outputs.iter().position(|output| output.time.is_event_time()),
             window: outputs.iter().enumerate().filter_map(|(at, output)| Some((at, output.time.window?))).collect(),
             columns: outputs.into_iter().map(|output| output.column).collect(),
+            arrival_time: None,
             update_key,
         };
         Ok(Query { stages: self.stages, output, streams: self.streams, tables: self.tables })

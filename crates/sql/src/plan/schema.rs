@@ -14,6 +14,8 @@ pub struct StreamSchema {
     pub columns: Vec<Column>,
     /// The timestamp column that the stream's watermark refers to.
     pub event_time: Option<usize>,
+    /// The column that `proctime()` returns. If its name starts with `squall.`, `*` leaves it out.
+    pub arrival_time: Option<usize>,
     /// The key columns, if each row replaces the previous row with the same key.
     pub update_key: Option<Vec<usize>>,
     /// For window results: the columns that identify the window, each with the microseconds from it to `window_time`.

@@ -1,0 +1,293 @@
+//! The bolt that holds the windows of a query.
+//!
+//! Most rows go to the key's [`Windows`]. A row that counts in only some of its fixed windows, or in windows that the
+//! key's panes have passed, is added to each window separately, as an *extra*.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, LateRows, Result, StateHandle, StreamHandle, TimeDomain, Timer, Timestamp,
+    Tuple, Value,
+};
+use squall_sql::stage::{Accumulator, Aggregation, FixedWindow, Window};
+
+use super::{Closed, Merged, Windows, merge};
+use crate::history::{Found, History, Span};
+use crate::keyed::{Keyed, OpenWindows, was_passed};
+use crate::transform::{Transformer, event_time, timestamp};
+use crate::{COMPLETE, Corrections};
+
+/// The extras of one key, by the end of their window.
+type Extras = BTreeMap<i64, Vec<Accumulator>>;
+
+/// The parts of a window stage that do not depend on its state.
+#[derive(Clone)]
+pub(crate) struct Plan {
+    pub aggregation: Aggregation,
+    pub window: Window,
+    /// The fields of the rows that the combining bolt reads, and of this bolt's results.
+    pub input: Vec<String>,
+    pub output: Vec<String>,
+    pub corrections: Corrections,
+    pub keep_closed: Option<Duration>,
+}
+
+struct Handles {
+    extras: StateHandle<Box<[Value]>, Extras>,
+    complete: StreamHandle,
+    late: LateRows,
+}
+
+pub(crate) struct WindowBolt<W: Windows> {
+    transformer: Transformer,
+    plan: Plan,
+    shape: W::Shape,
+    keyed: Keyed<W>,
+    /// The windows that idleness has closed, with their aggregates if complete results may be needed.
+    history: History<Vec<Accumulator>>,
+    handles: Option<Handles>,
+    open: OpenWindows,
+    result: Vec<Value>,
+}
+
+/// Merges the states in a row of the combining bolt into accumulators.
+fn add(accumulators: &mut [Accumulator], mut states: &[Value]) -> Merged<()> {
+    accumulators.iter_mut().try_for_each(|accumulator| {
+        let state;
+        (state, states) = states.split_at(accumulator.width());
+        accumulator.merge_written(state)
+    })
+}
+
+/// Returns the ends of the windows that contain `time`.
+fn ends(window: FixedWindow, time: i64) -> impl Iterator<Item = i64> {
+    std::iter::successors(Some(window.first_end(time)), move |end| Some(end + window.slide))
+        .take_while(move |end| end - window.size <= time)
+}
+
+impl<W: Windows> WindowBolt<W> {
+    pub fn new(transformer: Transformer, plan: Plan, shape: W::Shape) -> Self {
+        let history = History::new(plan.keep_closed, plan.reach());
+        let (keyed, open) = Default::default();
+        Self { transformer, plan, shape, keyed, history, handles: None, open, result: Vec::new() }
+    }
+
+    fn handles(&mut self) -> &mut Handles {
+        self.handles.as_mut().expect("the bolt is prepared")
+    }
+
+    /// Returns `true` if a result was emitted for `span` and cannot be corrected.
+    fn is_final(&self, key: &[Value], span: (i64, i64), out: &mut Collector<'_>) -> bool {
+        let (corrections, calls) = (self.plan.corrections, self.plan.aggregation.aggregates.len());
+        corrections != Corrections::Additive
+            && was_passed(out, span.0)
+            && match self.history.find(out, key, span, |_| true) {
+                Found::Nothing => false,
+                Found::Span(kept) => corrections == Corrections::None || kept.len() != calls,
+                Found::Forgotten => true,
+            }
+    }
+
+    /// Returns `true` if the fixed window that ends at `end` can take a row that has this watermark.
+    fn takes(&self, key: &[Value], end: i64, watermark: i64, out: &mut Collector<'_>) -> bool {
+        end > watermark && !self.is_final(key, (end - 1, end), out)
+    }
+
+    /// Adds a group to all its windows. Returns `false` if the key's open windows cannot hold it.
+    fn add_to_all(
+        &mut self,
+        key: &[Value],
+        times: (i64, i64),
+        states: &[Value],
+        out: &mut Collector<'_>,
+    ) -> Merged<bool> {
+        let windows = self.keyed.state(out).get_or_default(key);
+        if windows.has_passed(self.shape, times.0) {
+            return Ok(false);
+        }
+        let before = windows.count();
+        let (accumulators, timer) = windows.open(self.shape, times, &self.plan.aggregation)?;
+        add(accumulators, states)?;
+        self.open.change(before, windows.count());
+        if let Some(at) = timer {
+            self.keyed.set_timer(out, key, at);
+        }
+        Ok(true)
+    }
+
+    fn add_extra(&mut self, key: &[Value], end: i64, states: &[Value], out: &mut Collector<'_>) -> Merged<()> {
+        let extras = out.state(&self.handles().extras).get_or_default(key);
+        add(extras.entry(end).or_insert_with(|| self.plan.aggregation.start().collect()), states)?;
+        self.keyed.set_timer(out, key, end);
+        Ok(())
+    }
+
+    fn take_extra(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Option<Vec<Accumulator>> {
+        let table = out.state(&self.handles().extras);
+        let extras = if table.is_empty() { None } else { table.get_mut(key) }?;
+        let accumulators = extras.remove(&end);
+        if extras.is_empty() {
+            table.remove(key);
+        }
+        accumulators
+    }
+
+    /// Reports a group that missed a window. `row` is a row of the combining bolt.
+    #[cold]
+    fn report_late(&mut self, row: &[Value], time: i64, out: &mut Collector<'_>) {
+        let Some(Handles { late, .. }) = &mut self.handles else { return };
+        let at = Timestamp::from_micros(time);
+        match row.last() {
+            Some(Value::List(input)) => {
+                late.drop_row(out, (&self.plan.input, input), at, "its window was closed while its input was idle");
+            }
+            Some(Value::Null) => {
+                let (fields, key) = (self.transformer.input(), &row[..self.plan.aggregation.keys]);
+                late.drop_row(
+                    out,
+                    (fields, key),
+                    at,
+                    &format!("it stands for a group from {at} whose window has closed"),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Emits the result for the rows that a window has received since it last closed, and remembers that it has.
+    fn close(&mut self, key: &[Value], mut closed: Closed, end: i64, out: &mut Collector<'_>) -> Merged<()> {
+        let corrections = self.plan.corrections;
+        if corrections != Corrections::Complete {
+            self.emit(StreamHandle::DEFAULT, key, &closed, end, out);
+        }
+        let start = if let Window::Fixed(window) = self.plan.window { end - window.slide } else { closed.start };
+        match corrections {
+            Corrections::Additive => self.history.skip(out, end),
+            Corrections::None => self.history.record(out, key, Span { start, end, value: Vec::new() }, Vec::is_empty),
+            Corrections::Complete | Corrections::Both => {
+                if let Found::Span(earlier) = self.history.find(out, key, (end - 1, end), |_| true) {
+                    merge(&mut closed.accumulators, earlier)?;
+                }
+                let stream = self.handles().complete;
+                self.emit(stream, key, &closed, end, out);
+                self.history.record(out, key, Span { start, end, value: closed.accumulators }, |_| false);
+            }
+        }
+        Ok(())
+    }
+
+    fn emit(&mut self, stream: StreamHandle, key: &[Value], closed: &Closed, end: i64, out: &mut Collector<'_>) {
+        self.result.clear();
+        self.result.extend(key.iter().cloned().chain([closed.start, end, end - 1].map(timestamp)));
+        let finished = self.plan.aggregation.finish(&closed.accumulators, &mut self.result);
+        let emitted = finished.map_err(|error| error.to_string()).and_then(|()| {
+            self.transformer.run(&self.result, |row| {
+                out.emit_on(stream, row);
+                Ok(())
+            })
+        });
+        if let Err(reason) = emitted {
+            self.transformer.reject(&self.result, &reason, out);
+        }
+    }
+}
+
+impl Plan {
+    /// Returns the span of event time that a key's open windows cover, in microseconds.
+    pub fn reach(&self) -> i64 {
+        match self.window {
+            Window::Fixed(window) => window.size,
+            Window::Session { gap } => gap,
+        }
+    }
+}
+
+impl<W: Windows> Bolt for WindowBolt<W> {
+    fn declare(&self, streams: &mut Declarer) {
+        self.transformer.declare(streams);
+        if self.plan.corrections == Corrections::Both {
+            streams.stream(COMPLETE, &self.plan.output);
+        }
+        LateRows::declare(streams);
+        self.keyed.declare(streams, TimeDomain::Event);
+        self.history.declare(streams);
+        streams.keyed_state::<Box<[Value]>, Extras>("extras");
+    }
+
+    fn emits_on_event_timers(&self) -> bool {
+        true
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.open.prepare(context);
+        self.keyed.prepare(context)?;
+        self.history.prepare(context)?;
+        let complete = context.stream(COMPLETE).unwrap_or(StreamHandle::DEFAULT);
+        self.handles =
+            Some(Handles { extras: context.keyed_state("extras")?, complete, late: LateRows::new(context)? });
+        self.transformer.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        self.open.count_once(&self.keyed, out, W::count);
+        let row = tuple.values();
+        let (key, [first, last, states @ .., origin]) = row.split_at(self.plan.aggregation.keys) else {
+            return Err("the row does not come from a combining bolt".into());
+        };
+        let times = (event_time(first)?, event_time(last)?);
+        let watermark = self.handles().late.admit(out).micros();
+        let takes_all = origin.is_null() && self.plan.corrections == Corrections::Additive;
+        let watermark = if takes_all { i64::MIN } else { watermark };
+        let is_whole = match self.plan.window {
+            _ if times.0 >= watermark && !was_passed(out, times.0) => true,
+            Window::Fixed(window) => ends(window, times.0).all(|end| self.takes(key, end, watermark, out)),
+            Window::Session { gap } => times.0 >= watermark && !self.is_final(key, (times.0, times.1 + gap), out),
+        };
+        if !(is_whole && self.add_to_all(key, times, states, out)?)
+            && let Window::Fixed(window) = self.plan.window
+        {
+            for end in ends(window, times.0) {
+                if self.takes(key, end, watermark, out) {
+                    self.add_extra(key, end, states, out)?;
+                }
+            }
+        }
+        if !is_whole {
+            self.report_late(row, times.0, out);
+        }
+        Ok(())
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        self.open.count_once(&self.keyed, out, W::count);
+        let (key, end) = self.keyed.fired(timer)?;
+        let mut closed = None;
+        if let Some(windows) = self.keyed.state(out).get_mut(key) {
+            let (before, next) = (windows.count(), windows.close(self.shape, end, &self.plan.aggregation)?);
+            self.open.change(before, windows.count());
+            if windows.count() == 0 {
+                self.keyed.state(out).remove(key);
+            }
+            next.1.into_iter().for_each(|at| self.keyed.set_timer(out, key, at));
+            closed = next.0;
+        }
+        match (&mut closed, self.take_extra(key, end, out)) {
+            (Some(closed), Some(extra)) => merge(&mut closed.accumulators, &extra)?,
+            (None, Some(accumulators)) => closed = Some(Closed { start: end - self.plan.reach(), accumulators }),
+            (_, None) => {}
+        }
+        Ok(closed.map_or(Ok(()), |closed| self.close(key, closed, end, out))?)
+    }
+
+    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+        self.open.publish();
+        self.handles().late.report();
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.history.sweep(out);
+        self.flush(out)
+    }
+}

@@ -1,0 +1,55 @@
+//! The checks and decisions for event time and late rows.
+
+use crate::{FRAME, invalid, valid, with_query};
+
+const COUNT: &str = "SELECT k, window_start, count(*) AS n FROM TUMBLE(s, at, '1m') GROUP BY k, window_start";
+const UPSERT: &str =
+    "type = 'postgres'\nurl = 'postgres://db/x'\ntable = 't'\nkey = ['k', 'window_start']\ninput = 'q'";
+
+#[test]
+fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
+    let behaviour = |sql: &str, sink: &str, rest: &str| {
+        let file = with_query(sql, rest).replace("in.jsonl\"", "in.jsonl\"\nfollow = true");
+        let file = if sink.is_empty() { file } else { file.replace("type = \"stdout\"\ninput = \"q\"", sink) };
+        valid(&file, &[]).outline().components.iter().find(|it| it.name == "q").unwrap().after_idleness.unwrap()
+    };
+    let (average, view) = (COUNT.replace("count(*)", "avg(n)"), "[view.v]\ntype = 'number'\ninput = 'q'\ny = 'n'");
+    assert!(behaviour(COUNT, "", "").contains("totals add up"));
+    assert!(behaviour(&average, UPSERT, view).contains("with the complete result"));
+    assert!(behaviour(COUNT, "", view).contains("complete for readers with a key"));
+    assert!(behaviour(COUNT, "", "[bolt.r]\nsql = 'SELECT k, sum(n) FROM q GROUP BY k'").contains("totals add up"));
+    for (sql, rest) in [(&*average, ""), (COUNT, "[bolt.r]\nsql = 'SELECT k FROM q WHERE n > 5'")] {
+        assert!(behaviour(sql, "", rest).contains("advance_when_idle = false"), "{sql} {rest}");
+    }
+    assert!(valid(&with_query(COUNT, ""), &[]).outline().components.iter().all(|it| it.after_idleness.is_none()));
+}
+
+#[test]
+fn settings_that_cannot_work_are_refused_with_a_next_step() {
+    let (time, own) =
+        ("event_time = { field = 'at', max_delay = '1s' }", r#"event_time = { field = "at", max_delay = "1s" }"#);
+    let untimed = |sql: &str, rest: &str| with_query(sql, rest).replace(own, "");
+    let cases = [
+        (with_query("SELECT at FROM s", time), "already have an event time"),
+        (untimed("SELECT max(at) AS at FROM s", time), "in a later bolt"),
+        (untimed("SELECT at FROM s", &format!("{time}\n[bolt.r]\nsql = 'SELECT at FROM s'\n{time}")), "read `q` here"),
+        (untimed("SELECT k AS at FROM s", time), "has type text"),
+        (with_query("SELECT n FROM s", "keep_closed = '1h'"), "no effect"),
+        (with_query("SELECT * FROM s.late", "").replace("\"1s\"", "\"1s\", on_late = 'fail'"), "stays empty"),
+        (with_query("SELECT proctime() FROM s", "[sink.all]\ntype = 'stdout'\ninput = 's'"), "arrival_column"),
+        (with_query("SELECT proctime() FROM r", "[bolt.r]\nsql = 'SELECT n FROM s'"), "reads one spout directly"),
+        (FRAME.replace(own, "arrival_column = 'at'").replace("\"q\"", "\"s\""), "already has this column"),
+    ];
+    for (file, expected) in cases {
+        let message = invalid(&file, &[]).to_string();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn a_test_can_expect_the_late_rows_of_a_bolt() {
+    let row = |minute| format!("{{ k = 'a', at = 2026-01-31T08:0{minute}:00Z }}");
+    let test = format!("[test.late]\ninput.s = [{}]\nexpect.q.late = [{{}}]", [5, 5, 5, 1].map(row).join(", "));
+    let results = valid(&with_query(COUNT, &test), &[]).test();
+    assert!(results[0].passed(), "{results:?}");
+}

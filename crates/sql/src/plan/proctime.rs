@@ -1,0 +1,62 @@
+//! Resolves `proctime()` to the column that holds a stream's arrival time.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{self, Ident, Spanned};
+
+use super::clauses::{self, function_name};
+use super::planner::error;
+use super::{Catalog, from};
+use crate::SqlError;
+
+const NAME: &str = "proctime";
+
+fn is_call(expr: &ast::Expr) -> bool {
+    let ast::Expr::Function(function) = expr else { return false };
+    function_name(function).is_some_and(|name| name == NAME)
+        && clauses::call(function).is_ok_and(|call| call.arguments.is_empty() && call.over.is_none())
+}
+
+/// Returns `true` if the text is a query that calls `proctime()`.
+pub fn uses_proctime(sql: &str) -> bool {
+    let find = |expr: &ast::Expr| if is_call(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+    clauses::parse_query(sql).is_ok_and(|query| ast::visit_expressions(&query, find).is_break())
+}
+
+/// Gives a call that is a whole column the function's name, as other calls have.
+fn name_columns(body: &mut ast::SetExpr) {
+    match body {
+        ast::SetExpr::Select(select) => {
+            for item in &mut select.projection {
+                if let ast::SelectItem::UnnamedExpr(expr) = item
+                    && is_call(expr)
+                {
+                    let alias = Ident::with_span(expr.span(), NAME);
+                    *item = ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+                }
+            }
+        }
+        ast::SetExpr::SetOperation { left, .. } => name_columns(left),
+        _ => {}
+    }
+}
+
+/// Replaces each call with the name of the column.
+pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), SqlError> {
+    let streams = from::mentioned(query).into_iter().filter_map(|name| catalog.streams.get(&name.text));
+    let names: BTreeSet<_> = streams.filter_map(|schema| Some(&schema.columns[schema.arrival_time?].name)).collect();
+    name_columns(&mut query.body);
+    let replace = |expr: &mut ast::Expr| match (is_call(expr), names.first()) {
+        (false, _) => ControlFlow::Continue(()),
+        (true, Some(name)) if names.len() == 1 => {
+            *expr = ast::Expr::Identifier(Ident::with_quote_and_span('"', expr.span(), *name));
+            ControlFlow::Continue(())
+        }
+        (true, _) => ControlFlow::Break(expr.span()),
+    };
+    ast::visit_expressions_mut(query, replace).break_value().map_or(Ok(()), |span| {
+        Err(error("proctime() needs a query that reads one spout directly", span)
+            .help("select proctime() in such a query, and use its column here"))
+    })
+}
