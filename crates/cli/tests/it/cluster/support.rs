@@ -115,6 +115,11 @@ fn obeyed(slot: &v1::DesiredSlot) -> v1::SlotReport {
     }
 }
 
+fn metrics(report: &v1::SlotReport) -> Up_ {
+    let slot = Some(v1::Slot { number: report.number, ..v1::Slot::default() });
+    Up_::Stats(v1::SlotStats { slot, incarnation: report.incarnation, ..v1::SlotStats::default() })
+}
+
 fn beat(slots: &[v1::SlotReport], revision: u64) -> Up_ {
     Up_::Heartbeat(v1::Heartbeat { reports: slots.to_vec(), revision, ..v1::Heartbeat::default() })
 }
@@ -166,8 +171,10 @@ impl Worker {
                         Ok(None) | Err(_) => return,
                     },
                 };
-                if up.send(said(answer)).await.is_err() {
-                    return;
+                for message in [answer].into_iter().chain(slots.iter().map(metrics)) {
+                    if up.send(said(message)).await.is_err() {
+                        return;
+                    }
                 }
             }
         });

@@ -86,7 +86,7 @@ fn what_waits_ends_with_its_own_code_and_says_what_is_in_the_way() {
     assert_eq!(up.run("drain node-1 --wait").1, "node-1 is empty\n");
     let (code, _, stderr) = up.run("forget node-1");
     assert!(code == 1 && stderr.contains("cannot forget worker node-1: its daemon is running"), "{stderr}");
-    assert_eq!(up.run("status --check").0, 0);
+    super::support::until("status is green", || up.run("status --check").0 == 0);
 
     // These workers never say that its trees have finished.
     let (code, _, stderr) = up.run("kill word-count --after 1h --wait --wait-timeout 0s");
