@@ -8,6 +8,7 @@
 //! - A [`Topology`](topology::Topology) that passed [`validate`](topology::Topology::validate) is ready to run.
 
 mod batch;
+mod bidi;
 pub mod cluster;
 pub mod codes;
 mod column;
@@ -22,6 +23,7 @@ mod tuple;
 mod value;
 
 pub use batch::{Anchor, Batch, Behind, Mark, Route};
+pub use bidi::{escape_bidi, is_bidi_control};
 pub use column::{Column, DataType};
 pub use error::{Code, NotACode, Retry};
 pub use histogram::Spread;
@@ -29,4 +31,6 @@ pub use ids::{ComponentId, EdgeId, Incarnation, KeyGroup, RootId, Sequence, Stre
 pub use nearest::nearest;
 pub use row::{FromTuple, FromValue, IntoRow, RowError, RowWriter, ToValue};
 pub use tuple::{OwnedTuple, Schema, Tuple, Verified};
-pub use value::{Bytes, MAX_DEPTH, Map, Str, Timestamp, TimestampError, TypeMismatch, Value};
+pub use value::{
+    Bytes, MAX_DEPTH, MAX_JSON_MEMORY, Map, Str, Timestamp, TimestampError, TypeMismatch, Value, json_fits, json_memory,
+};

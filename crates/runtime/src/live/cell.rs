@@ -8,7 +8,7 @@ use crate::api::reject::escape_record;
 /// Copies a value, truncating or summarizing it if it holds more than `limit` bytes. This also bounds its depth.
 #[inline]
 pub(super) fn shortened(value: &Value, limit: usize) -> Value {
-    if value.heap_bytes() <= limit { value.clone() } else { summary(value, limit).as_str().into() }
+    if value.payload_bytes() <= limit { value.clone() } else { summary(value, limit).as_str().into() }
 }
 
 #[cold]

@@ -125,7 +125,7 @@ impl<'a> Rows<'a> {
         }
         while self.row < end && out.len() - begin < limits::FULL {
             let row = batch.row(self.row);
-            if weigh && row.iter().map(squall_types::Value::heap_bytes).sum::<usize>() > limits::ROW {
+            if weigh && row.iter().map(squall_types::Value::payload_bytes).sum::<usize>() > limits::ROW {
                 return Some(Unsendable::Large);
             }
             let at = out.len();

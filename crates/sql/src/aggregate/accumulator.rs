@@ -79,8 +79,8 @@ impl Accumulator {
     #[inline]
     pub fn retained_bytes(&self, value: &Value) -> usize {
         match self.0 {
-            State::Distinct(_) => size_of::<Value>() + value.heap_bytes(),
-            State::Min(_) | State::Max(_) => value.heap_bytes(),
+            State::Distinct(_) => size_of::<Value>() + value.payload_bytes(),
+            State::Min(_) | State::Max(_) => value.payload_bytes(),
             State::Cardinality(_) | State::Digest(_) => 16,
             _ => 0,
         }

@@ -3,6 +3,7 @@
 mod binary;
 mod convert;
 mod json;
+mod memory;
 mod octets;
 mod order;
 mod serial;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use convert::TypeMismatch;
+pub use memory::{MAX_JSON_MEMORY, json_fits, json_memory};
 pub use octets::Bytes;
 pub use serial::MAX_DEPTH;
 pub use text::Str;
@@ -80,33 +82,6 @@ impl Value {
             Self::List(_) => "list",
             Self::Map(_) => "map",
         }
-    }
-
-    /// Returns the size of the value's heap payload in bytes.
-    ///
-    /// A shared payload counts in full for each owner, and an empty one counts as one byte. A result of 0 therefore
-    /// means that the value owns nothing and need not be dropped.
-    #[inline]
-    pub fn heap_bytes(&self) -> usize {
-        match self {
-            Self::Str(text) => text.heap_bytes(),
-            Self::Bytes(bytes) => bytes.len().max(1),
-            Self::List(_) | Self::Map(_) => self.nested_heap_bytes(),
-            _ => 0,
-        }
-    }
-
-    /// Kept apart, so that the flat types' case is small enough to be inlined where rows are written.
-    #[cold]
-    fn nested_heap_bytes(&self) -> usize {
-        let sum: usize = match self {
-            Self::List(items) => items.iter().map(|item| size_of::<Self>() + item.heap_bytes()).sum(),
-            Self::Map(entries) => {
-                entries.iter().map(|(key, item)| 2 * size_of::<Self>() + key.heap_bytes() + item.heap_bytes()).sum()
-            }
-            _ => return 0,
-        };
-        sum.max(1)
     }
 
     /// Returns `true` if the value is null.

@@ -119,7 +119,8 @@ fn a_value_counts_what_it_holds_outside_itself() {
     assert_eq!(Value::from(vec![0_u8; 7]).heap_bytes(), 7);
     assert_eq!(Value::from(vec![long.as_str(), "short"]).heap_bytes(), 2 * value + 100);
     let map = BTreeMap::from([(Str::new(&long), Value::from(long.as_str()))]);
-    assert_eq!(Value::from(map).heap_bytes(), 2 * value + 200);
+    assert_eq!(Value::from(map.clone()).payload_bytes(), 2 * value + 200);
+    assert!(Value::from(map).heap_bytes() >= 11 * 2 * value + 200, "a map allocates a whole node");
 }
 
 #[test]
