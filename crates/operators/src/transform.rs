@@ -8,6 +8,10 @@ use squall_sql::stage::{FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, 
 
 use crate::table::{Index, SharedTable, TableReader};
 
+/// The most bytes that the output rows of one input row may hold. A value that they share counts for each of them,
+/// because sinks and other slots get a copy of it in every row.
+const MAX_EXPANSION_BYTES: usize = 64 << 20;
+
 /// The outcome of a step that can reject a row. The error is the reason.
 pub(crate) type Checked<T = ()> = Result<T, String>;
 
@@ -175,7 +179,9 @@ impl Transformer {
         buffers.row.clear();
         buffers.row.extend_from_slice(input);
         let transform = &self.setup.stage.transform;
-        Expansion { steps: &transform.steps, items: &transform.items, tables: &self.tables, buffers, rows: 0 }.run(step)
+        let (steps, items) = (&transform.steps, &transform.items);
+        let expanded = Expansion { steps, items, tables: &self.tables, buffers, rows: 0, bytes: 0 }.run(step);
+        expanded.inspect_err(|_| self.buffers.results = Vec::new())
     }
 
     /// Emits the output rows for a result of the stage's operator, or rejects that result.
@@ -208,13 +214,15 @@ struct Expansion<'a> {
     buffers: &'a mut Buffers,
     /// The number of extended rows so far.
     rows: usize,
+    /// The size of the output rows so far.
+    bytes: usize,
 }
 
 impl Expansion<'_> {
     fn run(&mut self, step: usize) -> Checked {
-        let Buffers { row, results, .. } = &mut *self.buffers;
+        let row = &self.buffers.row;
         match self.steps.get(step) {
-            None => self.items.iter().try_for_each(|item| item.eval(row).map(|value| results.push(value))),
+            None => self.output(),
             Some(Step::Filter(condition)) => {
                 if condition.test(row).map_err(|error| error.to_string())? {
                     self.run(step + 1)
@@ -240,6 +248,24 @@ impl Expansion<'_> {
                 _ => Err(format!("table {:?} is not loaded", lookup.table)),
             },
         }
+    }
+
+    /// Appends an output row. The first may have any size, as it may in a query that expands nothing.
+    fn output(&mut self) -> Checked {
+        let Buffers { row, results, .. } = &mut *self.buffers;
+        let is_first = results.is_empty();
+        for item in self.items {
+            let value = item.eval(row)?;
+            self.bytes += size_of::<Value>() + value.payload_bytes();
+            results.push(value);
+        }
+        if self.bytes > MAX_EXPANSION_BYTES && !is_first {
+            let limit = MAX_EXPANSION_BYTES >> 20;
+            return Err(format!(
+                "the row expands to more than {limit} MiB; leave large columns out of the SELECT list"
+            ));
+        }
+        Ok(())
     }
 
     /// Runs the steps after `step` on the row with `values` appended.

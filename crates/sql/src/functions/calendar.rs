@@ -19,6 +19,8 @@ pub(super) const HOUR: i64 = 60 * MINUTE;
 pub(super) const DAY: i64 = 24 * HOUR;
 /// From 0001-01-01 to the end of 9999-12-31.
 const RANGE: std::ops::Range<i64> = -719_162 * DAY..2_932_897 * DAY;
+/// The calendar repeats after 400 years.
+const CYCLE: i64 = 146_097 * DAY;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,7 +115,8 @@ impl Zone {
     /// Returns the microseconds by which local time is ahead of UTC at an instant.
     pub fn offset(&self, at: Timestamp) -> Eval<i64> {
         // Whole seconds, rounded down: transitions have no fraction.
-        let instant = jiff::Timestamp::from_second(at.micros().div_euclid(SECOND)).map_err(|_| out_of_range())?;
+        let seconds = (at.micros() - rewind(at)).div_euclid(SECOND);
+        let instant = jiff::Timestamp::from_second(seconds).map_err(|_| out_of_range())?;
         Ok(i64::from(self.0.to_offset(instant).seconds()) * SECOND)
     }
 
@@ -123,9 +126,16 @@ impl Zone {
 
     /// A local time that is skipped or repeated resolves to the later instant, as in PostgreSQL.
     pub fn to_instant(&self, local: Timestamp) -> Eval<Timestamp> {
-        let instant = self.0.to_ambiguous_timestamp(civil(local)?).later().map_err(|_| out_of_range())?;
-        checked(Some(instant.as_microsecond()))
+        let time = civil(shift(local, -rewind(local))?)?;
+        let instant = self.0.to_ambiguous_timestamp(time).later().map_err(|_| out_of_range())?;
+        checked(Some(instant.as_microsecond() + rewind(local)))
     }
+}
+
+/// Returns the time to subtract before a zone is consulted. jiff's instants end on 9999-12-30, so the last days are
+/// resolved one cycle early.
+fn rewind(at: Timestamp) -> i64 {
+    if (RANGE.end - 7 * DAY..RANGE.end).contains(&at.micros()) { CYCLE } else { 0 }
 }
 
 pub(super) fn out_of_range() -> EvalError {

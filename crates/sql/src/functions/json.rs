@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use squall_types::{MAX_DEPTH, Str, Value};
+use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, Str, Value, json_fits};
 
 use super::Builtin;
 use super::param::{Bool, Float, Int, IntoValue, Json, List, Text, Time, check_size, collect_list};
@@ -97,6 +97,10 @@ pub(crate) fn elements(doc: &Value) -> Eval<Vec<Value>> {
 }
 
 pub(crate) fn parse(text: &str) -> Eval<Value> {
+    if !json_fits(text, MAX_JSON_MEMORY) {
+        let limit = MAX_JSON_MEMORY >> 20;
+        return Err(EvalError::new(format!("the JSON value would take more than {limit} MiB of memory")));
+    }
     convert(serde_json::from_str(text).map_err(|_| EvalError::invalid("JSON", text))?, 1)
 }
 

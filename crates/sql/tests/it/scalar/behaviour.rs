@@ -46,6 +46,38 @@ fn deliberate_differences_are_as_documented() {
 }
 
 #[test]
+fn calendar_functions_accept_the_last_day() {
+    let cases = [
+        ("LAST AT TIME ZONE 'UTC'", "9999-12-31 23:59:59"),
+        ("LAST AT TIME ZONE 'America/New_York'", "9999-12-31 18:59:59"),
+        ("TIMESTAMP '9999-12-31 23:00' AT TIME ZONE 'Asia/Tokyo'", "9999-12-31 14:00:00+00"),
+        ("'9999-12-31 12:00 Australia/Sydney'::timestamptz", "9999-12-31 01:00:00+00"),
+        ("date_trunc('day', LAST, 'America/New_York')", "9999-12-31 05:00:00+00"),
+        ("date_trunc('month', LAST)", "9999-12-01 00:00:00+00"),
+        ("date_trunc('week', LAST)", "9999-12-27 00:00:00+00"),
+        ("date_bin('1 hour', LAST, '2000-01-01')", "9999-12-31 23:00:00+00"),
+        ("date_part('week', LAST) + date_part('isoyear', LAST) + date_part('doy', LAST)", "10416"),
+        ("LAST - INTERVAL '1 month'", "9999-11-30 23:59:59+00"),
+        ("TIMESTAMP '9998-12-31' + INTERVAL '1 year'", "9999-12-31 00:00:00"),
+        ("to_char(LAST, 'Dy DD Mon YYYY')", "Fri 31 Dec 9999"),
+        ("to_timestamp('31.12.9999 23:59', 'DD.MM.YYYY HH24:MI')", "9999-12-31 23:59:00+00"),
+        ("to_timestamp(253402300799)", "9999-12-31 23:59:59+00"),
+        ("make_timestamp(9999, 12, 31, 23, 59, 59)", "9999-12-31 23:59:59"),
+    ];
+    for (sql, expected) in cases {
+        let sql = sql.replace("LAST", "'9999-12-31 23:59:59Z'::timestamptz");
+        assert_eq!(eval(&format!("({sql})::text")), Ok(expected.into()), "{sql}");
+    }
+}
+
+#[test]
+fn json_that_would_take_too_much_memory_is_not_parsed() {
+    let length = |count| eval(&format!(r#"json_array_length(('[' || repeat('{{"":0}},', {count}) || '0]')::json)"#));
+    assert_eq!(length(1_000), Ok(1_001.into()));
+    assert!(length(200_000).unwrap_err().contains("64 MiB of memory"));
+}
+
+#[test]
 fn errors_underline_the_cause_and_suggest_a_fix() {
     let cases = [
         ("1 +\n  uper('é')", "uper", "did you mean `upper`?"),
