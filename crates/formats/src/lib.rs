@@ -23,7 +23,7 @@ pub use decode::{Decoder, Filter, Output, Pushdown};
 pub use encode::{Encoder, write_json};
 pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};
-pub use infer::{Sample, infer, infer_stream};
+pub use infer::{Disorder, Sample, infer, infer_stream};
 pub use options::{DecodeOptions, EncodeOptions, Format};
 pub use read::{Chunk, Cursor, Reader, Step, read_all};
 pub use size::Size;

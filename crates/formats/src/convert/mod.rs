@@ -10,10 +10,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::tz::TimeZone;
 use jiter::{Jiter, JiterError, Peek};
 use squall::{DataType, Str, Timestamp, Value};
-use squall_types::MAX_DEPTH;
+use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, json_fits};
 
-use crate::TimeUnit;
 use crate::error::quote;
+use crate::{Size, TimeUnit};
 
 /// Parses a timestamp in any unambiguous form. A time without a zone is UTC.
 ///
@@ -50,6 +50,8 @@ pub(crate) struct Converter {
     pub decimal: Option<char>,
     pub null_values: Vec<String>,
     pub required: bool,
+    /// The memory that a parsed JSON value may take.
+    pub max_memory: usize,
 }
 
 impl Converter {
@@ -62,6 +64,7 @@ impl Converter {
             decimal: None,
             null_values: Vec::new(),
             required: false,
+            max_memory: MAX_JSON_MEMORY,
         }
     }
 
@@ -142,6 +145,13 @@ impl Converter {
     }
 
     fn checked_tree(&self, json: &str) -> Result<Value, String> {
+        if !json_fits(json, self.max_memory) {
+            return Err(format!(
+                "the value would take more than {} of memory; set `path` to a part of it, set `records` to read an \
+                 array's elements one by one, or raise `max_record_size`",
+                Size(self.max_memory as u64)
+            ));
+        }
         let value = tree(json)?;
         let is_text = |item: &Value| item.is_null() || item.as_str().is_some();
         if self.data_type == DataType::Json || value.as_list().is_some_and(|items| items.iter().all(is_text)) {

@@ -51,6 +51,8 @@ impl Tally {
 /// The fields seen in one input. The reader and its chunks share it.
 pub(crate) struct Coverage {
     name: Arc<str>,
+    /// Whether the input is the only one of its source, so that no other can show that it lacks a field.
+    is_alone: bool,
     state: Mutex<State>,
 }
 
@@ -68,7 +70,19 @@ struct State {
 
 impl Coverage {
     pub fn new(name: Arc<str>) -> Self {
-        Self { name, state: Mutex::default() }
+        Self { name, is_alone: false, state: Mutex::default() }
+    }
+
+    /// Creates the coverage of all messages of a source.
+    pub fn of_messages() -> Self {
+        Self { is_alone: true, ..Self::new("the messages".into()) }
+    }
+
+    /// Adds a tally that has no sequence number, after all earlier ones.
+    pub(super) fn append(&self, tally: Tally, presence: &Presence) {
+        if tally.records > 0 {
+            self.add(0, tally, presence);
+        }
     }
 
     /// Adds the tally of the chunk with this sequence number.
@@ -107,7 +121,7 @@ impl Coverage {
                 presence.mark_usual(field);
             }
             let limit = if count == last { SHORT_GAP } else { LONG_GAP };
-            if !*reported && count == 0 && is_sampled {
+            if !*reported && count == 0 && is_sampled && !self.is_alone {
                 presence.absent(field, &self.name);
                 *reported = true;
             } else if !*reported && count >= SHORT_GAP && 2 * count >= last && records - last >= limit {

@@ -6,6 +6,7 @@
 pub(crate) mod coverage;
 pub(crate) mod csv;
 pub(crate) mod json;
+pub(crate) mod local_time;
 pub(crate) mod plan;
 mod presence;
 mod shape;
@@ -20,6 +21,7 @@ use squall::{RecordBatch, Timestamp, Value};
 
 use self::coverage::Tally;
 use self::csv::Header;
+use self::local_time::{Order, Recent, TAIL};
 use self::plan::Plan;
 use self::shape::Shape;
 use crate::convert::Converter;
@@ -87,7 +89,27 @@ pub struct Decoder {
     shape: Shape,
     splitter: Splitter,
     all_fields_seen: bool,
+    /// The fields of the current chunk, or of the messages that this clone has decoded.
     tally: Tally,
+    order: Order,
+}
+
+/// Sources decode each batch of messages with its own clone, so this reports a field as soon as it disappears.
+impl Drop for Decoder {
+    fn drop(&mut self) {
+        self.plan.messages.append(mem::take(&mut self.tally), &self.plan.presence);
+    }
+}
+
+/// An output that discards everything.
+struct Discard;
+
+impl Output for Discard {
+    fn row(&mut self, _: impl Iterator<Item = Value>) {}
+
+    fn skipped(&mut self, _: Option<Timestamp>) {}
+
+    fn rejected(&mut self, _: &[u8], _: String, _: String) {}
 }
 
 impl Clone for Decoder {
@@ -136,7 +158,7 @@ impl Decoder {
         Plan::new(options, registry, pushdown).map(|plan| Self::with_plan(Arc::new(plan)))
     }
 
-    fn with_plan(plan: Arc<Plan>) -> Self {
+    pub(crate) fn with_plan(plan: Arc<Plan>) -> Self {
         let (row, slots) = (vec![Value::Null; plan.names.len()], vec![0..0; plan.slot_count]);
         Self {
             splitter: Splitter::default(),
@@ -146,12 +168,61 @@ impl Decoder {
             shape: Shape::default(),
             all_fields_seen: false,
             tally: Tally::default(),
+            order: Order::default(),
         }
     }
 
     /// Returns the number of declared fields.
     pub fn width(&self) -> usize {
         self.plan.names.len()
+    }
+
+    /// Estimates the memory that the `json` fields of a record take once it is decoded, beyond the record's own size.
+    #[inline]
+    pub fn json_memory(&self, record: &[u8]) -> usize {
+        self.plan.tree_memory(record)
+    }
+
+    /// Returns a clone for the next `count` messages of a split. `message` returns one of them by its index.
+    ///
+    /// Call this for each batch in the order of the split. The clones can then run in parallel, and still resolve the
+    /// local times that occur twice from that order.
+    #[must_use]
+    pub fn for_messages<'a>(&self, split: u64, count: usize, message: impl Fn(usize) -> Option<&'a [u8]>) -> Self {
+        let mut decoder = self.clone();
+        if let Some(local_times) = &self.plan.local_times {
+            let decode = |probe: &mut Self, range: Range<usize>| {
+                range.filter_map(&message).for_each(|bytes| probe.message(bytes, &[], String::new, &mut Discard));
+            };
+            decoder.order.recent = local_times.advance(split, |recent| self.clone().order_after(recent, count, decode));
+        }
+        decoder
+    }
+
+    /// Returns the order after `count` records, which `decode` decodes. Usually only the last few are needed.
+    fn order_after(
+        &mut self,
+        before: Option<Recent>,
+        count: usize,
+        decode: impl Fn(&mut Self, Range<usize>),
+    ) -> Option<Recent> {
+        self.order.is_probe = true;
+        for start in [count.saturating_sub(TAIL), 0] {
+            (self.order.recent, self.order.was_ambiguous) = (before, false);
+            decode(self, start..count);
+            if start == 0 || !self.order.was_ambiguous {
+                break;
+            }
+        }
+        self.tally = Tally::default();
+        self.order.recent
+    }
+
+    /// Returns the order of an input after one of its chunks.
+    pub(crate) fn order_after_chunk(&mut self, chunk: &Chunk) -> Option<Recent> {
+        self.order_after(chunk.recent.as_deref().copied(), chunk.records(), |probe, range| {
+            probe.records(chunk, range, None, &mut Discard)
+        })
     }
 
     /// Fetches the Avro schema of a message for all clones, unless it is cached. Other formats need none.
@@ -173,7 +244,7 @@ impl Decoder {
         }
         self.set_extra(extra);
         let result = if self.plan.format == Format::Bytes {
-            emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
+            emit(&self.plan, &mut self.row, &mut self.order, out, |_, _| Ok(Value::Bytes(bytes.into())))
         } else if let Some(schemas) = &self.plan.schemas {
             schemas.to_json(bytes).and_then(|json| self.json(&json, out))
         } else {
@@ -206,20 +277,27 @@ impl Decoder {
 
     /// Decodes the records of a chunk. Blank records are ignored. Rejected ones have the position `NAME:LINE`.
     pub fn chunk(&mut self, chunk: &Chunk, out: &mut impl Output) {
-        self.set_extra(&[]);
-        self.tally = Tally::default();
-        let data = chunk.data();
         // One pass over the chunk is much faster than one for each record.
-        let text = if self.plan.format == Format::Bytes { None } else { str::from_utf8(data).ok() };
+        let text = if self.plan.format == Format::Bytes { None } else { str::from_utf8(chunk.data()).ok() };
+        self.order.recent = chunk.recent.as_deref().copied();
+        self.records(chunk, 0..chunk.records(), text, out);
+        if let Some((coverage, number)) = &chunk.coverage {
+            coverage.add(*number, mem::take(&mut self.tally), &self.plan.presence);
+        }
+    }
 
-        for (index, record) in chunk.records.iter().enumerate() {
+    /// Decodes some records of a chunk. `text` is the chunk's data, if that is known to be UTF-8.
+    fn records(&mut self, chunk: &Chunk, range: Range<usize>, text: Option<&str>, out: &mut impl Output) {
+        self.set_extra(&[]);
+        let data = chunk.data();
+        for (index, record) in range.clone().zip(&chunk.records[range]) {
             let mut bytes = &data[record.range.clone()];
             let dropped = chunk.oversized.as_deref().filter(|_| index == 0);
             let result = if dropped.is_some() || bytes.len() > self.plan.max_record_size {
                 bytes = dropped.unwrap_or(&bytes[..bytes.len().min(KEPT_PREFIX)]);
                 Err(self.plan.too_large())
             } else if self.plan.format == Format::Bytes {
-                emit(&self.plan, &mut self.row, out, |_, _| Ok(Value::Bytes(bytes.into())))
+                emit(&self.plan, &mut self.row, &mut self.order, out, |_, _| Ok(Value::Bytes(bytes.into())))
             } else if let Some(defect) = record.defect {
                 Err(defect.reason().to_owned())
             } else {
@@ -235,9 +313,6 @@ impl Decoder {
                 out.rejected(bytes, format!("{}:{}", chunk.name, record.line), reason);
             }
         }
-        if let Some((coverage, number)) = &chunk.coverage {
-            coverage.add(*number, mem::take(&mut self.tally), &self.plan.presence);
-        }
     }
 
     /// Returns a warning for each declared field that no record has had, with the nearest name in the input,
@@ -249,7 +324,8 @@ impl Decoder {
         [self.input_warnings(), self.plan.presence.unseen_fields()].concat()
     }
 
-    /// Returns the new warnings about single inputs, such as a file that lacks a field. Each names its input.
+    /// Returns the new warnings about single inputs, such as a file that lacks a field. Each names its input. The
+    /// messages of a source are one input, and count once the clone that decoded them is dropped.
     ///
     /// Each warning is returned once among all clones. This can be called at any time.
     pub fn input_warnings(&self) -> Vec<String> {
@@ -266,7 +342,9 @@ impl Decoder {
         match self.plan.format {
             Format::Json | Format::Avro => self.json(text, out),
             Format::Csv | Format::Parquet => self.csv(text, header, out),
-            Format::Text | Format::Bytes => emit(&self.plan, &mut self.row, out, |_, converter| converter.text(text)),
+            Format::Text | Format::Bytes => {
+                emit(&self.plan, &mut self.row, &mut self.order, out, |_, converter| converter.text(text))
+            }
         }
     }
 
@@ -315,7 +393,7 @@ impl Decoder {
                 checked.map_err(|reason| field_error(plan, field, &reason))?;
             }
         }
-        emit_in_place(plan, &mut self.row, out, convert)
+        emit_in_place(plan, &mut self.row, &mut self.order, out, convert)
     }
 
     fn csv(&mut self, text: &str, file_header: Option<&Header>, out: &mut impl Output) -> Decoded {
@@ -329,7 +407,7 @@ impl Decoder {
             return Ok(());
         }
         header.check(&cells)?;
-        emit_in_place(&self.plan, &mut self.row, out, |field, converter, value| {
+        emit_in_place(&self.plan, &mut self.row, &mut self.order, out, |field, converter, value| {
             let cell = header.columns[field].iter().map(|&column| cells.get(column)).find(|cell| !cell.is_empty());
             if !cell.is_some_and(|cell| converter.common_cell(cell, value)) {
                 *value = cell.map_or(Ok(Value::Null), |cell| converter.text(cell))?;
@@ -347,10 +425,11 @@ type Decoded = Result<(), String>;
 fn emit(
     plan: &Plan,
     row: &mut [Value],
+    order: &mut Order,
     out: &mut impl Output,
     convert: impl Fn(usize, &Converter) -> Result<Value, String>,
 ) -> Decoded {
-    emit_in_place(plan, row, out, |field, converter, value| convert(field, converter).map(|it| *value = it))
+    emit_in_place(plan, row, order, out, |field, converter, value| convert(field, converter).map(|it| *value = it))
 }
 
 /// Like [`emit`], with a function that writes each value into the row. Copying a value that was just written stalls
@@ -359,6 +438,7 @@ fn emit(
 fn emit_in_place(
     plan: &Plan,
     row: &mut [Value],
+    order: &mut Order,
     out: &mut impl Output,
     convert: impl Fn(usize, &Converter, &mut Value) -> Decoded,
 ) -> Decoded {
@@ -376,6 +456,15 @@ fn emit_in_place(
         Ok(())
     };
     fill(row, &plan.early)?;
+    if let Some(local_times) = &plan.local_times {
+        local_times.resolve(row, order, &plan.converters, |field, converter| {
+            let mut value = Value::Null;
+            convert(field, converter, &mut value).ok().and_then(|()| value.as_timestamp())
+        });
+        if order.is_probe {
+            return Ok(());
+        }
+    }
     if passes(plan, row, out) {
         fill(row, &plan.late)?;
         out.row(row.iter_mut().map(mem::take));

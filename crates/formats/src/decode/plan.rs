@@ -1,10 +1,14 @@
 //! Validates decoding options and compiles them into the plan that decoders share.
 
 use encoding_rs::Encoding;
+use jiff::tz::TimeZone;
 use squall::DataType;
+use squall_types::{MAX_JSON_MEMORY, json_memory};
 
+use super::coverage::Coverage;
 use super::csv::Header;
 use super::json::{self, Node};
+use super::local_time::LocalTimes;
 use super::presence::Presence;
 use super::{Filter, Pushdown};
 use crate::avro::{self, SchemaRegistryOptions, Schemas};
@@ -28,6 +32,12 @@ pub(crate) struct Plan {
     /// The `columns` option.
     pub columns: Vec<String>,
     pub presence: Presence,
+    /// The fields seen in all messages.
+    pub(super) messages: Coverage,
+    /// Set if a used field can hold a local time that occurs twice.
+    pub local_times: Option<LocalTimes>,
+    /// Whether a used field holds lists or maps.
+    has_trees: bool,
     /// The cache of schemas, if the format is Avro.
     pub(super) schemas: Option<Schemas>,
     pub(super) converters: Vec<Converter>,
@@ -69,34 +79,31 @@ impl Plan {
             return Err(errors);
         }
 
-        let (mut tree, mut slot_count) = (Node::default(), 0);
-        let slots = fields.iter().map(|(name, field)| {
-            let own = field.path.is_empty().then(|| vec![name.to_owned()]);
-            let paths = field.path.iter().filter_map(|path| json::parse_path(path)).chain(own);
-            paths.map(|keys| tree.insert(&keys, &mut slot_count)).collect()
-        });
-        let slots = slots.collect();
-        let converter = |(_, field): (&str, &Field)| Converter {
-            data_type: DataType::from(field.kind),
-            format: field.format.clone(),
-            unit: field.unit,
-            zone: zone.clone(),
-            decimal: options.decimal_separator,
-            null_values: options.null_values.clone(),
-            required: field.required == Some(true),
-        };
+        let (tree, slots, slot_count) = paths_tree(&fields);
         let alternatives =
             |(name, field): (&str, &Field)| if field.path.is_empty() { vec![name.into()] } else { field.path.clone() };
         let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
         let declared: Vec<String> = paths.iter().map(|paths| paths[0].clone()).collect();
         let order = if options.columns.is_empty() { &declared } else { &options.columns };
-        let is_early = |field: &usize| {
+        let is_tested = |field: &usize| {
             pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
         };
-        let converters: Vec<Converter> = fields.iter().map(converter).collect();
+        let converters: Vec<Converter> =
+            fields.iter().map(|(_, field)| converter(field, options, zone.as_ref())).collect();
         let is_used = |field: &usize| {
-            is_early(field) || converters[*field].required || pushdown.used.as_ref().is_none_or(|it| it.contains(field))
+            is_tested(field)
+                || converters[*field].required
+                || pushdown.used.as_ref().is_none_or(|it| it.contains(field))
         };
+        let used_of = |data_type| -> Vec<usize> {
+            (0..paths.len()).filter(|field| is_used(field) && converters[*field].data_type == data_type).collect()
+        };
+        let has_trees = !used_of(DataType::Json).is_empty() || !used_of(DataType::TextList).is_empty();
+        let local_times =
+            zone.and_then(|zone| LocalTimes::new(zone, used_of(DataType::Timestamp), pushdown.event_time));
+        // The times of rows that the filter drops are part of the input's order too.
+        let is_early =
+            |field: &usize| is_tested(field) || local_times.as_ref().is_some_and(|it| it.fields.contains(field));
         let may_be_skipped = |field: &usize| !is_early(field) && (pushdown.filter.is_some() || !is_used(field));
         let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
         let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
@@ -115,6 +122,9 @@ impl Plan {
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
             presence,
+            messages: Coverage::of_messages(),
+            local_times,
+            has_trees,
             schemas,
             converters,
             skipped_text,
@@ -130,11 +140,42 @@ impl Plan {
         })
     }
 
+    /// Estimates the memory that the lists and maps of a record take once it is decoded.
+    #[inline]
+    pub fn tree_memory(&self, record: &[u8]) -> usize {
+        if self.has_trees && record.len() <= self.max_record_size { json_memory(record) } else { 0 }
+    }
+
     /// Returns the reason for rejecting a record over the size limit.
     pub fn too_large(&self) -> String {
         let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
         format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
     }
+}
+
+fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>) -> Converter {
+    Converter {
+        data_type: DataType::from(field.kind),
+        format: field.format.clone(),
+        unit: field.unit,
+        zone: zone.cloned(),
+        decimal: options.decimal_separator,
+        null_values: options.null_values.clone(),
+        required: field.required == Some(true),
+        max_memory: MAX_JSON_MEMORY.max((options.max_record_size.0 as usize).saturating_mul(4)),
+    }
+}
+
+/// Returns the tree of the fields' JSON paths, the slots of each field, and the number of slots.
+fn paths_tree(fields: &Fields) -> (Node, Vec<Vec<usize>>, usize) {
+    let (mut tree, mut slot_count) = (Node::default(), 0);
+    let slots = fields.iter().map(|(name, field)| {
+        let own = field.path.is_empty().then(|| vec![name.to_owned()]);
+        let paths = field.path.iter().filter_map(|path| json::parse_path(path)).chain(own);
+        paths.map(|keys| tree.insert(&keys, &mut slot_count)).collect()
+    });
+    let slots = slots.collect();
+    (tree, slots, slot_count)
 }
 
 fn records(path: Option<&str>, format: Format) -> Result<Vec<String>, FormatError> {

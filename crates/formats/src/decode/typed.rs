@@ -61,7 +61,7 @@ impl Decoder {
         out: &mut impl Output,
     ) {
         let plan = &*self.plan;
-        let size: usize = (0..plan.names.len()).map(|field| value(field).heap_bytes()).sum();
+        let size: usize = (0..plan.names.len()).map(|field| value(field).payload_bytes()).sum();
         let is_too_large = size > plan.max_record_size;
         let result = if is_too_large {
             Err(format!(
@@ -69,7 +69,9 @@ impl Decoder {
                 crate::Size(plan.max_record_size as u64)
             ))
         } else {
-            emit_in_place(plan, &mut self.row, out, |field, converter, slot| write(value(field), converter, slot))
+            emit_in_place(plan, &mut self.row, &mut self.order, out, |field, converter, slot| {
+                write(value(field), converter, slot)
+            })
         };
         if let Err(reason) = result {
             let fields = plan.names.iter().enumerate().map(|(field, name)| (name.into(), value(field).clone()));

@@ -1,6 +1,7 @@
 //! Infers the format and the fields of an input from its first records.
 
 mod column;
+mod disorder;
 mod json;
 mod name;
 mod table;
@@ -12,9 +13,11 @@ use std::path::Path;
 use squall::RecordBatch;
 
 use self::column::{MAX_FIELDS, Observed};
+pub use self::disorder::Disorder;
+use self::disorder::{Meter, time_field};
 use crate::read::input::Input;
 use crate::read::layout::{BOM, MAX_HEAD};
-use crate::{DecodeOptions, Decoder, Field, FieldType, Fields, Format, Pushdown, ReadError, Reader, Step};
+use crate::{DecodeOptions, Decoder, Field, FieldType, Fields, Format, Output as _, Pushdown, ReadError, Reader, Step};
 
 /// The result of [`infer`].
 #[derive(Clone, Debug)]
@@ -24,6 +27,8 @@ pub struct Sample {
     pub options: DecodeOptions,
     /// Guesses and ambiguities that the user should check.
     pub notes: Vec<String>,
+    /// The order of the first timestamp field, if it was measured.
+    pub disorder: Option<Disorder>,
 }
 
 impl Sample {
@@ -40,6 +45,7 @@ impl Sample {
 
     /// Adds the fields of another file of the same source, and widens the types in which the two differ.
     pub fn merge(&mut self, other: Self, other_name: &str) {
+        self.disorder = None;
         let without_fields = |options: &DecodeOptions| DecodeOptions { fields: Fields::new(), ..options.clone() };
         if without_fields(&self.options) != without_fields(&other.options) {
             let help = "compare them with a topology made from that file alone";
@@ -68,7 +74,7 @@ impl Sample {
     }
 
     fn empty(format: Format) -> Self {
-        Self { options: DecodeOptions::new(format, Fields::new()), notes: Vec::new() }
+        Self { options: DecodeOptions::new(format, Fields::new()), notes: Vec::new(), disorder: None }
     }
 
     /// Adds a field. It gets a `path` unless its name alone selects the right column of `header`.
@@ -93,7 +99,7 @@ impl Sample {
         }
     }
 
-    /// Reads the sample with the inferred options, and notes the records that they reject.
+    /// Reads the sample with the inferred options, measures its order, and notes the records that they reject.
     fn verify(&mut self, name: &str, head: Vec<u8>, end: bool) -> Result<(), ReadError> {
         let mut decoder = Decoder::new(&self.options, &Pushdown::default())?;
         let (mut reader, mut batch) =
@@ -101,6 +107,11 @@ impl Sample {
         while let Step::Chunk(chunk) = reader.next(!end)? {
             decoder.chunk(&chunk, &mut batch);
         }
+        self.disorder = time_field(&self.options).map(|field| {
+            let mut meter = Meter::new(field);
+            batch.rows().for_each(|row| meter.row(row.iter().cloned()));
+            Disorder { max_delay: meter.max_delay, is_complete: end }
+        });
         if let Some(first) = batch.rejected().first() {
             let (count, all, position, reason) =
                 (batch.rejected().len(), batch.records(), &first.position, &first.reason);
@@ -133,7 +144,7 @@ pub fn infer_stream(stream: impl Read + Send + 'static, name: &str) -> Result<Sa
         return Err(fail("the sample is empty; use a file with at least one record"));
     }
     let implied = Format::of_path(name.as_ref());
-    let Sample { options, notes } = &mut sample;
+    let Sample { options, notes, .. } = &mut sample;
     let columns = if implied == Some(Format::Csv) { Vec::new() } else { json::columns(&text, end, options, notes) };
     if !columns.is_empty() {
         sample.declare_all(columns, &[]);

@@ -21,10 +21,13 @@ use self::scan::{Record, Scanner};
 use crate::decode::KEPT_PREFIX;
 use crate::decode::coverage::Coverage;
 use crate::decode::csv::Header;
+use crate::decode::local_time::Recent;
 use crate::decode::plan::Plan;
 use crate::{DecodeOptions, Decoder, Format, Output, Pushdown, ReadError};
 
 const MAX_RECORDS: usize = 4096;
+/// A chunk ends once its `json` fields will take this much memory.
+const MAX_TREE_MEMORY: usize = 1 << 20;
 
 /// A position between two records. The default is the start of the input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,19 +40,25 @@ pub struct Cursor {
     /// Whether the position is inside the JSON array of records.
     #[serde(default)]
     in_array: bool,
+    /// The times before the position, if the next local time may occur twice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recent: Option<Recent>,
 }
 
 /// Consecutive whole records of one input. [`Decoder::chunk`] decodes them.
 pub struct Chunk {
     buffer: Buffer,
     end: Cursor,
-    unterminated: Option<Cursor>,
+    unterminated: Option<Box<Cursor>>,
     width: usize,
+    tree_memory: usize,
+    /// The times of the rows before the chunk.
+    pub(crate) recent: Option<Box<Recent>>,
     pub(crate) name: Arc<str>,
     pub(crate) records: Vec<Record>,
     pub(crate) header: Option<Arc<Header>>,
     /// The start of the first record, if that was too large to keep.
-    pub(crate) oversized: Option<Vec<u8>>,
+    pub(crate) oversized: Option<Box<[u8]>>,
     /// The fields seen in a JSON input, and the chunk's sequence number in it.
     pub(crate) coverage: Option<(Arc<Coverage>, u64)>,
 }
@@ -64,7 +73,7 @@ impl Chunk {
     ///
     /// The record may be half written. If the input grows, resume from here instead of [`end`](Self::end).
     pub fn unterminated(&self) -> Option<Cursor> {
-        self.unterminated
+        self.unterminated.as_deref().copied()
     }
 
     /// Returns the number of records, including blank ones.
@@ -74,7 +83,9 @@ impl Chunk {
 
     /// Estimates the bytes that the chunk and its decoded rows occupy.
     pub fn memory(&self) -> usize {
-        self.buffer.capacity() + self.records.len() * (size_of::<Record>() + self.width * size_of::<Value>())
+        self.buffer.capacity()
+            + self.tree_memory
+            + self.records.len() * (size_of::<Record>() + self.width * size_of::<Value>())
     }
 
     pub(crate) fn data(&self) -> &[u8] {
@@ -110,12 +121,20 @@ pub struct Reader {
     /// The number of chunks returned.
     chunks: u64,
     is_file: bool,
+    /// The times of the last rows that were returned.
+    recent: Option<Recent>,
 }
 
 impl Reader {
     /// Reads a stream. `name` appears in the positions of rejected records.
     pub fn new(stream: impl Read + Send + 'static, name: &str, decoder: &Decoder) -> Self {
         Self::build(Box::new(stream), None, name, decoder, Cursor::default())
+    }
+
+    /// Reads one of the many short bodies of a live source, such as a request. Warnings about fields treat the records
+    /// of all bodies as messages.
+    pub fn body(body: Vec<u8>, name: &str, decoder: &Decoder) -> Self {
+        Self { coverage: None, recent: Some(Recent::now()), ..Self::new(io::Cursor::new(body), name, decoder) }
     }
 
     /// Reads a regular file, whose own offset must be 0, from a position that [`Chunk::end`] returned.
@@ -153,6 +172,7 @@ impl Reader {
             offset: 0,
             resume: from,
             returned: None,
+            recent: from.recent,
             scanner: None,
             header: None,
             oversized: None,
@@ -183,7 +203,8 @@ impl Reader {
             if self.scanner.is_none() {
                 self.detect()?;
             }
-            if let Some(chunk) = self.cut() {
+            if let Some(mut chunk) = self.cut() {
+                self.track_order(&mut chunk);
                 return Ok(Step::Chunk(chunk));
             }
             if self.ended {
@@ -196,6 +217,16 @@ impl Reader {
                 return Ok(Step::End);
             }
             self.ended = count == 0;
+        }
+    }
+
+    /// Records the times at the end of a chunk, so that the next one can be decoded without waiting for it.
+    fn track_order(&mut self, chunk: &mut Chunk) {
+        let Some(local_times) = &self.plan.local_times else { return };
+        self.recent = Decoder::with_plan(self.plan.clone()).order_after_chunk(chunk);
+        chunk.end.recent = self.recent.filter(|recent| local_times.needs(*recent));
+        if let Some(cursor) = &mut chunk.unterminated {
+            cursor.recent = chunk.end.recent.map(Recent::irregular);
         }
     }
 
@@ -228,9 +259,13 @@ impl Reader {
         let scanner = self.scanner.as_mut()?;
         let data = self.buffer.bytes();
         let mut records = Vec::with_capacity((data.len() / 128).min(MAX_RECORDS));
+        let mut tree_memory = 0;
         while records.len() < MAX_RECORDS
+            // A first record that is passed over must not be the only one.
+            && (tree_memory < MAX_TREE_MEMORY || (self.returned.is_some() && records.len() == 1))
             && let Some(record) = scanner.next(data, self.ended)
         {
+            tree_memory += self.plan.tree_memory(&data[record.range.clone()]);
             records.push(record);
         }
         if let Some(end) = self.returned.take_if(|_| !records.is_empty())
@@ -256,21 +291,24 @@ impl Reader {
             offset: self.offset + it.range.start as u64,
             lines: it.line - 1,
             in_array: !self.plan.records.is_empty() && !it.range.is_empty(),
+            recent: None,
         });
         let (index, line, in_array) = scanner.resume_point();
-        let end = Cursor { offset: self.offset + index as u64, lines: line - 1, in_array };
+        let end = Cursor { offset: self.offset + index as u64, lines: line - 1, in_array, recent: None };
         scanner.shift(count);
         self.offset += count as u64;
         let buffer = self.buffer.take(count);
         (!records.is_empty()).then(|| Chunk {
             buffer,
             end,
-            unterminated,
+            unterminated: unterminated.map(Box::new),
             width: self.plan.names.len(),
+            tree_memory,
+            recent: self.recent.filter(|_| self.plan.local_times.is_some()).map(Box::new),
             name: self.name.clone(),
             records,
             header: self.header.clone(),
-            oversized: self.oversized.take(),
+            oversized: self.oversized.take().map(Vec::into_boxed_slice),
             coverage: self.coverage.clone().map(|coverage| (coverage, self.chunks)),
         })
     }

@@ -5,6 +5,7 @@ mod avro;
 mod encode;
 mod headers;
 mod infer;
+mod local_time;
 mod pool;
 mod properties;
 mod quoting;

@@ -69,3 +69,21 @@ fn many_files_cause_few_warnings() {
     assert_eq!(found.len(), 18);
     assert!(found[17].starts_with("f63 ") && found[17].contains("64 inputs so far"), "{found:?}");
 }
+
+#[test]
+fn a_field_that_disappears_from_messages_or_requests_is_reported_once() {
+    let message = |decoder: &Decoder, text: &str| {
+        decoder.clone().message(text.as_bytes(), &[], String::new, &mut RecordBatch::new(3));
+    };
+    let request = |decoder: &Decoder, text: &str| {
+        drain(Reader::body(text.into(), "request", decoder), &mut decoder.clone()).expect("valid input");
+    };
+    for send in [&message as &dyn Fn(&Decoder, &str), &request] {
+        let decoder = watching("json");
+        [BOTH; 10].iter().chain(&[ONE; 4]).for_each(|text| send(&decoder, text));
+        assert_eq!(decoder.input_warnings(), [""; 0]);
+        [ONE; 200].iter().for_each(|text| send(&decoder, text));
+        let found = decoder.input_warnings();
+        assert!(matches!(&found[..], [it] if it.contains("`v` has disappeared from the messages")), "{found:?}");
+    }
+}
