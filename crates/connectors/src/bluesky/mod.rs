@@ -219,6 +219,10 @@ impl Protocol for Jetstream {
             Received::Oversized(fault) => return Err(fault),
         };
         let time_us = cursor::time_of(&event);
+        // A server ignores a cursor in its future. The default start is exempt, because our clock may be ahead.
+        if self.start.is_some() && position.starts_after(time_us) {
+            return Ok(());
+        }
         match overlap.classify(time_us) {
             Verdict::Repeated => return Ok(()),
             Verdict::AfterGap => self.gap(&socket.host, [position.time_us, time_us.unwrap_or_default()])?,

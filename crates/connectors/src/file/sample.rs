@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use glob::Pattern;
-use squall_formats::{Format, Sample, infer};
+use squall_formats::{Disorder, Format, Sample, infer};
 
 use super::listing;
 
@@ -34,6 +34,7 @@ pub fn sample(path: &str) -> Result<(String, Sample), String> {
         sample.notes.push(format!("only the first {MAX_FILES} of {} files were sampled", files.len()));
     }
     sample.notes.extend(notes);
+    sample.disorder = Disorder::of_files(&sample.options, &files);
     Ok((source, sample))
 }
 

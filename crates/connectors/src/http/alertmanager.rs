@@ -2,7 +2,7 @@
 //!
 //! Alertmanager keeps alerts in memory, and resolves one whose end time passes. The sink therefore gives a firing alert
 //! a distant end, which outlasts a restart of the sink, and sends it again periodically, which outlasts one of
-//! Alertmanager.
+//! Alertmanager. It also repeats a resolved alert for a while, in case Alertmanager's clock had not reached its end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,8 +18,9 @@ use squall::{
 };
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use super::endpoint::{Answer, Endpoint, EndpointOptions, Request};
+use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request};
 use super::template::text;
 use crate::columns::{check_fields, find_column};
 use crate::registry::{OptionError, SinkConnector};
@@ -27,6 +28,10 @@ use crate::registry::{OptionError, SinkConnector};
 /// The time after which Alertmanager resolves an alert that it no longer hears of.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 const DEFAULT_RESEND: Duration = Duration::from_secs(60);
+/// The time for which a resolved alert is sent again.
+const RESOLVED_FOR: Duration = Duration::from_secs(15 * 60);
+/// While this many alerts are kept, a resolved one is sent only once.
+const MAX_KEPT: usize = 100_000;
 /// The most alerts in one request.
 const BATCH: usize = 256;
 
@@ -37,7 +42,7 @@ pub struct AlertmanagerOptions {
     /// Alertmanager's address.
     #[serde(flatten)]
     pub endpoint: EndpointOptions,
-    /// The interval at which firing alerts are sent again. Defaults to `"1m"`.
+    /// The interval at which firing and recently resolved alerts are sent again. Defaults to `"1m"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
     pub resend_every: Option<Duration>,
@@ -106,6 +111,14 @@ struct Alert {
     ends_at: Option<Timestamp>,
 }
 
+impl Alert {
+    /// Returns a copy that has ended by `time`, if this one ends later.
+    fn ended_by(&self, time: Timestamp) -> Option<Self> {
+        let starts_at = self.starts_at.min(time - Duration::from_millis(1));
+        (self.ends_at > Some(time)).then(|| Self { starts_at, ends_at: Some(time), ..self.clone() })
+    }
+}
+
 /// Replaces the characters that Alertmanager refuses in a label name.
 fn label_name(name: &str) -> String {
     let prefix = if name.starts_with(|it: char| it.is_ascii_digit()) || name.is_empty() { "_" } else { "" };
@@ -148,14 +161,34 @@ impl Layout {
     }
 }
 
+fn timestamp(time: SystemTime) -> Timestamp {
+    Timestamp::from_micros(0) + time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+}
+
 fn now() -> Timestamp {
-    Timestamp::from_micros(0) + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    timestamp(SystemTime::now())
 }
 
 /// The state that commits share with the periodic resend. The lock keeps a resend from overtaking a `resolved` row.
 struct Shared {
     endpoint: Endpoint,
-    firing: BTreeMap<Labels, Alert>,
+    /// The last version of each firing or recently resolved alert, and the time at which it was first accepted.
+    sent: BTreeMap<Labels, (Alert, Instant)>,
+}
+
+/// Returns a time that the server's clock had passed when it handled the last request, which was before its `Date`.
+fn server_time(endpoint: &Endpoint) -> Option<Timestamp> {
+    endpoint.server_time.map(|date| timestamp(date) - Duration::from_secs(1))
+}
+
+/// Sends alerts, and makes sure that the resolved ones have ended by Alertmanager's clock.
+///
+/// Alertmanager treats an end in its future as firing, and then keeps the later end that it already has.
+async fn deliver(endpoint: &mut Endpoint, alerts: &[&Alert]) -> Result<Answer, SinkError> {
+    let answer = post(endpoint, alerts).await?;
+    let (Answer::Accepted, Some(server_time)) = (&answer, server_time(endpoint)) else { return Ok(answer) };
+    let early: Vec<_> = alerts.iter().filter_map(|alert| alert.ended_by(server_time)).collect();
+    if early.is_empty() { Ok(answer) } else { post(endpoint, &Vec::from_iter(&early)).await }
 }
 
 async fn post(endpoint: &mut Endpoint, alerts: &[&Alert]) -> Result<Answer, SinkError> {
@@ -174,12 +207,12 @@ async fn resend(shared: Arc<Mutex<Shared>>, every: Duration, health: HealthRepor
     let mut has_failed = false;
     loop {
         tokio::time::sleep(every).await;
-        let Shared { endpoint, firing } = &mut *shared.lock().await;
+        let Shared { endpoint, sent } = &mut *shared.lock().await;
         let mut problem = None;
-        for alerts in Vec::from_iter(firing.values()).chunks(BATCH) {
-            problem = match post(endpoint, alerts).await {
+        for alerts in Vec::from_iter(sent.values().map(|(alert, _)| alert)).chunks(BATCH) {
+            problem = match deliver(endpoint, alerts).await {
                 Ok(Answer::Accepted) => continue,
-                Ok(Answer::Refused(reason)) => Some(reason),
+                Ok(Answer::Refused(refusal)) => Some(refusal.reason),
                 Err(error) => Some(error.to_string()),
             };
             break;
@@ -190,6 +223,7 @@ async fn resend(shared: Arc<Mutex<Shared>>, every: Duration, health: HealthRepor
             None => {}
         }
         has_failed = problem.is_some();
+        sent.retain(|_, (alert, since)| has_failed || alert.ends_at.is_none() || since.elapsed() < RESOLVED_FOR);
     }
 }
 
@@ -220,7 +254,7 @@ impl Sink for AlertmanagerSink {
         let mut endpoint = self.options.endpoint.open()?;
         let base = endpoint.url.path().trim_end_matches('/').trim_end_matches("/api/v2/alerts").to_owned();
         endpoint.url.set_path(&format!("{base}/api/v2/alerts"));
-        let shared = Arc::new(Mutex::new(Shared { endpoint, firing: BTreeMap::new() }));
+        let shared = Arc::new(Mutex::new(Shared { endpoint, sent: BTreeMap::new() }));
         let (every, health) = (self.options.resend_every.unwrap_or(DEFAULT_RESEND), self.health.clone());
         self.resender.spawn(resend(Arc::clone(&shared), every, health.expect("the sink is prepared")));
         self.shared = Some(shared);
@@ -244,7 +278,7 @@ impl Sink for AlertmanagerSink {
     }
 
     async fn commit(&mut self, _: Option<CommitId>, (): &(), rejects: &mut Rejects) -> Result<(), SinkError> {
-        let Shared { endpoint, firing } = &mut *self.shared.as_ref().expect("the sink is open").lock().await;
+        let Shared { endpoint, sent } = &mut *self.shared.as_ref().expect("the sink is open").lock().await;
         let mut limit = BATCH;
         while !self.queue.is_empty() {
             // Alertmanager cannot order two versions of one alert in the same request.
@@ -256,16 +290,50 @@ impl Sink for AlertmanagerSink {
                 alerts.push(alert);
             }
             let count = alerts.len();
-            match post(endpoint, &alerts).await? {
-                Answer::Accepted => self.queue.drain(..count).for_each(|(_, alert)| match alert.ends_at {
-                    None => drop(firing.insert(alert.labels.clone(), alert)),
-                    Some(_) => drop(firing.remove(&alert.labels)),
+            match deliver(endpoint, &alerts).await? {
+                Answer::Accepted => self.queue.drain(..count).for_each(|(_, alert)| {
+                    // Repeating an end in the server's future would make the alert fire again.
+                    let alert = server_time(endpoint).and_then(|time| alert.ended_by(time)).unwrap_or(alert);
+                    sent.remove(&alert.labels);
+                    if alert.ends_at.is_none() || sent.len() < MAX_KEPT {
+                        sent.insert(alert.labels.clone(), (alert, Instant::now()));
+                    }
                 }),
                 Answer::Refused(_) if count > 1 => limit = 1,
-                Answer::Refused(reason) => self.refused.extend(self.queue.pop_front().map(|(row, _)| (row, reason))),
+                Answer::Refused(refusal) => {
+                    // An empty list is always valid, so its refusal shows that the alert is not at fault.
+                    if let Answer::Refused(Refusal { reason, .. }) = post(endpoint, &[]).await? {
+                        return Err(SinkError::retry(format!("{reason}; check that `url` is an Alertmanager's")));
+                    }
+                    self.refused.extend(self.queue.pop_front().map(|(row, _)| (row, refusal.reason)));
+                }
             }
         }
         self.refused.drain(..).for_each(|(row, reason)| rejects.push(&row, reason));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_test_servers::Alertmanager;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_alert_is_resolved_although_our_clock_is_ahead() {
+        let server = Alertmanager::start();
+        let mut endpoint = EndpointOptions::new(Secret::literal(server.url() + "/api/v2/alerts")).open().unwrap();
+        for skew in [50, 900, 3_600_000].map(Duration::from_millis) {
+            let labels = Labels::from([("alertname".to_owned(), format!("ahead by {skew:?}"))]);
+            let starts_at = now() - Duration::from_secs(60);
+            let firing = Alert { labels, annotations: json!({}), starts_at, ends_at: None };
+            assert!(matches!(deliver(&mut endpoint, &[&firing]).await, Ok(Answer::Accepted)));
+            assert!(server.alerts().unwrap().contains("ahead by"));
+            let resolved = Alert { ends_at: Some(now() + skew), ..firing };
+            assert!(matches!(deliver(&mut endpoint, &[&resolved]).await, Ok(Answer::Accepted)));
+            assert_eq!(server.alerts().unwrap().trim(), "[]");
+        }
+        assert!(matches!(post(&mut endpoint, &[]).await, Ok(Answer::Accepted)));
     }
 }

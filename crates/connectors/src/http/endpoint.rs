@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Certificate, Client, ClientBuilder, Method, StatusCode, Url, redirect};
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use reqwest::{Body, Certificate, Client, ClientBuilder, Method, StatusCode, Url, redirect};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Secret, SinkError};
 use tokio::time::Instant;
 
+use super::upload::{self, Limit};
 use crate::registry::OptionError;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,7 +36,7 @@ pub struct EndpointOptions {
     pub headers: BTreeMap<String, Secret>,
     /// A PEM file with the certificate authorities to trust. Defaults to the system's.
     pub ca_file: Option<PathBuf>,
-    /// The time limit of one request. Defaults to `"30s"`.
+    /// The longest time for which a request may make no progress. Defaults to `"30s"`.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
     pub timeout: Option<Duration>,
@@ -69,8 +70,9 @@ impl EndpointOptions {
         let headers = resolve_headers(&self.headers).map_err(SinkError::fatal)?;
         let secrets = secrets(&url, &headers);
         let builder = client(&url, headers, self.ca_file.as_deref()).map_err(SinkError::fatal)?;
-        let client = builder.timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT)).build().map_err(SinkError::fatal)?;
-        Ok(Endpoint { client, url, secrets, not_before: None })
+        let client = builder.build().map_err(SinkError::fatal)?;
+        let limit = Limit::new(self.timeout.unwrap_or(DEFAULT_TIMEOUT));
+        Ok(Endpoint { client, url, secrets, limit, not_before: None, server_time: None })
     }
 }
 
@@ -159,8 +161,16 @@ pub(super) struct Request<'a> {
 /// The final answer to a request.
 pub(super) enum Answer {
     Accepted,
-    /// The server refuses the content, with this reason.
-    Refused(String),
+    /// The server refuses the content.
+    Refused(Refusal),
+}
+
+/// The refusal of a request's content.
+pub(super) struct Refusal {
+    pub reason: String,
+    /// Whether the status shows that the rows are at fault: they conflict with others, or are too large. A server that
+    /// is misconfigured, or has changed its schema, also calls valid rows invalid.
+    pub is_certain: bool,
 }
 
 /// A client for one URL.
@@ -168,6 +178,9 @@ pub(super) struct Endpoint {
     client: Client,
     pub url: Url,
     secrets: Vec<String>,
+    limit: Limit,
+    /// The `Date` of the last response. It is rounded down to a second.
+    pub server_time: Option<SystemTime>,
     /// The end of the wait that the server has asked for.
     not_before: Option<Instant>,
 }
@@ -185,19 +198,32 @@ impl Endpoint {
             builder = builder.header("Idempotency-Key", key);
         }
         let failed = |error| SinkError::retry(format!("cannot send to {host}: {}", root_cause(&error)));
-        let mut response = builder.body(request.body).send().await.map_err(failed)?;
+        let size = request.body.len();
+        let (pieces, progress) = upload::track(request.body);
+        let response = builder.header(CONTENT_LENGTH, size).body(Body::wrap_stream(pieces)).send();
+        let stalled = |time| {
+            SinkError::retry(format!("cannot send to {host}: no progress for {}", squall::duration::format(time)))
+        };
+        let mut response = self.limit.run(size, progress, response).await.map_err(stalled)?.map_err(failed)?;
         let status = response.status();
+        self.server_time =
+            response.headers().get(DATE).and_then(|it| httpdate::parse_http_date(it.to_str().ok()?).ok());
         let wait = response.headers().get(RETRY_AFTER).and_then(|it| retry_after(it.to_str().ok()?, SystemTime::now()));
         self.not_before = wait.filter(|_| !status.is_success()).map(|wait| Instant::now() + wait);
         // Reading a short body to its end lets the connection be reused.
         let mut body = Vec::new();
-        while let (true, Ok(Some(chunk))) = (body.len() < 64 << 10, response.chunk().await) {
-            body.extend_from_slice(&chunk);
-        }
+        let read = async {
+            while let (true, Ok(Some(chunk))) = (body.len() < 64 << 10, response.chunk().await) {
+                body.extend_from_slice(&chunk);
+            }
+        };
+        // The status is the answer, even if the rest never arrives.
+        let _ = tokio::time::timeout(self.limit.timeout, read).await;
         match status.as_u16() {
             200..300 => Ok(Answer::Accepted),
             _ if blames_content(status) => {
-                Ok(Answer::Refused(format!("{host} answered {status}: {:?}", excerpt(&body, &self.secrets))))
+                let reason = format!("{host} answered {status}: {:?}", excerpt(&body, &self.secrets));
+                Ok(Answer::Refused(Refusal { reason, is_certain: matches!(status.as_u16(), 409 | 413) }))
             }
             408 | 425 | 429 | 500.. => Err(SinkError::retry(format!("{host} answered {status}"))),
             // Such a body often repeats the URL's path.

@@ -2,8 +2,10 @@
 
 mod alertmanager;
 pub(crate) mod endpoint;
+mod refusals;
 mod sink;
 mod template;
+mod upload;
 
 pub use alertmanager::AlertmanagerOptions;
 pub use endpoint::EndpointOptions;

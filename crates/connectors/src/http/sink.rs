@@ -11,9 +11,11 @@ use squall::{
     Batching, BoltDeclarer, Column, CommitId, OnError, Rejects, Rows, Secret, Sink, SinkError, TopologyBuilder, Value,
 };
 use squall_formats::{EncodeOptions, Encoder, write_json};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::endpoint::{Answer, Endpoint, EndpointOptions, Request};
+use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request};
+use super::refusals::{Refusals, Verdict};
 use super::template::Template;
 use crate::columns::{check_fields, find_column};
 use crate::file::option_error;
@@ -23,6 +25,8 @@ const DEFAULT_BATCH: usize = 500;
 const MAX_BATCH: usize = 100_000;
 /// A batch ends at this size.
 const MAX_BODY: usize = 1 << 20;
+const DEFAULT_HOLD: Duration = Duration::from_secs(15 * 60);
+const MAX_HOLD: Duration = Duration::from_secs(365 * 86_400);
 /// The columns that identify a row of an `alert` bolt.
 const ALERT_KEY: [&str; 2] = ["alert_id", "state"];
 
@@ -49,6 +53,10 @@ pub struct HttpSinkOptions {
     pub batch_size: Option<usize>,
     /// The columns from which the `Idempotency-Key` header is derived. Each row then gets its own request.
     pub idempotency_key: Option<Vec<String>>,
+    /// The longest time for which rows are held while the server refuses every row. Defaults to `"15m"`.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub max_hold: Option<Duration>,
 }
 
 /// The method of a sink's requests.
@@ -86,6 +94,7 @@ impl HttpSinkOptions {
             format: None,
             batch_size: None,
             idempotency_key: None,
+            max_hold: None,
         }
     }
 
@@ -94,6 +103,7 @@ impl HttpSinkOptions {
             |holds: bool, key: &str, message: &str| if holds { Ok(()) } else { Err(OptionError::new(key, message)) };
         require(self.body.is_none() || self.format.is_none(), "format", "`format` has no effect with `body`")?;
         require(self.body.is_some() || !self.escape_markup, "escape_markup", "`escape_markup` needs `body`")?;
+        require(self.max_hold <= Some(MAX_HOLD), "max_hold", "`max_hold` must be at most 365d")?;
         let columns = |names: &[String]| -> Result<Vec<_>, _> {
             names.iter().map(|name| find_column("idempotency_key", name, input, &[])).collect()
         };
@@ -134,13 +144,15 @@ impl SinkConnector for HttpSinkOptions {
         on_error: OnError,
         input: &[Column],
     ) -> Result<BoltDeclarer<'a>, OptionError> {
-        let plan = self.plan(input)?;
+        let (plan, max_hold) = (self.plan(input)?, self.max_hold.unwrap_or(DEFAULT_HOLD));
         Ok(topology.sink(id, on_error, move || HttpSink {
             plan: plan.clone(),
             endpoint: None,
             random: RandomState::new(),
             requests: 0,
             queue: VecDeque::new(),
+            refusals: Refusals::new(max_hold),
+            suspects: Vec::new(),
             refused: Vec::new(),
         }))
     }
@@ -172,6 +184,8 @@ struct Batch {
     rows: Vec<Encoded>,
     bytes: usize,
     idempotency_key: String,
+    /// Whether the server has accepted other rows since it refused these, so that another refusal is final.
+    is_last_try: bool,
 }
 
 struct HttpSink {
@@ -181,7 +195,10 @@ struct HttpSink {
     requests: u64,
     /// The requests of the current commit. A repeated commit continues with the first that has no answer.
     queue: VecDeque<Batch>,
-    /// The rows that the current commit has found to be refused.
+    refusals: Refusals,
+    /// The rows that were refused since the last accepted request, each with the reason.
+    suspects: Vec<(Encoded, String)>,
+    /// The rows that the current commit will reject.
     refused: Vec<(Box<[Value]>, String)>,
 }
 
@@ -198,7 +215,50 @@ impl HttpSink {
             );
             xxh3_128(&json)
         };
-        Batch { bytes: rows.iter().map(|(_, bytes)| bytes.len()).sum(), rows, idempotency_key: format!("{key:032x}") }
+        let bytes = rows.iter().map(|(_, bytes)| bytes.len()).sum();
+        Batch { rows, bytes, idempotency_key: format!("{key:032x}"), is_last_try: false }
+    }
+
+    /// Makes `rows` the next request.
+    fn send_next(&mut self, rows: Vec<Encoded>, is_last_try: bool) {
+        let batch = self.batch(rows);
+        self.queue.push_front(Batch { is_last_try, ..batch });
+    }
+
+    /// Rejects the suspected rows, or queues them again in their order.
+    fn judge_suspects(&mut self, verdict: Verdict, is_last_try: bool) {
+        let suspects = std::mem::take(&mut self.suspects).into_iter();
+        match verdict {
+            Verdict::Reject => self.refused.extend(suspects.map(|((row, _), reason)| (row, reason))),
+            Verdict::Retry => suspects.rev().for_each(|(row, _)| self.send_next(vec![row], is_last_try)),
+        }
+    }
+
+    /// Handles a refused request. Fails while rows are held.
+    fn handle_refusal(&mut self, batch: Batch, Refusal { reason, is_certain }: Refusal) -> Result<(), SinkError> {
+        let Batch { mut rows, is_last_try, .. } = batch;
+        if rows.len() > 1 {
+            // Halving finds the rows at fault, and also helps if the request was too large.
+            let second = rows.split_off(rows.len() / 2);
+            [second, rows].into_iter().for_each(|half| self.send_next(half, is_last_try));
+        } else if is_certain || is_last_try {
+            self.refused.push((rows.remove(0).0, reason));
+        } else if self.refusals.is_holding(Instant::now()) {
+            self.send_next(rows, false);
+            return Err(self.holding(&reason));
+        } else {
+            self.refusals.refused();
+            self.suspects.push((rows.remove(0), reason));
+        }
+        Ok(())
+    }
+
+    fn holding(&self, reason: &str) -> SinkError {
+        SinkError::retry(format!(
+            "the last {} rows were all refused, so rows are held: {reason}; fix the server or the sink's options, or \
+             set `max_hold = \"0s\"` if the rows are at fault",
+            self.refusals.run()
+        ))
     }
 }
 
@@ -263,20 +323,21 @@ impl Sink for HttpSink {
         while let Some(batch) = self.queue.front() {
             let endpoint = self.endpoint.as_mut().expect("the sink is open");
             let answer = endpoint.send(self.plan.request(batch)).await?;
-            let (Some(Batch { mut rows, .. }), Answer::Refused(reason)) = (self.queue.pop_front(), answer) else {
-                continue;
-            };
-            if rows.len() == 1 {
-                self.refused.push((rows.remove(0).0, reason));
-                continue;
-            }
-            // Halving finds the rows at fault, and also helps if the request was too large.
-            let second = rows.split_off(rows.len() / 2);
-            for half in [second, rows] {
-                let batch = self.batch(half);
-                self.queue.push_front(batch);
+            if let (Some(batch), Answer::Refused(refusal)) = (self.queue.pop_front(), answer) {
+                self.handle_refusal(batch, refusal)?;
+            } else {
+                let verdict = self.refusals.accepted();
+                self.judge_suspects(verdict, true);
             }
         }
+        if let Some((_, reason)) = self.suspects.last() {
+            let (error, verdict) = (self.holding(reason), self.refusals.ended(Instant::now()));
+            self.judge_suspects(verdict, false);
+            if verdict == Verdict::Retry {
+                return Err(error);
+            }
+        }
+        self.refusals.committed();
         self.refused.drain(..).for_each(|(row, reason)| rejects.push(&row, reason));
         Ok(())
     }

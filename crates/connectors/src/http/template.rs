@@ -80,12 +80,29 @@ impl Template {
                     out.pop();
                 }
                 Escape::Form => out.extend(utf8_percent_encode(&text, NON_ALPHANUMERIC).flat_map(str::bytes)),
-                Escape::Markup => out.extend(text.replace('"', "&quot;").replace('\'', "&#39;").bytes()),
+                Escape::Markup => text.chars().for_each(|letter| push_markup(letter, out)),
                 Escape::Plain => out.extend(text.bytes()),
             }
         }
         out.extend_from_slice(self.end.as_bytes());
     }
+}
+
+/// Appends a character of XML or HTML text in which `&`, `<` and `>` are already escaped.
+fn push_markup(letter: char, out: &mut Vec<u8>) {
+    let mut buffer = [0; 4];
+    let text = match letter {
+        '"' => "&quot;",
+        '\'' => "&#39;",
+        // A parser turns these into spaces in an attribute, and drops the carriage return of a line ending.
+        '\t' => "&#9;",
+        '\n' => "&#10;",
+        '\r' => "&#13;",
+        // XML 1.0 does not allow these, even as character references.
+        '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => "\u{fffd}",
+        other => other.encode_utf8(&mut buffer),
+    };
+    out.extend_from_slice(text.as_bytes());
 }
 
 /// Returns a value as text. NULL is empty, and lists and maps are JSON.
@@ -127,6 +144,12 @@ mod tests {
         ] {
             assert_eq!(render(body, content_type, escape_markup, "<!x>&\"").unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn control_characters_keep_xml_well_formed() {
+        let body = render("<a>{{a}}</a>", "application/xml", false, "\0\x1b[1mé\u{ffff}\t\r\n").unwrap();
+        assert_eq!(body, "<a>\u{fffd}\u{fffd}[1mé\u{fffd}&#9;&#13;&#10;</a>");
     }
 
     #[test]

@@ -10,13 +10,16 @@ use hyper::header::{AUTHORIZATION, CONTENT_ENCODING, ORIGIN};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use squall_formats::Size;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
 
 use super::IngestOptions;
 
 /// The most requests that wait for an answer.
 pub(super) const MAX_REQUESTS: usize = 512;
-/// The time that a client has to send a body.
+/// The time that a client has to send each `MIN_PROGRESS` bytes of a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A client that sends less would hold its share of the budget almost without end.
+const MIN_PROGRESS: usize = 64 << 10;
 
 /// The status and the reason with which a request is refused.
 pub(super) struct Refusal(pub StatusCode, pub String);
@@ -74,9 +77,7 @@ impl Admission {
             }
         };
         let mut permit = self.acquire(self.min_charge)?;
-        let timed_out = |_| Refusal::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive within 60 s");
-        let read = tokio::time::timeout(BODY_TIMEOUT, self.read(request.into_body(), &mut permit));
-        let mut body = read.await.map_err(timed_out)??;
+        let mut body = self.read(request.into_body(), &mut permit).await?;
         if is_gzip {
             body = self.decompress(&body)?;
             self.grow(&mut permit, body.len())?;
@@ -111,10 +112,15 @@ impl Admission {
         let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
         self.grow(permit, announced)?;
         let mut bytes = Vec::with_capacity(announced);
-        while let Some(frame) = body.frame().await {
+        let timed_out = |_| Refusal::new(StatusCode::REQUEST_TIMEOUT, "less than 64 KiB of the body arrived in 60 s");
+        let mut deadline = Instant::now() + BODY_TIMEOUT;
+        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(timed_out)? {
             let frame = frame.map_err(|_| Refusal::new(StatusCode::BAD_REQUEST, "the body is incomplete"))?;
             if let Some(data) = frame.data_ref() {
                 self.grow(permit, bytes.len() + data.len())?;
+                if (bytes.len() + data.len()) / MIN_PROGRESS > bytes.len() / MIN_PROGRESS {
+                    deadline = Instant::now() + BODY_TIMEOUT;
+                }
                 bytes.extend_from_slice(data);
             }
         }

@@ -1,7 +1,6 @@
 //! Passes the accepted requests to the runtime, and answers them when it commits their positions.
 
 use std::collections::VecDeque;
-use std::io;
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -185,7 +184,7 @@ impl Splitter {
 
     /// Returns `false` if the task has closed.
     fn pass_on(&self, Delivery { body, waiter }: Delivery, number: u64) -> bool {
-        let mut reader = Reader::new(io::Cursor::new(body), &format!("request {number}"), &self.sender.decoder);
+        let mut reader = Reader::body(body, &format!("request {number}"), &self.sender.decoder);
         loop {
             let chunk = match reader.next(false) {
                 Ok(Step::Chunk(chunk)) => chunk,

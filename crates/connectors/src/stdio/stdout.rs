@@ -78,7 +78,7 @@ impl Stdout {
 fn escape_controls(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for c in String::from_utf8_lossy(bytes).chars() {
-        if c.is_control() && !matches!(c, '\n' | '\t') {
+        if (c.is_control() && !matches!(c, '\n' | '\t')) || squall_types::is_bidi_control(c) {
             text.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             text.push(c);
@@ -122,5 +122,6 @@ mod tests {
     #[test]
     fn terminal_controls_are_escaped() {
         assert_eq!(super::escape_controls("a\x1b[2J\u{9b}é\t\r\n".as_bytes()), "a\\u001b[2J\\u009bé\t\\u000d\n");
+        assert_eq!(super::escape_controls("a\u{202e}b".as_bytes()), "a\\u202eb");
     }
 }

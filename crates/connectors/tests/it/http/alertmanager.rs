@@ -5,7 +5,14 @@ use squall_test_servers::{Alertmanager, wait_for};
 
 use crate::job::Job;
 
-fn row(device: &str, state: &str, started_at: &str, at: &str) -> String {
+pub fn fields() -> Value {
+    json!({
+        "rule": "text", "device-id": "text", "state": "text", "started_at": "timestamp", "at": "timestamp",
+        "alert_id": "text", "reason": "text", "message": "text", "labels": "json",
+    })
+}
+
+pub fn row(device: &str, state: &str, started_at: &str, at: &str) -> String {
     let time = |second: &str| format!("2020-01-01T00:00:{second}Z");
     let row = json!({
         "rule": "overheat", "device-id": device, "state": state, "started_at": time(started_at), "at": time(at),
@@ -26,11 +33,7 @@ fn wait_for_firing(server: &Alertmanager, devices: &[&str]) -> Vec<Value> {
 #[test]
 fn alerts_fire_resolve_and_survive_restarts_of_both_sides() {
     let mut server = Alertmanager::start();
-    let fields = json!({
-        "rule": "text", "device-id": "text", "state": "text", "started_at": "timestamp", "at": "timestamp",
-        "alert_id": "text", "reason": "text", "message": "text", "labels": "json",
-    });
-    let mut job = Job::writing(fields, json!({ "type": "alertmanager", "url": server.url(), "resend_every": "1s" }));
+    let mut job = Job::writing(fields(), json!({ "type": "alertmanager", "url": server.url(), "resend_every": "1s" }));
     (job.spec.source["follow"], job.spec.durable) = (true.into(), true);
     job.feed(
         &[row("a", "firing", "01", "01"), row("b", "firing", "02", "02"), row("c", "firing", "02", "02")].concat(),

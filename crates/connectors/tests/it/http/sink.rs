@@ -1,6 +1,7 @@
 //! The HTTP sink.
 
 use std::future::IntoFuture as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ struct Server {
 }
 
 impl Server {
-    fn start(port: &Port, status: fn(usize, &str) -> u16) -> Self {
+    fn start(port: &Port, status: impl Fn(usize, &str) -> u16 + Clone + Send + Sync + 'static) -> Self {
         let received = Arc::<Mutex<Vec<Received>>>::default();
         let log = Arc::clone(&received);
         let handler = move |headers: HeaderMap, body: String| async move {
@@ -86,6 +87,66 @@ fn only_the_rows_that_the_server_refuses_are_rejected() {
     assert_eq!(server.accepted_ids(), Vec::from_iter((0..16).filter(|id| *id != 13)));
     let rejected = job.rejected();
     assert!(rejected.len() == 1 && rejected[0]["reason"].as_str().unwrap().contains("400 Bad Request"), "{rejected:?}");
+}
+
+#[test]
+fn rows_are_held_while_the_server_refuses_all_of_them() {
+    let (port, is_fixed) = (Port::reserve(), Arc::new(AtomicBool::new(false)));
+    let fixed = is_fixed.clone();
+    let server = Server::start(
+        &port,
+        move |_, body| if fixed.load(Ordering::Relaxed) && !body.contains(":13}") { 200 } else { 400 },
+    );
+    let mut job = job(&port, json!({ "id": "int" }), json!({}));
+    job.feed(&id_lines(0..20));
+    job.start();
+    job.wait_until("the cause", |job| {
+        job.problem("sink").is_some_and(|it| it.contains("all refused") && it.contains("reply"))
+    });
+    is_fixed.store(true, Ordering::Relaxed);
+    job.wait().unwrap();
+    assert_eq!(server.accepted_ids(), Vec::from_iter((0..20).filter(|id| *id != 13)));
+    assert_eq!(job.rejected().len(), 1);
+    assert!(server.received.lock().unwrap().iter().all(|it| it.headers["content-length"] == it.body.len().to_string()));
+}
+
+#[test]
+fn rows_that_were_refused_just_before_a_repair_are_sent_again() {
+    let port = Port::reserve();
+    let server = Server::start(&port, |earlier, _| if earlier < 40 { 422 } else { 200 });
+    let mut job = job(&port, json!({ "id": "int" }), json!({}));
+    job.feed(&id_lines(0..32));
+    job.run().unwrap();
+    let mut accepted = server.accepted_ids();
+    accepted.sort_unstable();
+    assert_eq!((accepted, job.rejected().len()), (Vec::from_iter(0..32), 0));
+}
+
+#[test]
+fn invalid_rows_do_not_block_the_sink_for_ever() {
+    for (status, options) in [(400, json!({ "max_hold": "100ms" })), (409, json!({}))] {
+        let port = Port::reserve();
+        let _server = Server::start(&port, move |_, _| status);
+        let mut job = job(&port, json!({ "id": "int" }), options);
+        job.feed(&id_lines(0..12));
+        job.run().unwrap();
+        assert_eq!(job.rejected().len(), 12);
+    }
+}
+
+#[test]
+fn an_alert_waits_for_a_server_that_refuses_everything_and_its_end_is_repeated() {
+    let port = Port::reserve();
+    let server = Server::start(&port, |earlier, _| if earlier < 2 { 400 } else { 200 });
+    let mut job = job(&port, super::alertmanager::fields(), json!({ "type": "alertmanager", "resend_every": "1s" }));
+    job.spec.source["follow"] = true.into();
+    job.feed(&super::alertmanager::row("a", "resolved", "01", "02"));
+    job.start();
+    job.wait_until("a repeated alert", |_| {
+        let received = server.received.lock().unwrap();
+        received.iter().filter(|it| it.status == 200 && it.body.contains("2020-01-01T00:00:02Z")).count() >= 2
+    });
+    assert_eq!(job.rejected().len(), 0);
 }
 
 #[test]

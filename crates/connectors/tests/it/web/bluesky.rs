@@ -48,6 +48,17 @@ fn without_start_the_first_start_time_is_kept_across_runs() {
 }
 
 #[test]
+fn events_before_start_are_not_emitted() {
+    let server = StreamServer::start();
+    server.state().ignores_cursor = true;
+    let mut job = server.job("bluesky", "topic");
+    job.spec.source["start"] = "2023-11-14T22:13:20.002Z".into();
+    server.publish(&job, &id_lines(0..8));
+    job.start();
+    receive(&job, 4..8);
+}
+
+#[test]
 fn an_expired_position_is_an_error_unless_loss_is_allowed() {
     let server = StreamServer::start();
     let mut job = server.job("bluesky", "topic");

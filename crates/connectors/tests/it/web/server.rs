@@ -39,6 +39,8 @@ pub struct State {
     pub pings: usize,
     /// While this is set, the server reads and writes nothing.
     pub is_frozen: bool,
+    /// While this is set, a Jetstream sends all events, as it does from now on for a cursor in its future.
+    pub ignores_cursor: bool,
     is_listening: bool,
     /// The connections that were accepted at a lower value have ended.
     epoch: u64,
@@ -227,6 +229,7 @@ impl Connection {
         }
         let target = head.split(' ').nth(1).unwrap();
         let (topic, query) = target.split_once('?').unwrap_or((target, ""));
+        let query = if self.state()?.ignores_cursor { "cursor=1" } else { query };
         let Some(key) = header(&head, "sec-websocket-key") else {
             return self.events(stream, topic, header(&head, "last-event-id").map_or(0, |id| id.parse().unwrap()));
         };

@@ -1,0 +1,109 @@
+//! Decides whether refused rows are at fault, or the server refuses every row.
+//!
+//! A status does not tell, so a long run of refusals counts as a fault of the server. Its rows are held and sent again.
+//! The hold has a limit, because the rows may all be invalid.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The number of consecutive refused rows from which the server is suspected.
+const MIN_RUN: u32 = 10;
+/// The time for which rows are held, for each row of the run.
+const HOLD_PER_ROW: Duration = Duration::from_secs(10);
+
+/// The next step for the rows that were refused since the last accepted request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Reject,
+    Retry,
+}
+
+/// The refusals since the last accepted request.
+pub(super) struct Refusals {
+    max_hold: Duration,
+    run: u32,
+    /// The end of the current commit's hold.
+    held_until: Option<Instant>,
+}
+
+impl Refusals {
+    pub fn new(max_hold: Duration) -> Self {
+        Self { max_hold, run: 0, held_until: None }
+    }
+
+    /// Returns the number of consecutive refused rows.
+    pub fn run(&self) -> u32 {
+        self.run
+    }
+
+    fn suspects_server(&self) -> bool {
+        self.run >= MIN_RUN && !self.max_hold.is_zero()
+    }
+
+    /// Returns `true` while rows are held. Only the first of them is then sent.
+    pub fn is_holding(&self, now: Instant) -> bool {
+        self.held_until.is_some_and(|until| now < until)
+    }
+
+    /// Records a refused row.
+    pub fn refused(&mut self) {
+        self.run = self.run.saturating_add(u32::from(self.held_until.is_none()));
+    }
+
+    /// Records an accepted request. After a long run, the server may just have been repaired.
+    pub fn accepted(&mut self) -> Verdict {
+        let verdict = if self.suspects_server() { Verdict::Retry } else { Verdict::Reject };
+        (self.run, self.held_until) = (0, None);
+        verdict
+    }
+
+    /// Records that a commit has ended with refused rows. [`Verdict::Retry`] starts a hold.
+    pub fn ended(&mut self, now: Instant) -> Verdict {
+        if self.held_until.take().is_some() || !self.suspects_server() {
+            return Verdict::Reject;
+        }
+        self.held_until = Some(now + HOLD_PER_ROW.saturating_mul(self.run).min(self.max_hold));
+        Verdict::Retry
+    }
+
+    /// Records that a commit has succeeded.
+    pub fn committed(&mut self) {
+        self.held_until = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(count: u32, max_hold: u64) -> Refusals {
+        let mut refusals = Refusals::new(Duration::from_secs(max_hold));
+        (0..count).for_each(|_| refusals.refused());
+        refusals
+    }
+
+    #[test]
+    fn only_a_long_run_is_held_or_sent_again() {
+        for (count, max_hold, verdict) in
+            [(9, 900, Verdict::Reject), (10, 900, Verdict::Retry), (99, 0, Verdict::Reject)]
+        {
+            assert_eq!(after(count, max_hold).ended(Instant::now()), verdict);
+            assert_eq!(after(count, max_hold).accepted(), verdict);
+        }
+    }
+
+    #[test]
+    fn a_hold_grows_with_the_run_and_each_commit_gets_one() {
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        for (count, end) in [(10, 100), (500, 900)] {
+            let mut refusals = after(count, 900);
+            assert_eq!(refusals.ended(start), Verdict::Retry);
+            assert!(refusals.is_holding(at(end - 1)) && !refusals.is_holding(at(end)));
+            assert_eq!(refusals.ended(at(end)), Verdict::Reject);
+            refusals.refused();
+            assert_eq!(refusals.ended(at(end)), Verdict::Retry);
+        }
+    }
+}
