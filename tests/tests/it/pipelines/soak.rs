@@ -1,7 +1,9 @@
-//! The exactly-once proof under a long series of kills, freezes and partitions.
+//! The exactly-once proof and the conservation check under a long series of faults.
 //!
 //! `SQUALL_SOAK_FAULTS` sets the number of faults, and `SQUALL_SOAK_SEED` repeats a schedule. Every host can always
 //! reach Kafka and PostgreSQL, so a process that is cut off from the cluster can still try to commit.
+
+mod conservation;
 
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -11,13 +13,21 @@ use squall_test_servers::{Kafka, Postgres, wait_for};
 use squall_tests::whole::{Signal, SlotProcess, Whole, kill, signal};
 use squall_tests::{Rng, program};
 
-use super::proof::{NAME, Proof};
+use self::conservation::Conservation;
+use super::proof::{self, Proof};
 
 /// Each host runs a master and a worker.
 const HOSTS: [u8; 3] = [1, 2, 3];
+const TOPOLOGIES: [&str; 2] = [proof::NAME, conservation::NAME];
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
+    /// The producers send nothing until the sources are idle, and then send the rows of that time.
+    StallProducers,
+    /// Some rows of the next wave are dated far ahead or behind.
+    WrongClocks,
+    /// Kills a worker's daemon but not its slots. It stays down until the next wave has been committed.
+    KillDaemon,
     KillSlot,
     FreezeSlot,
     /// Cuts a host off from the others.
@@ -33,7 +43,10 @@ enum Fault {
 }
 
 /// The faults take turns, so that a short run has different ones.
-const FAULTS: [Fault; 9] = [
+const FAULTS: [Fault; 12] = [
+    Fault::StallProducers,
+    Fault::WrongClocks,
+    Fault::KillDaemon,
     Fault::KillSlot,
     Fault::FreezeSlot,
     Fault::Partition,
@@ -61,6 +74,8 @@ struct Field {
     servers: [String; 2],
     forwarders: Vec<Forwarder>,
     rng: Rng,
+    /// The worker whose daemon is down.
+    dead_daemon: Option<String>,
 }
 
 impl Field {
@@ -79,7 +94,8 @@ impl Field {
 
     fn slots(&self) -> Vec<SlotProcess> {
         wait_for("a running slot", || {
-            let running = self.cluster.slots(NAME)?.into_iter().filter(|slot| slot.pid > 0);
+            let [first, second] = TOPOLOGIES.map(|name| self.cluster.slots(name));
+            let running = first?.into_iter().chain(second?).filter(|slot| slot.pid > 0);
             Some(running.collect::<Vec<_>>()).filter(|slots| !slots.is_empty()).ok_or("none".to_owned())
         })
     }
@@ -113,6 +129,18 @@ impl Field {
         let mut hosts = HOSTS;
         hosts.rotate_left(self.rng.below(HOSTS.len()));
         match fault {
+            Fault::StallProducers => {
+                sleep(conservation::IDLE_AFTER * 2);
+                self.linger();
+            }
+            Fault::WrongClocks => {}
+            Fault::KillDaemon => {
+                let slots = self.slots();
+                let worker = self.rng.pick(&slots).worker.clone();
+                self.cluster.kill_and_wait(&worker);
+                self.linger();
+                self.dead_daemon = Some(worker);
+            }
             Fault::KillSlot => kill(self.any_slot()),
             Fault::FreezeSlot => {
                 let pid = self.any_slot();
@@ -151,7 +179,7 @@ async fn output_is_exactly_once_after_mixed_faults() {
     let (kafka, postgres) = (Kafka::start(), Postgres::start());
     let both: &[&str] = &["master", "worker"];
     let (cluster, servers) = (Whole::on_hosts(&[both; 3], &[]), [kafka.brokers(), postgres.address()]);
-    let mut field = Field { cluster, servers, forwarders: Vec::new(), rng: Rng::new(seed) };
+    let mut field = Field { cluster, servers, forwarders: Vec::new(), rng: Rng::new(seed), dead_daemon: None };
     [None].into_iter().chain(HOSTS.map(Some)).for_each(|host| field.forward(host));
     wait_for("three workers", || {
         let workers = field.cluster.json(&["workers"])?;
@@ -159,15 +187,23 @@ async fn output_is_exactly_once_after_mixed_faults() {
     });
 
     let mut proof = Proof::start(&field.cluster, &kafka, &postgres);
+    let mut conservation = Conservation::start(&field.cluster, &kafka);
     proof.send_wave(&field.cluster);
+    conservation.send_wave(&field.cluster, false);
     for (number, fault) in (1..=faults).zip(FAULTS.into_iter().cycle()) {
         // A lost host leaves the topology on fewer workers. This is refused during a migration, which is harmless.
-        let _ = field.cluster.squall(&["rebalance", NAME, "--evenly"]);
+        TOPOLOGIES.iter().for_each(|name| drop(field.cluster.squall(&["rebalance", name, "--evenly"])));
         sleep(field.rng.between(Duration::ZERO, Duration::from_millis(800)));
         field.inject(fault).await;
         let healed = Instant::now();
         proof.send_wave(&field.cluster);
         println!("fault {number}: {fault:?}; new records were committed after {:.1?}", healed.elapsed());
+        // Wrong clocks also meet the recovery from other faults.
+        conservation.send_wave(&field.cluster, fault == Fault::WrongClocks || field.rng.percent(20));
+        if let Some(worker) = field.dead_daemon.take() {
+            field.cluster.revive(&worker);
+        }
     }
     proof.verify(&field.cluster);
+    conservation.verify(&field.cluster);
 }
