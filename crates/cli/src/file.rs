@@ -1,11 +1,27 @@
-//! Creates output files without overwriting existing ones or leaving partial downloads.
+//! Reads files of settings, and creates output files without overwriting existing ones or leaving partial downloads.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Seek as _, Write as _};
+use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tempfile::{NamedTempFile, PersistError};
+
+/// The size limit of a file of settings.
+const MAX_SETTINGS_BYTES: u64 = 256 << 10;
+
+/// Reads a configuration file, or another small file of settings.
+///
+/// # Errors
+/// Fails if the file cannot be read, is too large or is not UTF-8.
+pub fn read_settings(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_SETTINGS_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_SETTINGS_BYTES {
+        let message = format!("the file is larger than {} KiB, the limit for settings", MAX_SETTINGS_BYTES >> 10);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    io::read_to_string(bytes.as_slice())
+}
 
 /// Creates a new file. Only the owner can read a `secret` file.
 ///

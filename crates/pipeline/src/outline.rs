@@ -23,6 +23,8 @@ pub struct Outline {
     pub checkpoint_interval: Option<String>,
     /// The tables, then the components, each after those that it reads.
     pub components: Vec<ComponentOutline>,
+    /// Likely mistakes that do not make the file invalid.
+    pub warnings: Vec<String>,
 }
 
 /// The section of the file that declares a component.
@@ -91,6 +93,7 @@ impl Pipeline {
             bounded: !self.components.iter().any(is_live),
             checkpoint_interval: self.checkpoints().map(|it| squall::duration::format(it.interval)),
             components: self.tables.iter().map(table_outline).chain(components).collect(),
+            warnings: crate::check::templates::warnings(&self.root),
         }
     }
 
@@ -152,6 +155,7 @@ impl fmt::Display for Outline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ends = if self.bounded { "ends with its input" } else { "runs until it is stopped" };
         writeln!(f, "{}: valid; {ends}", self.name)?;
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "warning: {warning}"))?;
         if let Some(interval) = &self.checkpoint_interval {
             writeln!(
                 f,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use miette::{GraphicalReportHandler, GraphicalTheme, LabeledSpan, MietteDiagnostic, NamedSource, Report};
-use squall_types::{Code, nearest};
+use squall_types::{Code, is_bidi_control, nearest};
 
 use crate::codes;
 
@@ -114,7 +114,7 @@ impl Problems {
 pub(crate) fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for letter in text.chars() {
-        if letter.is_control() {
+        if letter.is_control() || is_bidi_control(letter) {
             printable.extend(letter.escape_default());
         } else {
             printable.push(letter);
@@ -134,7 +134,8 @@ impl Quotable {
     /// Masks passwords in URLs, the values of keys that look secret, and control characters.
     pub fn new(name: &str, text: &str) -> Self {
         let mut quotable = Self { name: printable(name), text: text.to_owned() };
-        let controls = text.match_indices(|it: char| it.is_control() && !matches!(it, '\n' | '\r' | '\t'));
+        let controls = text
+            .match_indices(|it: char| (it.is_control() && !matches!(it, '\n' | '\r' | '\t')) || is_bidi_control(it));
         for span in controls.map(|(at, found)| at..at + found.len()).chain(crate::secrets::likely_secrets(text)) {
             quotable.mask(&span);
         }

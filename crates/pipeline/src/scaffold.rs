@@ -3,15 +3,19 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::Serialize;
 use squall::DataType;
 use squall_connectors::file;
-use squall_formats::{Field, Fields, Sample, infer_stream};
+use squall_formats::{Disorder, Field, Fields, Sample, infer_stream};
 
 use crate::document::write::{key, string};
 use crate::model::Pipeline;
 use crate::problem::printable;
+
+/// A `max_delay` that is longer than the years 1 to 9999.
+const UNLIMITED_DELAY: &str = "3660000d";
 
 /// Returns a topology file that reads `sample` and prints its rows. Guesses about the data become comments that
 /// start with `# Check: `.
@@ -36,8 +40,7 @@ pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     }
     let time = fields.columns().into_iter().find(|column| column.data_type == DataType::Timestamp);
     if let Some(time) = &time {
-        file += "# Windows need an event time. Rows that are more than max_delay out of order are late.\n";
-        file += &format!("# event_time = {{ field = {}, max_delay = \"1m\" }}\n", string(&time.name));
+        file += &event_time(&time.name, inferred.disorder.as_ref());
     }
     file += "\n[spout.events.fields]\n";
     file.extend(inferred.notes.iter().map(|note| format!("# Check: {}\n", printable(note))));
@@ -48,6 +51,39 @@ pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     file += "\n[sink.out]\ntype = \"stdout\"\ninput = \"selected\"\nformat = \"json\"\n";
     let checked = Pipeline::parse(name, file.as_bytes(), &[]);
     checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
+}
+
+/// Returns comments that propose an `event_time` with which no row of the sample is late.
+fn event_time(field: &str, disorder: Option<&Disorder>) -> String {
+    let (max_delay, finding) = match disorder {
+        Some(Disorder { is_complete: true, max_delay, .. }) if max_delay.is_zero() => {
+            (round_up(*max_delay), "The sample is in order.".to_owned())
+        }
+        Some(Disorder { is_complete: true, max_delay, .. }) => {
+            (round_up(*max_delay), format!("The sample is up to {} out of order.", round_up(*max_delay)))
+        }
+        _ => (
+            UNLIMITED_DELAY.to_owned(),
+            "Not all rows were measured, so this keeps every window open until the input ends. If the input is sorted\n\
+             # or live, lower max_delay to get results sooner and to use less memory."
+                .to_owned(),
+        ),
+    };
+    format!(
+        "# Windows need an event time. Rows that are more than max_delay out of order are late.\n# {finding}\n\
+         # event_time = {{ field = {}, max_delay = \"{max_delay}\" }}\n",
+        string(field)
+    )
+}
+
+/// Returns the next whole number of minutes, hours or days above `delay`.
+fn round_up(delay: Duration) -> String {
+    let (seconds, unit) = match delay.as_secs() {
+        0..3_600 => (60, 'm'),
+        3_600..86_400 => (3_600, 'h'),
+        _ => (86_400, 'd'),
+    };
+    format!("{}{unit}", delay.as_secs() / seconds + 1)
 }
 
 /// Returns the `path` of a file source, or `None` for standard input, and the options that read the sample.

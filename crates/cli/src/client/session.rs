@@ -25,7 +25,7 @@ impl Session {
 
 /// Loads the client settings from the flags, environment and settings file.
 pub fn settings(flags: &SettingsFlags) -> Result<Settings, CliError> {
-    let read = |path: &std::path::PathBuf| match std::fs::read_to_string(path) {
+    let read = |path: &std::path::PathBuf| match crate::file::read_settings(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         text => text.map(Some),
     };

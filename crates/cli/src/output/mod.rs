@@ -1,4 +1,6 @@
 //! Writes command results to stdout as tables or JSON.
+//!
+//! Text may quote data, so bidirectional controls in it are escaped. They would reorder the rest of their line.
 
 mod format;
 mod numbers;
@@ -9,6 +11,8 @@ use std::io::{self, Write as _};
 pub use format::{ago, bytes, health, master_role, role, silence, size, slot, topology_state, utc, worker_state};
 pub use numbers::{Grouped, Micros};
 pub use table::Table;
+
+use squall_types::escape_bidi;
 
 use crate::error::CliError;
 
@@ -56,7 +60,7 @@ pub fn show(view: &impl View, output: Output) -> Result<(), CliError> {
 
 /// Writes to stderr, ignoring write errors.
 pub fn write_stderr(text: &str) {
-    let _ = io::stderr().lock().write_all(text.as_bytes());
+    let _ = io::stderr().lock().write_all(escape_bidi(text).as_bytes());
 }
 
 /// Writes to stdout. Who reads it may have seen enough: that is no error.
@@ -64,10 +68,10 @@ pub fn write_stderr(text: &str) {
 /// # Errors
 /// If stdout doesn't take it.
 pub fn write(text: &str) -> Result<(), CliError> {
-    write_bytes(text.as_bytes())
+    write_on(text).map(drop)
 }
 
-/// The same for bytes.
+/// Writes bytes to stdout unchanged.
 ///
 /// # Errors
 /// If stdout doesn't take them.
@@ -80,7 +84,7 @@ pub fn write_bytes(bytes: &[u8]) -> Result<(), CliError> {
 /// # Errors
 /// If stdout doesn't take it.
 pub fn write_on(text: &str) -> Result<bool, CliError> {
-    put(text.as_bytes())
+    put(escape_bidi(text).as_bytes())
 }
 
 fn put(bytes: &[u8]) -> Result<bool, CliError> {

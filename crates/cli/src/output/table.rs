@@ -16,7 +16,7 @@ impl Table {
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let clean = |cell: String| {
             let shown: String = cell.replace('\n', " ").chars().filter(|char| !char.is_control()).collect();
-            if shown.is_empty() { "-".to_owned() } else { shown }
+            if shown.is_empty() { "-".to_owned() } else { squall_types::escape_bidi(&shown).into_owned() }
         };
         self.rows.push(cells.into_iter().map(clean).collect());
     }
@@ -52,6 +52,7 @@ mod tests {
     fn control_characters_do_not_get_to_the_terminal() {
         let mut table = Table::new(["A"]);
         table.row(["x\u{1b}[2Jy\nz".to_owned()]);
-        assert_eq!(table.text(""), "A\nx[2Jy z\n");
+        table.row(["a\u{202e}b".to_owned()]);
+        assert_eq!(table.text(""), "A\nx[2Jy z\na\\u202eb\n");
     }
 }

@@ -10,5 +10,6 @@ mod demo;
 mod deploy;
 mod event_time;
 mod helm;
+mod limits;
 mod new;
 mod pipeline;

@@ -78,7 +78,7 @@ test("an edge can be tapped, and the tap ends when its panel closes", async ({ p
 });
 
 test("a topology's tabs show its errors, logs, history, placement and versions", async ({ page, cluster }) => {
-  addOrder(cluster, { shop: `logged ${MARKUP}`, amount: 1 });
+  addOrder(cluster, { shop: `logged ${MARKUP}\u202e`, amount: 1 });
   addOrder(cluster, { shop: "other", amount: 1 });
   addOrder(cluster, { shop: "bad", amount: MARKUP });
   await page.goto(`${cluster.url}/#/topologies/shop?component=orders`);
@@ -95,7 +95,7 @@ test("a topology's tabs show its errors, logs, history, placement and versions",
   await expect(log).toContainText("other");
   await page.getByLabel("Search").fill("log+ed <");
   await expect(log).not.toContainText("other");
-  await expect(log).toContainText(`logged ${MARKUP}`);
+  await expect(log).toContainText(`logged ${MARKUP}\\u202e`);
   addOrder(cluster, { shop: "logged <live>", amount: 1 });
   await expect(log).toContainText("logged <live>");
   await expectNoMarkup(page);

@@ -8,6 +8,7 @@ mod components;
 mod event_time;
 mod graph;
 mod paths;
+pub(crate) mod templates;
 mod view;
 
 use std::collections::BTreeSet;

@@ -26,7 +26,7 @@ pub fn data_dir(kind: &str) -> Option<PathBuf> {
 /// Reads a configuration file.
 pub fn read(path: &Path) -> Result<String, CliError> {
     let unreadable = |source| config::ConfigError::Unreadable { path: path.to_owned(), source };
-    std::fs::read_to_string(path).map_err(|source| CliError::Config(unreadable(source).into()))
+    crate::file::read_settings(path).map_err(|source| CliError::Config(unreadable(source).into()))
 }
 
 /// Collects a daemon's configuration file, environment and flags.

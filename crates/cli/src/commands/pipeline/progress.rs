@@ -84,7 +84,8 @@ fn is_file(stream: &impl std::os::fd::AsFd) -> bool {
 
 impl Write for Progress {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.bar.suspend(|| io::stderr().write_all(bytes)).map(|()| bytes.len())
+        self.bar.suspend(|| crate::output::write_stderr(&String::from_utf8_lossy(bytes)));
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

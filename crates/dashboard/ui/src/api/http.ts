@@ -32,9 +32,16 @@ export function apiUrl(segments: string[], query?: Query): string {
   return `api/v1/${pathOf(segments, query)}`;
 }
 
+/** Parses a response. Bidirectional controls become visible escapes, because they would reorder the text after them. */
+export function parseJson<T>(json: string): T {
+  const visible = (control: string): string => `\\\\u${control.charCodeAt(0).toString(16)}`;
+  return JSON.parse(json.replace(/[\u202a-\u202e\u2066-\u2069]/g, visible));
+}
+
 /** Reads an error response, which may come from a proxy instead of Squall. */
 export async function failureOf(response: Response): Promise<Failure> {
-  const body = await response.json().catch(() => null);
+  const parsed = response.text().then(parseJson<Failure | null>);
+  const body = await parsed.catch(() => null);
   if (typeof body?.cause === "string") return body;
   const { status } = response;
   return { status, code: "", cause: `the server answered with HTTP ${status}`, next_step: "", retry: status >= 500 };
@@ -50,7 +57,7 @@ export async function request<T>(method: string, url: string, body?: unknown): P
   try {
     const json = body !== undefined && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
     const response = await fetch(url, { method, signal: AbortSignal.timeout(TIMEOUT_MS), ...json });
-    if (response.ok) return { value: response.status === 204 ? null : await response.json() } as Result<T>;
+    if (response.ok) return { value: parseJson<T>(response.status === 204 ? "null" : await response.text()) };
     const failure = await failureOf(response);
     reportSignOut(failure);
     return { failure };

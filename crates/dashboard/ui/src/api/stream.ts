@@ -1,6 +1,6 @@
 // Server-sent events with reconnection. `EventSource` hides error responses and has no back-off, so this uses `fetch`.
 
-import { failureOf, reportSignOut, UNREACHABLE } from "./http";
+import { failureOf, parseJson, reportSignOut, UNREACHABLE } from "./http";
 import type { Cluster, Event as ClusterEvent, Failure, LogBatch, TapBatch, TopologyDetail, ViewUpdate } from "./types";
 
 /** A connection that sends nothing for this long, not even a ping, is replaced. */
@@ -71,8 +71,8 @@ async function connect(url: string, receive: Receiver, signal: AbortSignal): Pro
       buffer = messages.pop() ?? "";
       for (const message of messages) {
         const name = field(message, "event");
-        if (name === "failure") return JSON.parse(field(message, "data"));
-        if (name) receive(name, JSON.parse(field(message, "data")));
+        if (name === "failure") return parseJson(field(message, "data"));
+        if (name) receive(name, parseJson(field(message, "data")));
       }
     }
     return UNREACHABLE;
