@@ -79,6 +79,10 @@ pub struct Chain {
     /// Time spent on the head rows since the batch began.
     spent_ns: u64,
     turn: usize,
+    /// The node that ran in the last step.
+    stepped: usize,
+    /// No node after this one has rows left.
+    deepest: usize,
 }
 
 impl Chain {
@@ -94,6 +98,8 @@ impl Chain {
         let mut run = Run::new(clock, returns);
         run.times.resize_with(nodes.len(), Default::default);
         Self {
+            deepest: nodes.len() - 1,
+            stepped: 0,
             nodes,
             parents,
             run,
@@ -246,14 +252,20 @@ impl Chain {
     }
 
     /// Runs a stretch of the deepest node that has rows.
+    ///
+    /// The work between two steps must not grow with the chain's length. It counts as the cost of the next node's rows,
+    /// which shortens its stretches and so causes more steps.
     pub fn step(&mut self) -> Step {
-        let Some(node) = (0..self.nodes.len()).rev().find(|node| self.rows_left(*node) > 0) else {
+        let Some(node) = (0..=self.deepest).rev().find(|node| self.rows_left(*node) > 0) else {
+            self.deepest = self.nodes.len() - 1;
             for node in 0..self.nodes.len() {
                 self.retire(node);
             }
             return Step::Idle;
         };
         self.retire(node);
+        let children = self.nodes[node].outputs.streams.iter().flat_map(|stream| &stream.chained);
+        (self.stepped, self.deepest) = (node, children.copied().fold(node, usize::max));
         let began = self.last_ns;
         self.run.began_ns = began;
         self.nodes[node].metrics.run_begins(began);
@@ -356,6 +368,14 @@ impl Chain {
         blocked
     }
 
+    /// Sends the full or old batches of the node that has just run. Returns `false` if a receiver has no room.
+    pub fn flush_step(&mut self, max_age_ns: u64) -> bool {
+        let policy = FlushPolicy::Busy(max_age_ns);
+        let blocked = self.nodes[self.stepped].flush(self.last_ns, policy);
+        self.acks.flush(self.last_ns, Some(max_age_ns), policy.wake());
+        blocked.is_none()
+    }
+
     /// Starts a node's panicked tasks again. Says when to try again if one has to wait.
     pub fn restart(&mut self, node: usize) -> Option<u64> {
         self.nodes[node].restart(&self.run.clock, self.last_ns)
@@ -438,6 +458,7 @@ impl Chain {
     }
 
     fn called(&mut self, node: usize, began: u64) {
+        self.deepest = self.nodes.len() - 1;
         self.last_ns = self.run.clock.now_ns();
         let node = &mut self.nodes[node];
         node.route(self.last_ns, &mut self.acks, false);

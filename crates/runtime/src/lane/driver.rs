@@ -316,6 +316,7 @@ impl<H: Head> Lane<H> {
         loop {
             match self.chain.step() {
                 Step::Ran if self.chain.now_ns() >= interrupt_ns => interrupt_ns = self.interrupt().await,
+                Step::Ran if self.chain.flush_step(MAX_AGE_NS) => {}
                 Step::Ran => self.send(FlushPolicy::Busy(MAX_AGE_NS)).await,
                 Step::Restarting(until_ns) => _ = self.back_off(until_ns).await,
                 Step::Idle => return true,
