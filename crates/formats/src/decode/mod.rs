@@ -221,7 +221,7 @@ impl Decoder {
     /// Returns the order of an input after one of its chunks.
     pub(crate) fn order_after_chunk(&mut self, chunk: &Chunk) -> Option<Recent> {
         self.order_after(chunk.recent.as_deref().copied(), chunk.records(), |probe, range| {
-            probe.records(chunk, range, None, &mut Discard)
+            probe.records(chunk, range, None, &mut Discard);
         })
     }
 
