@@ -41,6 +41,8 @@ impl SchemaRegistry {
     pub const PASSWORD: &'static str = "sesame";
 
     /// Starts a registry with a JSON answer for each path. A secure one needs TLS and basic authentication.
+    ///
+    /// An answer for a path with a query takes precedence over one for the path alone.
     pub fn start(answers: BTreeMap<String, String>, is_secure: bool) -> Self {
         let dir = tempfile::tempdir().expect("create a directory");
         let certificates = Certificates::create(dir.path());
@@ -111,10 +113,11 @@ impl State {
     fn serve(&self, mut stream: impl Read + Write) -> io::Result<()> {
         let lines = BufReader::new(&mut stream).lines();
         let head: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-        let Some(path) = head.first().and_then(|line| line.split([' ', '?']).nth(1)) else { return Ok(()) };
+        let Some(target) = head.first().and_then(|line| line.split(' ').nth(1)) else { return Ok(()) };
+        let path = target.split('?').next().unwrap_or_default();
         self.requests.fetch_add(1, Ordering::SeqCst);
         let is_allowed = self.tls.is_none() || head.iter().any(|line| line.ends_with(CREDENTIALS));
-        let (status, body) = match self.answers.get(path) {
+        let (status, body) = match self.answers.get(target).or(self.answers.get(path)) {
             _ if self.is_down.load(Ordering::SeqCst) => (503, "{}"),
             _ if !is_allowed => (401, r#"{"error_code":401}"#),
             Some(answer) => (200, answer.as_str()),

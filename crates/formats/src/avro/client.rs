@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::{RegistryError, SchemaRegistryOptions};
 use crate::FormatError;
 
-/// The time limit for one schema with its references.
+/// The time limit for connecting, and for each further piece of an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit on a response, and on a schema with its references.
 const MAX_BYTES: usize = 8 << 20;
@@ -47,6 +47,7 @@ impl Fetched {
 struct Answer {
     schema: String,
     schema_type: Option<String>,
+    subject: Option<String>,
     references: Option<Vec<Reference>>,
 }
 
@@ -89,15 +90,28 @@ impl Registry {
         // Fetches are rare, so each has its own runtime and client, and sees the current password and certificates.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| self.outage(&error.to_string()))?;
-        let fetched = runtime.block_on(async { tokio::time::timeout(TIMEOUT, self.fetch_all(id)).await });
+        let fetched = runtime.block_on(self.fetch_all(id));
         // Dropping the runtime would wait for a name lookup that hangs.
         runtime.shutdown_background();
-        fetched.unwrap_or_else(|_| Err(self.outage(&format!("no answer within {} seconds", TIMEOUT.as_secs()))))
+        fetched
+    }
+
+    /// Fetches a schema by its id, which is unique only within the schema context that the subject selects.
+    async fn fetch_root(&self, client: &Client, id: SchemaId) -> Result<Option<Answer>, RegistryError> {
+        let (path, subject) = (["schemas", "ids", &id.to_string()], self.options.subject.as_deref());
+        let found = self.get(client, &path, subject.map(|subject| ("subject", subject))).await;
+        let is_refused = found.as_ref().map_or_else(|error| error.is_setup, Option::is_none);
+        // With another naming strategy, the subject may not exist or be forbidden. A named context has no substitute.
+        match subject {
+            Some(subject) if is_refused && context(subject).is_none() => self.get(client, &path, None).await,
+            _ => found,
+        }
     }
 
     async fn fetch_all(&self, id: SchemaId) -> Result<Option<Fetched>, RegistryError> {
         let client = self.client()?;
-        let Some(root) = self.get(&client, &["schemas", "ids", &id.to_string()]).await? else { return Ok(None) };
+        let Some(root) = self.fetch_root(&client, id).await? else { return Ok(None) };
+        let prefix = root.subject.iter().chain(&self.options.subject).find_map(|it| context(it)).unwrap_or_default();
         let kind = root.schema_type.unwrap_or_else(|| "AVRO".to_owned());
         let mut fetched = Fetched { kind, schema: root.schema, references: Vec::new() };
         let (mut pending, mut seen) = (root.references.unwrap_or_default(), BTreeSet::new());
@@ -110,7 +124,10 @@ impl Registry {
                 return Err(self.setup(&format!("schema {id} exceeds the limit of {limits}")));
             }
             let Reference { subject, version } = reference;
-            let answer = self.get(&client, &["subjects", &subject, "versions", &version.to_string()]).await?;
+            let subject = if context(&subject).is_some() { subject } else { format!("{prefix}{subject}") };
+            // Old messages can refer to a version that has been soft-deleted since.
+            let path = ["subjects", &subject, "versions", &version.to_string()];
+            let answer = self.get(&client, &path, Some(("deleted", "true"))).await?;
             let answer = answer.ok_or_else(|| self.setup(&format!("it lacks {subject:?}, which schema {id} needs")))?;
             fetched.references.push(answer.schema);
             pending.extend(answer.references.unwrap_or_default());
@@ -123,6 +140,8 @@ impl Registry {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
+            .connect_timeout(TIMEOUT)
+            .read_timeout(TIMEOUT)
             .redirect(redirect::Policy::none());
         if let Some(path) = &self.options.ca_file {
             let invalid = |cause: &str| self.setup(&format!("cannot read ca_file {}: {cause}", path.display()));
@@ -139,12 +158,16 @@ impl Registry {
         builder.build().map_err(|error| self.setup(&root_cause(&error)))
     }
 
-    async fn get(&self, client: &Client, path: &[&str]) -> Result<Option<Answer>, RegistryError> {
+    async fn get(
+        &self,
+        client: &Client,
+        path: &[&str],
+        query: Option<(&str, &str)>,
+    ) -> Result<Option<Answer>, RegistryError> {
         let mut url = self.url.clone();
         url.path_segments_mut().map_err(|()| self.setup("invalid URL"))?.pop_if_empty().extend(path);
-        if path.first() == Some(&"subjects") {
-            // Old messages can refer to a version that has been soft-deleted since.
-            url.query_pairs_mut().append_pair("deleted", "true");
+        if let Some((name, value)) = query {
+            url.query_pairs_mut().append_pair(name, value);
         }
         let mut request = client.get(url);
         if let Some(user) = &self.options.username {
@@ -152,6 +175,7 @@ impl Registry {
             request = request.basic_auth(user, password.map_err(|error| self.setup(&error.to_string()))?);
         }
         let failed = |error: reqwest::Error| match root_cause(&error) {
+            _ if error.is_timeout() => self.outage(&format!("no answer within {} seconds", TIMEOUT.as_secs())),
             cause if cause.contains("invalid peer certificate") => self.setup(&format!("{cause}; check `ca_file`")),
             cause => self.outage(&cause),
         };
@@ -182,6 +206,11 @@ impl Registry {
     fn setup(&self, cause: &str) -> RegistryError {
         RegistryError { is_setup: true, ..self.outage(cause) }
     }
+}
+
+/// Returns the prefix `:.CONTEXT:` of a subject, if it has one.
+fn context(subject: &str) -> Option<&str> {
+    Some(&subject[..subject.strip_prefix(":.")?.find(':')? + 3])
 }
 
 fn root_cause(error: &reqwest::Error) -> String {

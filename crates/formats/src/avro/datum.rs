@@ -11,6 +11,7 @@ use jiff::civil::DateTime;
 use squall::Value;
 
 use super::client::Fetched;
+use super::tolerance::{accept_any_name, without_defaults};
 use crate::convert::time::YEARS;
 use crate::write_json;
 
@@ -20,6 +21,8 @@ const MAX_ALLOCATION: usize = 64 << 20;
 const MAX_DEPTH: usize = 32;
 /// Printing a decimal takes quadratic time in its length.
 const MAX_DECIMAL_BITS: u64 = 1_024;
+/// A decimal is printed with all the zeros that its scale implies.
+const MAX_DECIMAL_SCALE: u64 = 1_024;
 
 /// The schema with which a message was written.
 pub(super) struct WriterSchema {
@@ -41,8 +44,10 @@ impl WriterSchema {
         // These limits are global, and only the first call in a process sets them.
         util::max_allocation_bytes(MAX_ALLOCATION);
         util::max_decode_recursion_depth(MAX_DEPTH);
+        accept_any_name();
+        let texts: Vec<_> = fetched.references.iter().map(|it| without_defaults(it)).collect::<Result<_, _>>()?;
         let (root, mut pending) =
-            Schema::parse_str_with_list(&fetched.schema, &fetched.references).map_err(describe)?;
+            Schema::parse_str_with_list(&without_defaults(&fetched.schema)?, &texts).map_err(describe)?;
         // The library resolves names in one pass, so a schema can be added only after those that it needs.
         let mut references: Vec<Schema> = Vec::new();
         while let Some(next) = pending
@@ -135,7 +140,12 @@ impl<'a> JsonWriter<'a> {
         if number.as_bigint_and_exponent().0.bits() > MAX_DECIMAL_BITS {
             return Err(format!("a decimal has more than {MAX_DECIMAL_BITS} bits"));
         }
-        self.json.extend_from_slice(number.to_string().as_bytes());
+        if number.fractional_digit_count().unsigned_abs() > MAX_DECIMAL_SCALE {
+            return Err(format!("a decimal has a scale beyond {MAX_DECIMAL_SCALE}"));
+        }
+        // Zero with a negative scale would be printed as `000`, which is not JSON.
+        let number = number.with_scale(number.fractional_digit_count().max(0));
+        self.json.extend_from_slice(number.to_plain_string().as_bytes());
         Ok(())
     }
 }

@@ -12,6 +12,8 @@ mod client;
 mod datum;
 #[cfg(feature = "avro")]
 mod schemas;
+#[cfg(feature = "avro")]
+mod tolerance;
 
 use std::path::PathBuf;
 
@@ -36,12 +38,14 @@ pub struct SchemaRegistryOptions {
     pub password: Option<Secret>,
     /// A PEM file with the certificate authorities to trust. Defaults to the system's.
     pub ca_file: Option<PathBuf>,
+    /// The subject by which the registry chooses a schema context. The Kafka source uses `TOPIC-value` by default.
+    pub subject: Option<String>,
 }
 
 impl SchemaRegistryOptions {
     /// Creates options without credentials.
     pub fn new(url: impl Into<String>) -> Self {
-        Self { url: url.into(), username: None, password: None, ca_file: None }
+        Self { url: url.into(), username: None, password: None, ca_file: None, subject: None }
     }
 }
 

@@ -116,6 +116,43 @@ fn references_to_other_subjects_are_followed() {
 }
 
 #[test]
+fn names_and_defaults_that_registries_accept_are_accepted() {
+    let state = json!({ "type": "enum", "name": "on-off", "symbols": ["is-on"], "default": "unknown" });
+    let fields = json!([
+        { "name": "id", "type": "int", "default": "none" },
+        { "name": "old-state", "type": ["null", state], "default": 5 },
+        { "name": "default", "type": "my-shop.v1.on-off" },
+        { "name": "tiny", "type": { "type": "bytes", "logicalType": "decimal", "precision": 12, "scale": 10 } },
+    ]);
+    let schema = json!({ "type": "record", "name": "R", "namespace": "my-shop.v1", "fields": fields }).to_string();
+    let answers = [("/schemas/ids/1".to_owned(), json!({ "schema": schema }).to_string())];
+    let registry = SchemaRegistry::start(answers.into(), false);
+    let fields = json!({ "default": "text", "id": "int", "old-state": "text", "tiny": "text" });
+    let batch =
+        decode(&mut decoder(json!({ "url": registry.url() }), fields), &[vec![0, 0, 0, 0, 1, 14, 2, 0, 0, 2, 1]]);
+    assert_eq!(rows(&batch), [r#""is-on",7,"is-on","0.0000000001""#], "{:?}", batch.rejected());
+}
+
+#[test]
+fn the_subject_selects_a_schema_context() {
+    let record = |name: &str, kind: &str| {
+        json!({ "type": "record", "name": name, "fields": [{ "name": "id", "type": kind }] }).to_string()
+    };
+    let references = json!([{ "name": "Inner", "subject": "inner", "version": 1 }]);
+    let in_context = json!({ "schema": record("R", "Inner"), "subject": ":.eu:t-value", "references": references });
+    let answers = [
+        ("/schemas/ids/1", json!({ "schema": record("R", "int") })),
+        ("/schemas/ids/1?subject=t-value", in_context),
+        ("/subjects/:.eu:inner/versions/1", json!({ "schema": record("Inner", "int") })),
+    ];
+    let registry = SchemaRegistry::start(answers.map(|(path, it)| (path.to_owned(), it.to_string())).into(), false);
+    for (subject, expected) in [("t-value", r#"{"id":7}"#), ("other-value", "7")] {
+        let mut decoder = decoder(json!({ "url": registry.url(), "subject": subject }), json!({ "id": "json" }));
+        assert_eq!(rows(&decode(&mut decoder, &[vec![0, 0, 0, 0, 1, 14]])), [expected]);
+    }
+}
+
+#[test]
 fn bad_messages_are_rejected_with_a_reason() {
     let registry = registry(false);
     let mut decoder = decoder(json!({ "url": registry.url() }), json!({ "id": "json" }));
