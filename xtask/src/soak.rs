@@ -12,6 +12,8 @@ pub enum Step {
     Chaos,
     /// Fifty kills, freezes and partitions of a topology whose output must be exactly once.
     Checkpoints,
+    /// Kills, quotas and a truncated log of a Kafka broker under the Kafka connector.
+    Kafka,
     /// Fresh seeds of both simulations.
     Seeds,
     /// Injected bugs, which the simulations must detect.
@@ -26,6 +28,11 @@ fn checkpoints() -> Result<(), Error> {
     crate::testing::build_programs()?;
     let tests = tools::nextest()?.args(["--package=squall-tests", SHARED_FEATURES, "--test=it", "--profile=soak"]);
     tests.args(["--run-ignored=all", "--no-capture", "pipelines::soak::"]).run()
+}
+
+fn kafka() -> Result<(), Error> {
+    let tests = tools::nextest()?.args(["--package=squall-connectors", SHARED_FEATURES, "--test=it", "--profile=soak"]);
+    tests.args(["--no-capture", "kafka::soak::"]).run()
 }
 
 /// Runs the given steps, or all if none is given.
@@ -45,6 +52,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         } else {
             steps.skip("checkpoints", tools::NEEDS_ROOT);
         }
+    }
+    if wanted(Step::Kafka) {
+        steps.run("kafka", kafka);
     }
     if wanted(Step::Seeds) {
         steps.run("fresh seeds", sim::run_fresh_seeds);

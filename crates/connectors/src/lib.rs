@@ -43,6 +43,8 @@ mod object;
     feature = "redis"
 ))]
 mod outage;
+#[cfg(any(feature = "kafka", feature = "mqtt", feature = "nats", feature = "redis"))]
+mod pace;
 #[cfg(feature = "s3")]
 mod parquet;
 #[cfg(feature = "postgres")]

@@ -138,6 +138,36 @@ impl Kafka {
         wait_for_partitions(&admin, topic, partitions);
     }
 
+    /// Deletes a topic, and creates it again with one partition.
+    pub fn recreate_topic(&self, topic: &str) {
+        let admin = self.admin();
+        all_succeed(complete(admin.delete_topics(&[topic], &AdminOptions::new())));
+        wait_for("the deletion", || {
+            let metadata = admin.inner().fetch_metadata(None, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
+            if metadata.topics().iter().any(|it| it.name() == topic) { Err("it exists".to_owned()) } else { Ok(()) }
+        });
+        self.create_topic(topic, 1);
+    }
+
+    /// Limits the bytes per second that producers with this `client.id` may send.
+    pub fn set_produce_quota(&self, client_id: &str, bytes: u64) {
+        let mut command = self.java("kafka.admin.ConfigCommand");
+        command.args(["--bootstrap-server", &self.brokers(), "--alter", "--client", client_id, "--add-config"]);
+        run(command.arg(format!("producer_byte_rate={bytes}")), b"").unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Changes a setting of the broker, such as `num.partitions=2`, from its next start on.
+    pub fn configure(&self, setting: &str) {
+        let path = self.dir.path().join("server.properties");
+        let settings = fs::read_to_string(&path).expect("read server.properties");
+        fs::write(path, format!("{settings}{setting}\n")).expect("write server.properties");
+    }
+
+    /// Returns the first file of partition 0 of a topic. Truncating it while the broker is down imitates a power cut.
+    pub fn log_file(&self, topic: &str) -> PathBuf {
+        self.dir.path().join(format!("data/{topic}-0/{:020}.log", 0))
+    }
+
     /// Adds partitions to a topic until it has `total`.
     pub fn add_partitions(&self, topic: &str, total: usize) {
         let admin = self.admin();

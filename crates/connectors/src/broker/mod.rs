@@ -15,15 +15,21 @@ pub(crate) use chunk::{Chunk, Columns};
 #[cfg(feature = "redis")]
 pub(crate) use message::find_columns;
 pub(crate) use message::{Destination, Payload};
-pub(crate) use reader::{IDLE, Session, Task};
-pub(crate) use sink::{Publisher, Refusal, add_sink};
+pub(crate) use reader::{Backlog, IDLE, Session, Task};
+pub(crate) use sink::{Delivery, Outcome, Publisher, add_sink};
 pub(crate) use source::add_source;
 pub use tls::Tls;
 pub(crate) use watch::Watch;
 
 use squall::Secret;
 
+use crate::OnLoss;
 use crate::outage::Fault;
+
+/// The default of `on_loss`. These sources continued after a loss before they had the option.
+pub(crate) fn skip() -> OnLoss {
+    OnLoss::Skip
+}
 
 /// Reads a secret. A failure is a setup error.
 pub(crate) fn resolve(secret: &Secret) -> Result<String, Fault> {

@@ -1,17 +1,19 @@
 //! The thread of a source task. It reads messages, and acknowledges them once the runtime has committed them.
 //!
-//! Reading and acknowledging run concurrently, so acknowledgements flow during back-pressure. A position is the serial
-//! number of a chunk, and means nothing to the broker. The receipts of a failed connection are dropped, because MQTT
+//! Reading and acknowledging run concurrently, so acknowledgements flow during back-pressure. A position has the serial
+//! number of a chunk, which means nothing to the broker. The receipts of a failed connection are dropped, because MQTT
 //! reuses them for other messages. The broker then delivers those messages again.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use squall::metrics::Counter;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 use squall::{Clock, HealthReporter, Logger, RecordBatch};
 use squall_formats::pool::Jobs;
 use tokio::sync::{Notify, watch};
@@ -19,6 +21,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::chunk::Layout;
 use super::{Chunk, Watch};
+use crate::OnLoss;
+use crate::loss::Losses;
 use crate::outage::Fault;
 
 /// The time for which [`Session::read`] waits for a first message.
@@ -42,6 +46,8 @@ pub(crate) trait Session: Sized + 'static {
     /// Returns the server's name for messages.
     fn server(options: &Self::Options) -> String;
 
+    fn on_loss(options: &Self::Options) -> OnLoss;
+
     async fn connect(options: &Self::Options, task: &Task) -> Result<Self, Fault>;
 
     /// Adds the messages that are available to `chunk`, and returns their receipts. Adds none if none arrives within
@@ -51,8 +57,8 @@ pub(crate) trait Session: Sized + 'static {
     /// Acknowledges messages. They are passed in the order of their arrival.
     async fn ack(&self, receipts: &[Self::Receipt]) -> Result<(), Fault>;
 
-    /// Returns the number of messages that wait at the broker, or 0 if it is unknown. Called every second.
-    async fn lag(&self) -> Result<u64, Fault>;
+    /// Measures the messages that wait at the broker. Called every second.
+    async fn backlog(&self, task: &Task) -> Result<Backlog, Fault>;
 
     /// Returns the time after which the broker gives an unacknowledged message to another consumer, if it does.
     fn lease(&self) -> Option<Duration>;
@@ -64,6 +70,44 @@ pub(crate) trait Session: Sized + 'static {
     async fn close(self, unprocessed: &[Self::Receipt]) -> Result<(), Fault>;
 }
 
+/// The messages that a broker holds for all tasks of a source. A number that is unknown is 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    pub unread: u64,
+    /// Delivered, but not acknowledged. The broker delivers them again if their task has died.
+    pub unacked: u64,
+}
+
+/// The saved position of a task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "Stored")]
+pub(super) struct Position {
+    /// The serial number of a chunk.
+    pub chunk: u64,
+    /// See [`Task::cursor`].
+    pub cursor: Json,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Stored {
+    /// Release 0.2.0 saved only the serial number.
+    Chunk(u64),
+    Position {
+        chunk: u64,
+        cursor: Json,
+    },
+}
+
+impl From<Stored> for Position {
+    fn from(stored: Stored) -> Self {
+        match stored {
+            Stored::Chunk(chunk) => Self { chunk, cursor: Json::Null },
+            Stored::Position { chunk, cursor } => Self { chunk, cursor },
+        }
+    }
+}
+
 /// The task to which a session belongs.
 #[cfg_attr(
     not(all(feature = "mqtt", feature = "nats", feature = "redis")),
@@ -72,14 +116,41 @@ pub(crate) trait Session: Sized + 'static {
 pub(crate) struct Task {
     pub index: usize,
     pub has_event_time: bool,
-    /// Whether this source has received messages before, in this run or in one whose position was saved.
-    pub has_received: AtomicBool,
+    /// Whether an earlier session of this run has connected.
+    pub has_connected: AtomicBool,
+    pub(super) cursor: Mutex<Json>,
     pub clock: Clock,
     pub logger: Logger,
-    /// Counts messages that are known to be lost.
-    pub lost: Counter,
+    pub(super) losses: Losses,
     /// Watches the requests of [`Session::read`].
     pub watch: Watch,
+}
+
+impl Task {
+    fn stored_cursor(&self) -> MutexGuard<'_, Json> {
+        self.cursor.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the state of the broker as a session last saw it. It is saved with the position, so that a later session
+    /// can tell what has happened since.
+    pub(crate) fn cursor<T: DeserializeOwned>(&self) -> Option<T> {
+        T::deserialize(&*self.stored_cursor()).ok()
+    }
+
+    pub(crate) fn set_cursor(&self, cursor: &impl Serialize) {
+        *self.stored_cursor() = serde_json::to_value(cursor).unwrap_or_default();
+    }
+
+    /// Applies `on_loss` to the loss of at least `messages` messages. After an error, the task reads no more.
+    pub(crate) fn lose(&self, cause: &str, messages: u64) -> Result<(), Fault> {
+        // The tasks of a source watch the same stream, and would each count its loss.
+        self.lose_own(cause, if self.index == 0 { messages } else { 0 })
+    }
+
+    /// Like [`lose`](Self::lose), for a loss that no other task sees.
+    pub(crate) fn lose_own(&self, cause: &str, messages: u64) -> Result<(), Fault> {
+        if self.losses.report(cause, messages) { Ok(()) } else { Err(Fault::setup(cause.to_owned())) }
+    }
 }
 
 /// The state that a task shares with its thread.
@@ -90,6 +161,8 @@ pub(super) struct Shared {
     pub health: HealthReporter,
     pub connected: AtomicBool,
     pub lag: AtomicU64,
+    /// Whether the broker had no backlog when it was last measured.
+    pub is_drained: AtomicBool,
     /// Notified when the queue of decoded chunks has more room.
     pub room: Notify,
 }
@@ -112,7 +185,7 @@ pub(super) struct Control {
 /// A report from the thread to its task.
 pub(super) enum Event {
     /// Records, and the position after them.
-    Records(RecordBatch, u64),
+    Records(RecordBatch, Position),
     CaughtUp,
 }
 
@@ -154,7 +227,7 @@ pub(super) struct Reader<S: Session> {
     pub jobs: Jobs<Event>,
     pub control: watch::Receiver<Control>,
     /// The position of the last chunk.
-    pub position: Cell<u64>,
+    pub position: RefCell<Position>,
 }
 
 impl<S: Session> Reader<S> {
@@ -194,6 +267,9 @@ impl<S: Session> Reader<S> {
             };
             connected.store(false, Relaxed);
             let Err(fault) = served.map_err(|fault| task.watch.locate(fault)) else { return };
+            if task.losses.has_failed() {
+                return self.stopped().await;
+            }
             if self.control.borrow().stop {
                 return self.warn_of_repeats(&format!("the connection failed: {}", fault.message));
             }
@@ -214,6 +290,7 @@ impl<S: Session> Reader<S> {
     /// Uses a session until it fails or the task stops.
     async fn serve(&self, session: S, after_setup_error: bool) -> Result<(), Fault> {
         self.shared.connected.store(true, Relaxed);
+        self.shared.task.has_connected.store(true, Relaxed);
         // A broker may accept the connection and then refuse the subscription again.
         if !after_setup_error {
             self.shared.health.clear();
@@ -248,13 +325,15 @@ impl<S: Session> Reader<S> {
             if std::mem::take(&mut must_clear) {
                 self.shared.health.clear();
             }
-            if !chunk.is_empty() || !receipts.is_empty() {
-                self.position.set(self.position.get() + 1);
-                let position = self.position.get();
-                self.shared.task.has_received.store(true, Relaxed);
-                unacked.borrow_mut().push(position, receipts);
+            let (cursor, is_quiet) =
+                (self.shared.task.stored_cursor().clone(), chunk.is_empty() && receipts.is_empty());
+            if !is_quiet || cursor != self.position.borrow().cursor {
+                let position = Position { chunk: self.position.borrow().chunk + 1, cursor };
+                self.position.replace(position.clone());
+                unacked.borrow_mut().push(position.chunk, receipts);
                 self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(), position));
-            } else if all_acked && self.shared.lag.load(Relaxed) == 0 {
+            }
+            if is_quiet && all_acked && self.shared.is_drained.load(Relaxed) {
                 self.jobs.send(Event::CaughtUp);
             }
             // A session whose messages are all buffered does not wait, and would starve the acknowledgements.
@@ -292,7 +371,9 @@ impl<S: Session> Reader<S> {
             }
             if probe_at <= now {
                 probe_at = now + PROBE_INTERVAL;
-                self.shared.lag.store(watch.answer(session.lag()).await?, Relaxed);
+                let backlog = watch.answer(session.backlog(&self.shared.task)).await?;
+                self.shared.lag.store(backlog.unread, Relaxed);
+                self.shared.is_drained.store(backlog == Backlog::default(), Relaxed);
             }
             if let Ok(Err(_)) = timeout_at(renew_at.map_or(probe_at, |it| it.min(probe_at)), control.changed()).await {
                 return Ok(());
@@ -304,6 +385,14 @@ impl<S: Session> Reader<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_stored_forms_of_a_position_are_read() {
+        let position = |json| serde_json::from_str::<Position>(json).unwrap();
+        assert_eq!(position("7"), Position { chunk: 7, cursor: Json::Null });
+        let json = r#"{"chunk":7,"cursor":{"name":"a"}}"#;
+        assert_eq!(serde_json::to_string(&position(json)).unwrap(), json);
+    }
 
     #[test]
     fn receipts_are_taken_once_in_order_and_only_up_to_the_position() {

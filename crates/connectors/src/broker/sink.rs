@@ -1,21 +1,44 @@
 //! A sink that collects a batch of rows and then publishes it in parts.
 
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
 use squall::{
     BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Sink, SinkError,
     TopologyBuilder, Value,
 };
+use tokio::time::Instant;
 
 use super::Watch;
 use crate::columns::check_fields;
 use crate::outage::{Fault, report_open};
+use crate::pace::Pace;
 
 /// The most rows that are sent again after a failure.
 const PART_ROWS: usize = 4_096;
+/// The time that a part should take. It is well below the time after which a request is reported.
+const PART_TIME: Duration = Duration::from_secs(2);
 
-/// The index of a row that cannot be published, and the reason.
-pub(crate) type Refusal = (usize, String);
+/// The server's answer to a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// There is no answer yet, or the server has a fault that any row would meet.
+    Unconfirmed,
+    Confirmed,
+    /// The row cannot be published, for this reason.
+    Refused(String),
+}
 
-/// Publishes rows to a broker. After any error, the connection is replaced and the rows are published again.
+/// A row that must be published.
+pub(crate) struct Delivery<'a> {
+    pub row: &'a [Value],
+    /// Unique among all sinks, and the same in each attempt to publish the row.
+    #[cfg_attr(not(feature = "nats"), allow(dead_code, reason = "only JetStream removes duplicates"))]
+    pub id: u128,
+    pub outcome: &'a mut Outcome,
+}
+
+/// Publishes rows to a broker. After any error, the connection is replaced and the unconfirmed rows are published again.
 pub(crate) trait Publisher: Clone + Send + Sync + 'static {
     type Connection: Send;
 
@@ -25,13 +48,17 @@ pub(crate) trait Publisher: Clone + Send + Sync + 'static {
     /// Connects the task with this index.
     fn connect(&self, task: usize) -> impl Future<Output = Result<Self::Connection, Fault>> + Send;
 
-    /// Publishes rows in order, and waits until the server has confirmed or refused each.
+    /// Returns `true` if a row replaces earlier ones with its key. The rows after a repeated one are then repeated too.
+    fn overwrites(&self) -> bool;
+
+    /// Publishes rows in order, and waits until the server has confirmed or refused each. The outcomes that are set
+    /// before an error remain valid.
     fn publish(
         &self,
         connection: &mut Self::Connection,
-        rows: &[&[Value]],
+        part: &mut [Delivery<'_>],
         watch: &Watch,
-    ) -> impl Future<Output = Result<Vec<Refusal>, Fault>> + Send;
+    ) -> impl Future<Output = Result<(), Fault>> + Send;
 }
 
 pub(crate) fn add_sink<'a, P: Publisher>(
@@ -48,8 +75,9 @@ pub(crate) fn add_sink<'a, P: Publisher>(
         task: None,
         connection: None,
         values: Vec::new(),
-        published: 0,
-        refused: Vec::new(),
+        outcomes: Vec::new(),
+        first_id: u128::from(RandomState::new().hash_one(std::process::id())) << 64,
+        pace: Pace::new(PART_TIME),
     })
 }
 
@@ -66,32 +94,56 @@ struct BrokerSink<P: Publisher> {
     connection: Option<P::Connection>,
     /// The rows of the batch.
     values: Vec<Value>,
-    /// The number of rows that earlier attempts to commit the batch have published or refused.
-    published: usize,
-    refused: Vec<Refusal>,
+    /// The outcome of each row so far.
+    outcomes: Vec<Outcome>,
+    /// The ID of the batch's first row.
+    first_id: u128,
+    pace: Pace,
 }
 
 impl<P: Publisher> BrokerSink<P> {
     /// Connects if necessary, and publishes the rest of the batch.
     async fn flush(&mut self) -> Result<(), SinkError> {
-        let Self { publisher, input, task, connection, values, published, refused } = self;
+        let Self { publisher, input, task, connection, values, outcomes, first_id, pace } = self;
         let task = task.as_ref().ok_or_else(|| SinkError::fatal("the sink is not prepared"))?;
         let result = async {
             let mut used = match connection.take() {
                 Some(connection) => connection,
                 None => Watch::connect(publisher.connect(task.index)).await?,
             };
-            let rows: Vec<_> = values.chunks(input.len()).skip(*published).collect();
-            for part in rows.chunks(PART_ROWS) {
-                let refusals = Box::pin(publisher.publish(&mut used, part, &task.watch)).await?;
-                refused.extend(refusals.into_iter().map(|(row, reason)| (*published + row, reason)));
-                *published += part.len();
+            let rows = values.chunks(input.len()).zip(*first_id..).zip(outcomes.iter_mut());
+            let unconfirmed = rows.filter(|(_, outcome)| **outcome == Outcome::Unconfirmed);
+            let mut deliveries = Vec::from_iter(unconfirmed.map(|((row, id), outcome)| Delivery { row, id, outcome }));
+            let mut rest = &mut deliveries[..];
+            while !rest.is_empty() {
+                let ((count, bytes), began) = (pace.next_part(rest.iter().take(PART_ROWS).map(row_of)), Instant::now());
+                let (part, later) = rest.split_at_mut(count);
+                if let Err(fault) = Box::pin(publisher.publish(&mut used, part, &task.watch)).await {
+                    if publisher.overwrites() {
+                        repeat_later_rows(part);
+                    }
+                    // A lasting fault then repeats only one row, even if it takes the other answers with it.
+                    pace.restart();
+                    return Err(fault);
+                }
+                pace.record(bytes, began.elapsed());
+                rest = later;
             }
             *connection = Some(used);
             Ok(())
         };
         report_open(Some(&task.health), result.await.map_err(|fault| task.watch.locate(fault)))
     }
+}
+
+fn row_of<'a>(delivery: &'a Delivery<'_>) -> &'a [Value] {
+    delivery.row
+}
+
+/// Withdraws the confirmations after the first unconfirmed row.
+fn repeat_later_rows(part: &mut [Delivery<'_>]) {
+    let later = part.iter_mut().skip_while(|it| *it.outcome != Outcome::Unconfirmed);
+    later.filter(|it| *it.outcome == Outcome::Confirmed).for_each(|it| *it.outcome = Outcome::Unconfirmed);
 }
 
 impl<P: Publisher> Sink for BrokerSink<P> {
@@ -110,6 +162,7 @@ impl<P: Publisher> Sink for BrokerSink<P> {
     async fn write(&mut self, rows: Rows<'_>, _: &mut Rejects) -> Result<(), SinkError> {
         check_fields(&rows, &self.input)?;
         rows.iter().for_each(|row| self.values.extend_from_slice(row));
+        self.outcomes.resize(self.outcomes.len() + rows.len(), Outcome::Unconfirmed);
         Ok(())
     }
 
@@ -119,13 +172,13 @@ impl<P: Publisher> Sink for BrokerSink<P> {
 
     async fn commit(&mut self, _: Option<CommitId>, (): &(), rejects: &mut Rejects) -> Result<(), SinkError> {
         self.flush().await?;
-        let width = self.input.len();
-        self.refused.sort_by_key(|(row, _)| *row);
-        for (row, reason) in self.refused.drain(..) {
-            rejects.push(&self.values[row * width..][..width], reason);
+        self.first_id += self.outcomes.len() as u128;
+        for (row, outcome) in self.values.chunks(self.input.len()).zip(self.outcomes.drain(..)) {
+            if let Outcome::Refused(reason) = outcome {
+                rejects.push(row, reason);
+            }
         }
         self.values.clear();
-        self.published = 0;
         Ok(())
     }
 }

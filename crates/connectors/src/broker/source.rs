@@ -1,9 +1,10 @@
 //! Connects the runtime to the [`Reader`] of a source task.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use squall::{
     Discovery, Next, Result, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
@@ -14,12 +15,15 @@ use squall_formats::pool::{self, Jobs, Results};
 use tokio::sync::watch;
 
 use super::chunk::Layout;
-use super::reader::{Control, Event, Reader, Shared};
+use super::reader::{Control, Event, Position, Reader, Shared};
 use super::{Columns, Session, Task, Watch};
+use crate::loss::Losses;
 use crate::registry::OptionError;
 
 /// The number of records after which a declared field that none of them had is reported.
 const SAMPLE_RECORDS: usize = 1_000;
+/// A split stays caught up only while its reader confirms that, which it does after each empty read.
+const CAUGHT_UP_FOR: Duration = Duration::from_secs(2);
 
 /// Adds a source whose tasks each have a session. If `is_single_task`, only the first task has one.
 pub(crate) fn add_source<'a, S: Session>(
@@ -58,8 +62,8 @@ struct Open {
     events: Results<Event>,
     control: watch::Sender<Control>,
     reader: Option<(SplitHandle, JoinHandle<()>)>,
-    /// Whether the split was last reported as caught up.
-    caught_up: bool,
+    /// The time at which the split was last reported as caught up, unless it has been behind since.
+    caught_up: Option<Instant>,
     records: usize,
 }
 
@@ -81,8 +85,7 @@ impl Open {
 }
 
 impl<S: Session> Source for BrokerSource<S> {
-    /// The serial number of a chunk.
-    type Position = u64;
+    type Position = Position;
 
     fn fields(&self) -> Vec<String> {
         self.layout.fields.clone()
@@ -96,43 +99,46 @@ impl<S: Session> Source for BrokerSource<S> {
         let task = Task {
             index: context.task_index(),
             has_event_time: self.has_event_time,
-            has_received: false.into(),
+            has_connected: false.into(),
+            cursor: Default::default(),
             clock: context.clock(),
             logger: context.logger(),
-            lost: context.counter("lost"),
+            losses: Losses::new(S::on_loss(&self.options), context),
             watch: new_watch(),
         };
-        let (connected, lag, room) = Default::default();
+        let (connected, lag, is_drained, room) = Default::default();
+        let (ack_watch, health) = (new_watch(), context.health());
         self.open = Some(Open {
-            shared: Arc::new(Shared { task, ack_watch: new_watch(), health: context.health(), connected, lag, room }),
+            shared: Arc::new(Shared { task, ack_watch, health, connected, lag, is_drained, room }),
             splits: splits.try_into()?,
             jobs: Some(jobs),
             events,
             control: watch::Sender::new(Control::default()),
             reader: None,
-            caught_up: false,
+            caught_up: None,
             records: 0,
         });
         Ok(())
     }
 
-    fn discover(&mut self) -> Result<Discovery<u64>> {
+    fn discover(&mut self) -> Result<Discovery<Position>> {
         let splits = self.open.as_ref().ok_or("the source is not open")?.splits;
-        Ok(Discovery::complete((0..splits).map(|task| Split::new(format!("task-{task}"), 0).ordinal(task)).collect()))
+        let split = |task| Split::new(format!("task-{task}"), Position::default()).ordinal(task);
+        Ok(Discovery::complete((0..splits).map(split).collect()))
     }
 
     /// Connects only now, because a migrating task opens while its predecessor still uses the broker.
-    fn assign(&mut self, split: SplitHandle, _: &str, from: u64) -> Result {
+    fn assign(&mut self, split: SplitHandle, _: &str, from: Position) -> Result {
         let open = self.open.as_mut().ok_or("the source is not open")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        open.shared.task.has_received.store(from > 0, Relaxed);
+        open.shared.task.set_cursor(&from.cursor);
         let reader = Reader::<S> {
             options: self.options.clone(),
             layout: self.layout.clone(),
             shared: open.shared.clone(),
             jobs: open.jobs.take().ok_or("cannot start the source's reader; restart the task")?,
             control: open.control.subscribe(),
-            position: Cell::new(from),
+            position: RefCell::new(from),
         };
         let thread = thread::Builder::new().name("broker-reader".to_owned()).spawn(move || {
             runtime.block_on(reader.run());
@@ -143,7 +149,7 @@ impl<S: Session> Source for BrokerSource<S> {
         Ok(())
     }
 
-    fn poll(&mut self, out: &mut SourceCollector<'_, u64>) -> Result<Next> {
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next> {
         let Some(open) = &mut self.open else { return Ok(Next::Wait) };
         let Some((split, thread)) = &open.reader else { return Ok(Next::Wait) };
         let (split, sampled) = (*split, open.records >= SAMPLE_RECORDS);
@@ -155,16 +161,20 @@ impl<S: Session> Source for BrokerSource<S> {
             && let Some(event) = open.events.try_next()
         {
             open.shared.room.notify_one();
-            open.caught_up = matches!(event, Event::CaughtUp);
             match event {
                 Event::Records(batch, position) => {
                     open.records += batch.records();
+                    open.caught_up = open.caught_up.filter(|_| batch.records() == 0);
                     out.batch(split, position, batch);
                 }
-                Event::CaughtUp => out.caught_up(split),
+                Event::CaughtUp => {
+                    open.caught_up = Some(Instant::now());
+                    out.caught_up(split);
+                }
             }
         }
-        if !open.shared.is_healthy() && std::mem::take(&mut open.caught_up) {
+        let is_healthy = open.shared.is_healthy();
+        if open.caught_up.take_if(|at| !is_healthy || at.elapsed() > CAUGHT_UP_FOR).is_some() {
             out.behind(split);
         }
         // Every task sees the lag of the whole source, and the gauge is their sum.
@@ -176,9 +186,9 @@ impl<S: Session> Source for BrokerSource<S> {
         Ok(if out.has_capacity() { Next::WaitFor(super::IDLE) } else { Next::More })
     }
 
-    fn commit(&mut self, _: SplitHandle, upto: &u64) {
+    fn commit(&mut self, _: SplitHandle, upto: &Position) {
         if let Some(open) = &self.open {
-            open.control.send_modify(|control| control.committed = *upto);
+            open.control.send_modify(|control| control.committed = upto.chunk);
         }
     }
 

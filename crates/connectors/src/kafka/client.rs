@@ -174,9 +174,16 @@ impl ClientOptions {
         values.map(Property::resolve).any(|value| value.as_deref() == Ok("0"))
     }
 
+    /// Returns the value of a numeric property, if it is set.
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.properties.get(name)?.resolve().ok()?.parse().ok()
+    }
+
     fn config(&self, settings: &[(&str, &str)]) -> Result<ClientConfig, String> {
         let mut config = ClientConfig::new();
-        config.set_log_level(RDKafkaLogLevel::Warning).set("bootstrap.servers", &self.brokers);
+        let is_debugging = settings.iter().any(|(name, _)| *name == "debug");
+        config.set_log_level(if is_debugging { RDKafkaLogLevel::Debug } else { RDKafkaLogLevel::Warning });
+        config.set("bootstrap.servers", &self.brokers);
         for (name, value) in DEFAULTS.iter().chain(settings) {
             config.set(*name, *value);
         }
@@ -187,6 +194,13 @@ impl ClientOptions {
             (Some(_), Some(_)) => "sasl_ssl",
         };
         config.set("security.protocol", protocol);
+        // The bundled OpenSSL has a directory of its own, where no system keeps its authorities. These are the standard
+        // variables for a replacement, and `probe` tries the places that distributions use.
+        if !self.properties.contains_key("ssl.ca.pem") {
+            let named = ["SSL_CERT_FILE", "SSL_CERT_DIR"].into_iter().filter_map(|name| std::env::var(name).ok());
+            let mut existing = named.filter(|path| std::path::Path::new(path).exists());
+            config.set("ssl.ca.location", existing.next().as_deref().unwrap_or("probe"));
+        }
         if let Some(tls) = &self.tls {
             for (name, path) in [("ssl.ca.location", &tls.ca_file), ("ssl.certificate.location", &tls.cert_file)] {
                 if let Some(path) = path {
@@ -210,6 +224,31 @@ impl ClientOptions {
             config.set(canonical(name), value.resolve()?);
         }
         Ok(config)
+    }
+}
+
+/// A client that is destroyed on a thread of its own, because librdkafka may wait for unreachable brokers meanwhile.
+pub(super) struct Detached<T: Send + 'static>(Option<T>);
+
+impl<T: Send + 'static> Detached<T> {
+    pub(super) fn new(client: T) -> Self {
+        Self(Some(client))
+    }
+}
+
+impl<T: Send + 'static> std::ops::Deref for Detached<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("the client is taken only when it is dropped")
+    }
+}
+
+impl<T: Send + 'static> Drop for Detached<T> {
+    fn drop(&mut self) {
+        let client = self.0.take();
+        // If no thread can be started, this one drops the client.
+        let _ = std::thread::Builder::new().name("kafka-close".to_owned()).spawn(move || drop(client));
     }
 }
 

@@ -1,9 +1,9 @@
-//! Tracks why a client cannot reach its brokers.
+//! Collects what the callbacks of a client report: connection errors, deliveries and the topic's ID.
 //!
 //! A librdkafka request that fails reports only a timeout. The cause, such as a refused password, arrives separately
 //! as an error event.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rdkafka::client::Client;
@@ -17,6 +17,9 @@ use tokio::sync::Notify;
 
 use crate::outage::{Fault, SLOW};
 
+/// The ID that brokers before Kafka 2.8 give to every topic.
+const NO_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+
 /// The state that a client's callbacks share with its owner.
 #[derive(Clone)]
 pub(super) struct Link(Arc<Inner>);
@@ -28,7 +31,20 @@ struct Inner {
     has_connected: AtomicBool,
     on_down: Box<dyn Fn(Fault) + Send + Sync>,
     deliveries: Mutex<Deliveries>,
-    all_delivered: Notify,
+    /// Notified at a failed delivery, and at the last report of a round.
+    reported: Notify,
+    /// The number of log lines and errors that the client has passed on.
+    events: AtomicU64,
+    topic: Mutex<Topic>,
+}
+
+/// The topic and its cluster, as the brokers last described them.
+#[derive(Default)]
+struct Topic {
+    brokers: usize,
+    partitions: usize,
+    /// The IDs that the name has had, oldest first.
+    ids: Vec<String>,
 }
 
 /// The delivery reports of a producer's current round of messages.
@@ -39,6 +55,9 @@ struct Deliveries {
     failed: Vec<(usize, RDKafkaErrorCode)>,
     /// Whether the producer asks for no acknowledgements, so that no report has an offset.
     without_acks: bool,
+    /// The number of reports in all rounds.
+    reports: u64,
+    is_abandoned: bool,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -54,7 +73,9 @@ impl Link {
             has_connected: AtomicBool::new(false),
             on_down: Box::new(on_down),
             deliveries: Mutex::default(),
-            all_delivered: Notify::new(),
+            reported: Notify::new(),
+            events: AtomicU64::new(0),
+            topic: Mutex::default(),
         }))
     }
 
@@ -67,6 +88,42 @@ impl Link {
     pub(super) fn succeeded(&self) {
         self.0.has_connected.store(true, Ordering::Relaxed);
         *lock(&self.0.cause) = None;
+    }
+
+    /// Returns `true` if a connection has failed since the last successful request.
+    pub(super) fn has_failed(&self) -> bool {
+        lock(&self.0.cause).is_some()
+    }
+
+    /// Returns the numbers of brokers and of partitions that [`count_partitions`](Self::count_partitions) found.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        let topic = lock(&self.0.topic);
+        (topic.brokers, topic.partitions)
+    }
+
+    /// Returns the topic's ID, if the client runs with `debug = topic` and the brokers have topic IDs.
+    pub(super) fn topic_id(&self) -> Option<String> {
+        lock(&self.0.topic).ids.last().cloned()
+    }
+
+    /// Returns the number of log lines and errors so far.
+    pub(super) fn events(&self) -> u64 {
+        self.0.events.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of delivery reports so far.
+    pub(super) fn reports(&self) -> u64 {
+        lock(&self.0.deliveries).reports
+    }
+
+    /// Records that the client will not be used again, and ends the wait for its delivery reports.
+    pub(super) fn abandon(&self) {
+        lock(&self.0.deliveries).is_abandoned = true;
+        self.0.reported.notify_one();
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        lock(&self.0.deliveries).is_abandoned
     }
 
     /// Describes an unanswered request. Refused credentials count as a wrong setup only if they have never worked.
@@ -100,28 +157,57 @@ impl Link {
         let metadata = metadata.map_err(|error| self.fault(topic, error.rdkafka_error_code()))?;
         self.succeeded();
         match metadata.topics().first().map(|found| (found.error(), found.partitions().len())) {
-            Some((None, count)) if count > 0 => Ok(count),
+            Some((None, count)) if count > 0 => {
+                let mut found = lock(&self.0.topic);
+                (found.brokers, found.partitions) = (metadata.brokers().len(), count);
+                Ok(count)
+            }
             Some((Some(error), _)) => Err(self.fault(topic, Some(error.into()))),
             _ => Err(self.fault(topic, Some(RDKafkaErrorCode::UnknownTopic))),
         }
     }
 
     /// Waits for the delivery reports of `sent` further messages, and returns the numbers of those that failed.
+    ///
+    /// The result is incomplete if the client is abandoned.
     pub(super) async fn delivered(&self, sent: usize) -> Vec<(usize, RDKafkaErrorCode)> {
-        lock(&self.0.deliveries).outstanding += sent.cast_signed();
-        while lock(&self.0.deliveries).outstanding != 0 {
-            self.0.all_delivered.notified().await;
+        self.first_failure(sent).await;
+        while self.is_awaiting_reports() {
+            self.0.reported.notified().await;
         }
         std::mem::take(&mut lock(&self.0.deliveries).failed)
+    }
+
+    /// Waits until `sent` further messages are delivered, or one has failed.
+    pub(super) async fn first_failure(&self, sent: usize) {
+        lock(&self.0.deliveries).outstanding += sent.cast_signed();
+        while self.is_awaiting_reports() && lock(&self.0.deliveries).failed.is_empty() {
+            self.0.reported.notified().await;
+        }
+    }
+
+    pub(super) fn is_awaiting_reports(&self) -> bool {
+        let deliveries = lock(&self.0.deliveries);
+        deliveries.outstanding != 0 && !deliveries.is_abandoned
     }
 }
 
 impl ClientContext for Link {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(facility, "librdkafka: {message}");
+        // Only this line reveals the ID, since rdkafka has no safe call for it. A broker with outdated metadata can
+        // report an earlier ID again.
+        if let Some((_, id)) = message.split_once(" changed id from ").and_then(|(_, ids)| ids.split_once(" to ")) {
+            let ids = &mut lock(&self.0.topic).ids;
+            if id != NO_TOPIC_ID && !ids.iter().any(|known| known == id) {
+                ids.push(id.to_owned());
+            }
+        }
+        self.0.events.fetch_add(1, Ordering::Relaxed);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
+        self.0.events.fetch_add(1, Ordering::Relaxed);
         match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::AllBrokersDown) => (self.0.on_down)(self.unreachable()),
             Some(
@@ -158,8 +244,9 @@ impl ProducerContext for Link {
         };
         deliveries.failed.extend(failure.map(|code| (number, code)));
         deliveries.outstanding -= 1;
-        if deliveries.outstanding == 0 {
-            self.0.all_delivered.notify_one();
+        deliveries.reports += 1;
+        if deliveries.outstanding == 0 || failure.is_some() {
+            self.0.reported.notify_one();
         }
     }
 }

@@ -133,6 +133,11 @@ impl Receiver {
         self.protocol.decode(&mut self.buffer)
     }
 
+    /// Returns `true` if part of a packet has been received.
+    pub(super) fn is_mid_packet(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Waits for more bytes. It is safe to cancel.
     pub(super) async fn fill(&mut self) -> Result<(), Fault> {
         self.buffer.reserve(READ_BYTES);

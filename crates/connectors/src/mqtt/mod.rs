@@ -4,6 +4,7 @@ mod connection;
 mod packet;
 mod sink;
 mod source;
+mod subscriptions;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

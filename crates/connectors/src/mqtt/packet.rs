@@ -13,6 +13,10 @@ use crate::outage::Fault;
 const RECEIVE_MAXIMUM: u16 = u16::MAX;
 /// MQTT 3.1.1 does not tell how many unacknowledged messages a broker accepts. Hosted brokers allow at least 100.
 const V4_WINDOW: u16 = 100;
+/// The first byte of a PUBACK packet.
+const PUBACK: u8 = 0x40;
+/// The reason code "Packet too large".
+const TOO_LARGE: u8 = 0x95;
 
 /// Identifies a message until it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +34,22 @@ pub(super) struct Login<'a> {
 
 pub(super) enum Outgoing<'a> {
     Connect(Login<'a>),
-    Subscribe(&'a [String]),
-    Publish { id: PacketId, topic: Bytes, payload: Bytes, retain: bool },
+    /// A filter, and the number with which an MQTT 5 broker must label its messages.
+    Subscribe {
+        id: PacketId,
+        filter: &'a str,
+        label: Option<usize>,
+    },
+    Unsubscribe {
+        id: PacketId,
+        filter: &'a str,
+    },
+    Publish {
+        id: PacketId,
+        topic: Bytes,
+        payload: Bytes,
+        retain: bool,
+    },
     PubAck(PacketId),
     Ping,
     Disconnect,
@@ -45,6 +63,22 @@ pub(super) struct Accepted {
     pub window: u16,
     pub max_packet_size: Option<u32>,
     pub keep_alive: Option<u16>,
+    /// The seconds for which the broker keeps the session, if it has not agreed to the client's.
+    pub session_expiry: Option<u32>,
+    /// Whether the broker supports subscription identifiers.
+    pub has_labels: bool,
+}
+
+/// A message from a subscription.
+pub(super) struct Message {
+    /// `None` if the QoS is 0.
+    pub id: Option<PacketId>,
+    pub topic: Bytes,
+    pub payload: Bytes,
+    /// Whether the broker had retained the message, and sends it because a subscription is new.
+    pub is_retained: bool,
+    /// The identifiers of the subscriptions for which the broker sends this copy.
+    pub labels: Vec<usize>,
 }
 
 /// A broker's answer to a published message.
@@ -57,16 +91,14 @@ pub(super) enum Verdict {
 
 pub(super) enum Incoming {
     ConnAck(Accepted),
-    /// For each filter, the reason why it has no subscription with QoS 1.
-    SubAck(Vec<Option<String>>),
-    /// A message. It has no ID if its QoS is 0.
-    Publish {
-        id: Option<PacketId>,
-        topic: Bytes,
-        payload: Bytes,
-    },
+    /// The answer to a subscription, with the reason if it was not granted with QoS 1.
+    SubAck(PacketId, Option<String>),
+    UnsubAck,
+    Publish(Message),
     PubAck(PacketId, Verdict),
     Pong,
+    /// The broker closes the connection, because a packet has exceeded its limit.
+    TooLarge,
 }
 
 impl Protocol {
@@ -89,6 +121,12 @@ impl Protocol {
                 Err(v4::mqttbytes::Error::InsufficientBytes(_)) => Ok(None),
                 Err(error) => Err(invalid(error)),
             },
+            // Mosquitto answers so beyond its `message_size_limit`. The standard has no such PUBACK, and rumqttc fails.
+            Self::V5 if matches!(input[..], [PUBACK, 3..=127, _, _, TOO_LARGE, ..]) => {
+                let size = 2 + usize::from(input[1]);
+                let packet = (input.len() >= size).then(|| input.split_to(size));
+                Ok(packet.map(|it| Incoming::PubAck(PacketId(u16::from_be_bytes([it[2], it[3]])), too_large())))
+            }
             Self::V5 => match v5::Packet::read(input, None) {
                 Ok(packet) => from_v5(packet).map(Some),
                 Err(v5::mqttbytes::Error::InsufficientBytes(_)) => Ok(None),
@@ -96,6 +134,10 @@ impl Protocol {
             },
         }
     }
+}
+
+pub(super) fn too_large() -> Verdict {
+    Verdict::Rejected("the message is too large for the broker".to_owned())
 }
 
 fn invalid(cause: impl Display) -> Fault {
@@ -128,9 +170,12 @@ fn to_v4(packet: Outgoing<'_>) -> v4::Packet {
                 (None, _) => v4::ConnectAuth::None,
             },
         }),
-        Outgoing::Subscribe(filters) => {
-            let filters = filters.iter().map(|filter| v4::SubscribeFilter::new(filter.clone(), QOS)).collect();
-            v4::Packet::Subscribe(v4::Subscribe { pkid: 1, filters })
+        Outgoing::Subscribe { id, filter, .. } => {
+            let filters = vec![v4::SubscribeFilter::new(filter.to_owned(), QOS)];
+            v4::Packet::Subscribe(v4::Subscribe { pkid: id.0, filters })
+        }
+        Outgoing::Unsubscribe { id, filter } => {
+            v4::Packet::Unsubscribe(v4::Unsubscribe { pkid: id.0, topics: vec![filter.to_owned()] })
         }
         Outgoing::Publish { id, topic, payload, retain } => {
             v4::Packet::Publish(v4::Publish { dup: false, qos: QOS, retain, topic, pkid: id.0, payload })
@@ -145,18 +190,22 @@ fn from_v4(packet: v4::Packet) -> Result<Incoming, Fault> {
     use v4::{ConnectReturnCode as Code, QoS, SubscribeReasonCode};
     Ok(match packet {
         v4::Packet::ConnAck(v4::ConnAck { code: Code::Success, session_present: has_session }) => {
-            Incoming::ConnAck(Accepted { has_session, window: V4_WINDOW, max_packet_size: None, keep_alive: None })
+            let (max_packet_size, keep_alive, session_expiry, has_labels) = (None, None, None, false);
+            let window = V4_WINDOW;
+            Incoming::ConnAck(Accepted { has_session, window, max_packet_size, keep_alive, session_expiry, has_labels })
         }
         v4::Packet::ConnAck(v4::ConnAck { code, .. }) => {
             let is_login = matches!(code, Code::BadUserNamePassword | Code::NotAuthorized);
             return Err(refused(code, is_login, code == Code::ServiceUnavailable));
         }
         v4::Packet::SubAck(ack) => {
-            let is_refused = |code: &_| *code != SubscribeReasonCode::Success(QoS::AtLeastOnce);
-            Incoming::SubAck(ack.return_codes.iter().map(|it| is_refused(it).then(|| format!("{it:?}"))).collect())
+            let refusal = ack.return_codes.iter().find(|it| **it != SubscribeReasonCode::Success(QoS::AtLeastOnce));
+            Incoming::SubAck(PacketId(ack.pkid), refusal.map(|it| format!("{it:?}")))
         }
-        v4::Packet::Publish(v4::Publish { qos, pkid, topic, payload, .. }) if qos != QoS::ExactlyOnce => {
-            Incoming::Publish { id: (qos == QoS::AtLeastOnce).then_some(PacketId(pkid)), topic, payload }
+        v4::Packet::UnsubAck(_) => Incoming::UnsubAck,
+        v4::Packet::Publish(v4::Publish { qos, pkid, topic, payload, retain, .. }) if qos != QoS::ExactlyOnce => {
+            let id = (qos == QoS::AtLeastOnce).then_some(PacketId(pkid));
+            Incoming::Publish(Message { id, topic, payload, is_retained: retain, labels: Vec::new() })
         }
         v4::Packet::PubAck(ack) => Incoming::PubAck(PacketId(ack.pkid), Verdict::Accepted),
         v4::Packet::PingResp => Incoming::Pong,
@@ -184,16 +233,16 @@ fn to_v5(packet: Outgoing<'_>) -> v5::Packet {
             };
             v5::Packet::Connect(connect, None, auth)
         }
-        Outgoing::Subscribe(filters) => {
-            let filter = |path: &String| v5::SubscribeFilter {
+        Outgoing::Subscribe { id, filter, label } => {
+            let filter = v5::SubscribeFilter {
                 retain_forward_rule: v5::RetainForwardRule::OnNewSubscribe,
-                ..v5::SubscribeFilter::new(path, QOS)
+                ..v5::SubscribeFilter::new(filter, QOS)
             };
-            v5::Packet::Subscribe(v5::Subscribe {
-                pkid: 1,
-                filters: filters.iter().map(filter).collect(),
-                properties: None,
-            })
+            let properties = label.map(|_| v5::SubscribeProperties { id: label, user_properties: Vec::new() });
+            v5::Packet::Subscribe(v5::Subscribe { pkid: id.0, filters: vec![filter], properties })
+        }
+        Outgoing::Unsubscribe { id, filter } => {
+            v5::Packet::Unsubscribe(v5::Unsubscribe { pkid: id.0, filters: vec![filter.to_owned()], properties: None })
         }
         Outgoing::Publish { id, topic, payload, retain } => {
             v5::Packet::Publish(v5::Publish { qos: QOS, retain, topic, pkid: id.0, payload, ..Default::default() })
@@ -219,6 +268,8 @@ fn from_v5(packet: v5::Packet) -> Result<Incoming, Fault> {
                 window: properties.and_then(|it| it.receive_max).unwrap_or(u16::MAX),
                 max_packet_size: properties.and_then(|it| it.max_packet_size),
                 keep_alive: properties.and_then(|it| it.server_keep_alive),
+                session_expiry: properties.and_then(|it| it.session_expiry_interval),
+                has_labels: properties.is_none_or(|it| it.subscription_identifiers_available != Some(0)),
             })
         }
         v5::Packet::ConnAck(v5::ConnAck { code, .. }) => {
@@ -228,14 +279,22 @@ fn from_v5(packet: v5::Packet) -> Result<Incoming, Fault> {
             return Err(refused(code, is_login, is_busy || is_down));
         }
         v5::Packet::SubAck(ack) => {
-            let is_refused = |code: &_| *code != SubscribeReasonCode::Success(QoS::AtLeastOnce);
-            Incoming::SubAck(ack.return_codes.iter().map(|it| is_refused(it).then(|| format!("{it:?}"))).collect())
+            let refusal = ack.return_codes.iter().find(|it| **it != SubscribeReasonCode::Success(QoS::AtLeastOnce));
+            Incoming::SubAck(PacketId(ack.pkid), refusal.map(|it| format!("{it:?}")))
         }
-        v5::Packet::Publish(v5::Publish { qos, pkid, topic, payload, .. }) if qos != QoS::ExactlyOnce => {
-            Incoming::Publish { id: (qos == QoS::AtLeastOnce).then_some(PacketId(pkid)), topic, payload }
+        v5::Packet::UnsubAck(_) => Incoming::UnsubAck,
+        v5::Packet::Publish(v5::Publish { qos, pkid, topic, payload, retain, properties, .. })
+            if qos != QoS::ExactlyOnce =>
+        {
+            let id = (qos == QoS::AtLeastOnce).then_some(PacketId(pkid));
+            let labels = properties.map(|it| it.subscription_identifiers).unwrap_or_default();
+            Incoming::Publish(Message { id, topic, payload, is_retained: retain, labels })
         }
         v5::Packet::PubAck(ack) => Incoming::PubAck(PacketId(ack.pkid), verdict(ack.reason)),
         v5::Packet::PingResp => Incoming::Pong,
+        v5::Packet::Disconnect(v5::Disconnect { reason_code: v5::DisconnectReasonCode::PacketTooLarge, .. }) => {
+            Incoming::TooLarge
+        }
         v5::Packet::Disconnect(v5::Disconnect { reason_code, .. }) => {
             return Err(Fault::outage(format!("the broker closed the connection ({reason_code:?})")));
         }

@@ -10,9 +10,9 @@ use squall::{BoltDeclarer, Column, OnError, TopologyBuilder, Value};
 use squall_formats::{EncodeOptions, Size};
 
 use super::connection::{Receiver, Sender, connect};
-use super::packet::{Accepted, Incoming, Outgoing, PacketId, Verdict, unexpected};
+use super::packet::{Accepted, Incoming, Outgoing, PacketId, Verdict, too_large, unexpected};
 use super::{ClientOptions, MAX_TOPIC, is_allowed};
-use crate::broker::{Destination, Payload, Publisher, Refusal, Watch, add_sink};
+use crate::broker::{Delivery, Destination, Outcome, Payload, Publisher, Watch, add_sink};
 use crate::outage::Fault;
 use crate::registry::{Commits, OptionError, SinkConnector};
 
@@ -164,25 +164,34 @@ impl Publisher for MqttPublisher {
         connect(&self.options.client, &client_id, None).await
     }
 
+    fn overwrites(&self) -> bool {
+        self.options.retain
+    }
+
     async fn publish(
         &self,
         (sender, receiver, accepted): &mut Self::Connection,
-        rows: &[&[Value]],
+        part: &mut [Delivery<'_>],
         watch: &Watch,
-    ) -> Result<Vec<Refusal>, Fault> {
+    ) -> Result<(), Fault> {
         let window = usize::from(accepted.window.clamp(1, MAX_WINDOW));
         let max_size = self.options.max_packet_size.0.min(accepted.max_packet_size.map_or(u64::MAX, u64::from));
-        let (mut in_flight, mut refusals, mut out) = (HashMap::new(), Vec::new(), BytesMut::new());
+        // The index and the size of each message, by its ID.
+        let (mut in_flight, mut out) = (HashMap::new(), BytesMut::new());
         // A part has fewer rows than there are IDs, and none of an earlier part is in flight.
-        let mut unsent = (1..=u16::MAX).zip(0..rows.len()).peekable();
-        while unsent.peek().is_some() || !in_flight.is_empty() {
-            while in_flight.len() < window
+        let mut unsent = (1..=u16::MAX).zip(0..part.len()).peekable();
+        // After a failure, nothing more is sent, but the answers to the messages in flight still count.
+        let mut failure = None;
+        while failure.is_none() && unsent.peek().is_some() || !in_flight.is_empty() {
+            while failure.is_none()
+                && in_flight.len() < window
                 && out.len() < SEND_BYTES
-                && let Some((id, row)) = unsent.next()
+                && let Some((id, index)) = unsent.next()
             {
-                match self.encode(rows[row], PacketId(id), max_size, &mut out) {
-                    Ok(()) => _ = in_flight.insert(id, row),
-                    Err(reason) => refusals.push((row, reason)),
+                let start = out.len();
+                match self.encode(part[index].row, PacketId(id), max_size, &mut out) {
+                    Ok(()) => _ = in_flight.insert(id, (index, out.len() - start)),
+                    Err(reason) => *part[index].outcome = Outcome::Refused(reason),
                 }
             }
             if !out.is_empty() {
@@ -191,19 +200,25 @@ impl Publisher for MqttPublisher {
                 watch.answer(receiver.fill()).await?;
             }
             while let Some(packet) = receiver.buffered()? {
+                let is_closed = matches!(packet, Incoming::TooLarge);
                 let (id, verdict) = match packet {
-                    Incoming::PubAck(id, verdict) => (id, verdict),
+                    Incoming::PubAck(id, verdict) => (Some(id.0), verdict),
+                    // If any message in flight is too large, the largest one is.
+                    Incoming::TooLarge => (in_flight.iter().max_by_key(|(_, it)| it.1).map(|(id, _)| *id), too_large()),
                     Incoming::Pong => continue,
                     _ => return Err(unexpected()),
                 };
-                let row = in_flight.remove(&id.0).ok_or_else(unexpected)?;
+                let (index, _) = id.and_then(|id| in_flight.remove(&id)).ok_or_else(unexpected)?;
                 match verdict {
-                    Verdict::Accepted => {}
-                    Verdict::Rejected(reason) => refusals.push((row, reason)),
-                    Verdict::Failed(fault) => return Err(fault),
+                    Verdict::Accepted => *part[index].outcome = Outcome::Confirmed,
+                    Verdict::Rejected(reason) => *part[index].outcome = Outcome::Refused(reason),
+                    Verdict::Failed(fault) => _ = failure.get_or_insert(fault),
+                }
+                if is_closed {
+                    return Err(Fault::outage("the broker closed the connection over a large message".to_owned()));
                 }
             }
         }
-        Ok(refusals)
+        failure.map_or(Ok(()), Err)
     }
 }

@@ -1,12 +1,12 @@
 //! The MQTT source.
 
-use std::cell::Cell;
-use std::sync::atomic::Ordering;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use squall::{Column, Rewind, SourceSettings, SpoutDeclarer, TopologyBuilder};
 use squall_formats::{DecodeOptions, Pushdown};
 use tokio::sync::Mutex;
@@ -14,14 +14,18 @@ use tokio::time::{Instant, timeout};
 
 use super::connection::{Receiver, Sender, connect};
 use super::packet::{Incoming, Outgoing, PacketId, unexpected};
+use super::subscriptions::Subscriptions;
 use super::{ClientOptions, MAX_TOPIC, Protocol, is_allowed};
-use crate::broker::{Chunk, Columns, IDLE, Session, Task, add_source};
+use crate::OnLoss;
+use crate::broker::{Backlog, Chunk, Columns, IDLE, Session, Task, add_source};
 use crate::outage::Fault;
 use crate::registry::{OptionError, SourceConnector};
 
 const DEFAULT_SESSION_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// A broker that has been silent for this long is pinged.
 const PING_AFTER: Duration = Duration::from_secs(2);
+/// Each filter needs a packet ID, and so does each that it replaces.
+const MAX_FILTERS: usize = 30_000;
 
 /// Subscribes to MQTT topics. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -41,6 +45,9 @@ pub struct MqttSourceOptions {
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
     pub session_expiry: Option<Duration>,
+    /// The action when the broker has lost the session and its messages.
+    #[serde(default = "crate::broker::skip")]
+    pub on_loss: OnLoss,
     /// Adds a `text` column that holds the message's topic.
     pub topic_column: Option<String>,
     /// Adds a `timestamp` column that holds the time at which the source received the message.
@@ -55,8 +62,17 @@ impl MqttSourceOptions {
         topics: Vec<String>,
         decode: DecodeOptions,
     ) -> Self {
-        let client_id = client_id.into();
-        Self { client, decode, topics, client_id, session_expiry: None, topic_column: None, timestamp_column: None }
+        let (client_id, on_loss) = (client_id.into(), OnLoss::Skip);
+        Self {
+            client,
+            decode,
+            topics,
+            client_id,
+            session_expiry: None,
+            on_loss,
+            topic_column: None,
+            timestamp_column: None,
+        }
     }
 
     fn columns(&self) -> Columns<'_> {
@@ -70,8 +86,8 @@ impl SourceConnector for MqttSourceOptions {
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check(Some(&self.client_id));
-        if self.topics.is_empty() {
-            errors.push(OptionError::new("topics", "list at least one topic filter"));
+        if !(1..=MAX_FILTERS).contains(&self.topics.len()) {
+            errors.push(OptionError::new("topics", format!("list 1 to {MAX_FILTERS} topic filters")));
         }
         let is_valid = |filter: &str| {
             (1..=MAX_TOPIC).contains(&filter.len())
@@ -123,21 +139,33 @@ impl SourceConnector for MqttSourceOptions {
     }
 }
 
+/// The session that the broker is known to have.
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    broker: String,
+    client_id: String,
+    filters: Vec<String>,
+}
+
 struct Subscriber {
     sender: Sender,
     receiver: Mutex<Receiver>,
-    topics: Vec<String>,
+    subscriptions: RefCell<Subscriptions>,
+    /// The session as it is once the broker has answered all requests to subscribe and unsubscribe.
+    cursor: Cursor,
+    unanswered: Cell<usize>,
     /// The last time at which bytes arrived.
     heard: Cell<Instant>,
-    is_subscribed: Cell<bool>,
 }
 
 impl Subscriber {
     /// Waits for more bytes. Returns `false` if a broker that is known to be alive sends none in time.
     async fn wait(&self, receiver: &mut Receiver, task: &Task) -> Result<bool, Fault> {
-        if self.is_subscribed.get() && self.heard.get().elapsed() < PING_AFTER {
+        if self.unanswered.get() == 0 && self.heard.get().elapsed() < PING_AFTER && !receiver.is_mid_packet() {
             let Ok(filled) = timeout(IDLE, receiver.fill()).await else { return Ok(false) };
             filled?;
+        } else if receiver.is_mid_packet() {
+            task.watch.answer(receiver.fill()).await?;
         } else {
             let ping = async {
                 self.sender.send([Outgoing::Ping]).await?;
@@ -149,14 +177,19 @@ impl Subscriber {
         Ok(true)
     }
 
-    fn check_subscriptions(&self, refusals: &[Option<String>]) -> Result<(), Fault> {
-        self.is_subscribed.set(true);
-        match self.topics.iter().zip(refusals).find_map(|(filter, reason)| Some((filter, reason.as_ref()?))) {
-            Some((filter, reason)) => Err(Fault::setup(format!(
+    /// Handles the answer to a request to subscribe or unsubscribe.
+    fn answered(&self, task: &Task, refusal: Option<(PacketId, String)>) -> Result<(), Fault> {
+        if let Some((id, reason)) = refusal {
+            let subscriptions = self.subscriptions.borrow();
+            let filter = &subscriptions.wanted.get(usize::from(id.0).wrapping_sub(1)).ok_or_else(unexpected)?.filter;
+            return Err(Fault::setup(format!(
                 "the broker refused a subscription to {filter:?} with QoS 1 ({reason}); check its access rules"
-            ))),
-            None => Ok(()),
+            )));
         }
+        if self.unanswered.replace(self.unanswered.get().saturating_sub(1)) == 1 {
+            task.set_cursor(&self.cursor);
+        }
+        Ok(())
     }
 }
 
@@ -168,33 +201,70 @@ impl Session for Subscriber {
         options.client.server()
     }
 
+    fn on_loss(options: &MqttSourceOptions) -> OnLoss {
+        options.on_loss
+    }
+
     async fn connect(options: &MqttSourceOptions, task: &Task) -> Result<Self, Fault> {
+        let (broker, client_id) = (options.client.broker.clone(), options.client_id.clone());
         let expiry = options.session_expiry.unwrap_or(DEFAULT_SESSION_EXPIRY).as_secs().try_into().unwrap_or(u32::MAX);
-        let (sender, receiver, accepted) = connect(&options.client, &options.client_id, Some(expiry)).await?;
-        if !accepted.has_session && task.has_received.load(Ordering::Relaxed) {
-            task.logger.warn(
-                "the MQTT broker no longer has the source's session, so the messages that it held and those published \
-                 since are lost; enable persistence in the broker, or raise `session_expiry`",
-            );
+        let (sender, receiver, accepted) = connect(&options.client, &client_id, Some(expiry)).await?;
+        if let Some(granted) = accepted.session_expiry.filter(|granted| *granted < expiry) {
+            task.logger.warn(&format!(
+                "the MQTT broker keeps the session for only {granted} s instead of {expiry} s, so a longer outage loses \
+                 messages; raise the broker's limit, or lower `session_expiry`"
+            ));
         }
-        // A session may lack the subscriptions. Its stored messages can arrive before the answer, so `read` checks it.
-        sender.send([Outgoing::Subscribe(&options.topics)]).await?;
-        let (receiver, topics) = (Mutex::new(receiver), options.topics.clone());
-        Ok(Self { sender, receiver, topics, heard: Cell::new(Instant::now()), is_subscribed: Cell::new(false) })
+        let known = task.cursor::<Cursor>().filter(|it| it.client_id == client_id);
+        if !accepted.has_session && known.as_ref().is_some_and(|it| it.broker == broker) {
+            // A clean session removes the new one, which would hide the loss from the next run.
+            if options.on_loss == OnLoss::Fail {
+                connect(&options.client, &client_id, None).await?.0.send([Outgoing::Disconnect]).await?;
+            }
+            let cause = "the MQTT broker no longer has the source's session, so its messages are lost; enable \
+                         persistence in the broker, or raise `session_expiry`";
+            task.lose(cause, 0)?;
+        }
+
+        let subscriptions = Subscriptions::new(&options.topics);
+        let filters = Vec::from_iter(subscriptions.wanted.iter().map(|it| it.filter.clone()));
+        let earlier = known.iter().flat_map(|it| &it.filters).chain(&options.topics);
+        let unwanted = BTreeSet::from_iter(earlier.filter(|filter| accepted.has_session && !filters.contains(filter)));
+        let mut ids = (1..=u16::MAX).map(PacketId);
+        let mut requests = Vec::from_iter(subscriptions.wanted.iter().zip(&mut ids).map(|(it, id)| {
+            Outgoing::Subscribe { id, filter: &it.filter, label: accepted.has_labels.then_some(it.label) }
+        }));
+        // Subscribing first leaves no gap for the topics of a filter that another replaces.
+        requests.extend(unwanted.into_iter().zip(ids).map(|(filter, id)| Outgoing::Unsubscribe { id, filter }));
+        let unanswered = Cell::new(requests.len());
+        // Stored messages can arrive before the answers, so `read` checks them.
+        sender.send(requests).await?;
+        Ok(Self {
+            sender,
+            receiver: Mutex::new(receiver),
+            subscriptions: RefCell::new(subscriptions),
+            cursor: Cursor { broker, client_id, filters },
+            unanswered,
+            heard: Cell::new(Instant::now()),
+        })
     }
 
     async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<PacketId>, Fault> {
         let (mut receiver, mut ids, mut received) = (self.receiver.lock().await, Vec::new(), None);
-        while !chunk.is_full() {
+        while !chunk.is_full() && ids.len() < Chunk::MESSAGES {
             match receiver.buffered()? {
-                Some(Incoming::Publish { id, topic, payload }) => {
-                    let time = *received.get_or_insert_with(|| task.clock.now());
-                    chunk.push(&payload, &String::from_utf8_lossy(&topic), time);
-                    ids.extend(id);
+                Some(Incoming::Publish(mut message)) => {
+                    let (time, topic) = (*received.get_or_insert_with(|| task.clock.now()), message.topic.clone());
+                    let topic = String::from_utf8_lossy(&topic);
+                    if self.subscriptions.borrow_mut().admit(&mut message, &topic) {
+                        chunk.push(&message.payload, &topic, time);
+                    }
+                    ids.extend(message.id);
                 }
-                Some(Incoming::SubAck(refusals)) => self.check_subscriptions(&refusals)?,
+                Some(Incoming::SubAck(id, refusal)) => self.answered(task, refusal.map(|reason| (id, reason)))?,
+                Some(Incoming::UnsubAck) => self.answered(task, None)?,
                 Some(Incoming::Pong) => {}
-                Some(Incoming::ConnAck(_) | Incoming::PubAck(..)) => return Err(unexpected()),
+                Some(Incoming::ConnAck(_) | Incoming::PubAck(..) | Incoming::TooLarge) => return Err(unexpected()),
                 // The next read finds an error again, so the messages before it are kept.
                 None if received.is_some() => match receiver.fill().now_or_never() {
                     Some(Ok(())) => self.heard.set(Instant::now()),
@@ -211,8 +281,8 @@ impl Session for Subscriber {
         self.sender.send(ids.iter().copied().map(Outgoing::PubAck)).await
     }
 
-    async fn lag(&self) -> Result<u64, Fault> {
-        self.sender.check().map(|()| 0)
+    async fn backlog(&self, _: &Task) -> Result<Backlog, Fault> {
+        self.sender.check().map(|()| Backlog::default())
     }
 
     fn lease(&self) -> Option<Duration> {

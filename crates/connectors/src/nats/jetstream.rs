@@ -4,21 +4,25 @@
 //! would not be renewed, and no pull outlives its connection.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_nats::jetstream::consumer::pull::{BatchConfig, Config};
-use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer};
-use async_nats::jetstream::stream::ConsumerErrorKind;
+use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, Info, PullConsumer};
+use async_nats::jetstream::stream::{ConsumerErrorKind, RetentionPolicy, Stream};
 use async_nats::{Message, StatusCode, Subject, jetstream};
 use bytes::Bytes;
 use futures_util::StreamExt;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 use squall::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::link::{Link, closed, failed};
+use super::link::{Link, STREAM_INFO, closed, failed};
+use super::retention::{Lost, Observation, Progress};
 use super::{NatsSourceOptions, Start};
-use crate::broker::{Chunk, IDLE, Session, Task};
+use crate::OnLoss;
+use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
 use crate::outage::Fault;
 
 const DEFAULT_ACK_WAIT: Duration = Duration::from_secs(10);
@@ -28,32 +32,63 @@ const PULL_SILENCE: Duration = Duration::from_secs(2);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// [`Watch`](crate::broker::Watch) gives up on a request before the client does.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// JetStream's error code for a consumer that its stream does not have.
+const CONSUMER_NOT_FOUND: u64 = 10_014;
+
+/// The consumer as the task last saw it. Times are in nanoseconds since 1970.
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    /// The names of the stream and the consumer.
+    name: String,
+    created: u64,
+    progress: Progress,
+    /// The time at which the newest message that the task has read was stored.
+    newest: Option<u64>,
+}
 
 pub(super) struct Puller {
     link: Link,
+    stream: Stream<()>,
     consumer: PullConsumer,
+    /// See [`Cursor::name`].
+    name: String,
+    is_filtered: bool,
     inbox: Subject,
     messages: Mutex<async_nats::Subscriber>,
     /// The time before which nothing is pulled.
     hold: Cell<Option<Instant>>,
 }
 
-async fn get_or_create_consumer(link: &Link, options: &NatsSourceOptions) -> Result<PullConsumer, Fault> {
+/// Returns the start of a new consumer. One that replaces a deleted consumer continues after the messages already read.
+fn deliver_policy(options: &NatsSourceOptions, deleted: Option<&Cursor>) -> Result<DeliverPolicy, Fault> {
+    let is_latest = options.start == Some(Start::Latest);
+    Ok(match deleted.and_then(|it| it.newest.map(|newest| newest + 1).or(is_latest.then_some(it.created))) {
+        Some(nanos) => {
+            let start_time = async_nats::datetime::from_nanos(nanos.into());
+            DeliverPolicy::ByStartTime { start_time: start_time.map_err(|error| Fault::outage(error.to_string()))? }
+        }
+        None if is_latest => DeliverPolicy::New,
+        None => DeliverPolicy::All,
+    })
+}
+
+async fn get_or_create_consumer(
+    handle: &Stream<()>,
+    options: &NatsSourceOptions,
+    deliver_policy: DeliverPolicy,
+) -> Result<PullConsumer, Fault> {
     let (stream, name) =
         (options.stream.as_deref().unwrap_or_default(), options.consumer.as_deref().unwrap_or_default());
     let config = Config {
         durable_name: Some(name.to_owned()),
         filter_subject: options.subject.clone().unwrap_or_default(),
-        deliver_policy: if options.start == Some(Start::Latest) { DeliverPolicy::New } else { DeliverPolicy::All },
+        deliver_policy,
         ack_policy: AckPolicy::Explicit,
         ack_wait: options.ack_wait.unwrap_or(DEFAULT_ACK_WAIT),
         // Each task limits its own messages. The server's default of 1,000 would throttle it.
         max_ack_pending: -1,
         ..Config::default()
     };
-    let mut context = jetstream::new(link.client.clone());
-    context.set_timeout(REQUEST_TIMEOUT);
-    let handle = context.get_stream_no_info(stream).await.map_err(failed)?;
     let consumer = Box::pin(handle.get_or_create_consumer(name, config)).await.map_err(|error| {
         let is_setup = match error.kind() {
             ConsumerErrorKind::JetStream(error) => error.code() == 400,
@@ -72,11 +107,14 @@ async fn get_or_create_consumer(link: &Link, options: &NatsSourceOptions) -> Res
     Err(Fault::setup(format!("the consumer `{name}` {flaw}; change it, or choose a new name for `consumer`")))
 }
 
-/// Returns the time at which a message was stored. Its reply subject holds it, in a short or a long form.
-fn stored_at(reply: &str) -> Option<Timestamp> {
+/// Returns the time in nanoseconds at which a message was stored. Its reply subject holds it, in a short or a long form.
+fn stored_at(reply: &str) -> Option<u64> {
     let is_short = reply.bytes().filter(|byte| *byte == b'.').count() == 8;
-    let nanos: i64 = if is_short { reply.rsplit('.').nth(1) } else { reply.split('.').nth(9) }?.parse().ok()?;
-    Some(Timestamp::from_micros(nanos / 1_000))
+    if is_short { reply.rsplit('.').nth(1) } else { reply.split('.').nth(9) }?.parse().ok()
+}
+
+fn replaced(name: &str) -> String {
+    format!("the consumer {name} or its stream was deleted, so its unread messages may be lost")
 }
 
 /// Checks the status with which the server has ended a pull.
@@ -89,6 +127,42 @@ fn check_status(status: StatusCode, description: &str) -> Result<(), Fault> {
 }
 
 impl Puller {
+    async fn info(&self) -> Result<Info, Fault> {
+        self.link.guard(async { Box::pin(self.consumer.get_info()).await.map_err(failed) }).await
+    }
+
+    /// Looks for a loss since the last call, and updates the cursor. Also returns `false` if the user may not see the
+    /// state of the stream.
+    async fn check_losses(&self, task: &Task) -> Result<(Info, bool), Fault> {
+        let stream = self.link.if_permitted(Box::pin(self.stream.get_info()));
+        let stream = self.link.guard(async { stream.await.transpose().map_err(failed) }).await?;
+        let info = self.info().await?;
+        let (sequence, deliveries) = (info.delivered.stream_sequence, info.delivered.consumer_sequence);
+        let consumer = Progress { sequence, deliveries, pending: info.num_pending };
+        // With another policy, the acknowledgements of other consumers remove the messages outside the filter.
+        let state = stream.as_ref().filter(|it| !self.is_filtered || it.config.retention == RetentionPolicy::Limits);
+        let (removed, last) =
+            state.map_or((0, 0), |it| (it.state.first_sequence.saturating_sub(1), it.state.last_sequence));
+        let observation = Observation { removed, last, consumer, is_filtered: self.is_filtered };
+        let created = SystemTime::from(info.created).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let (name, created) = (self.name.clone(), created.as_nanos() as u64);
+
+        let known = task.cursor::<Cursor>().filter(|it| it.name == name);
+        // Some servers report another time of creation after a restart.
+        let is_replaced = |it: &Cursor| it.created != created && deliveries < it.progress.deliveries;
+        if known.as_ref().is_some_and(is_replaced) {
+            task.lose(&replaced(&name), 0)?;
+        }
+        let before = known.as_ref().filter(|it| it.created == created).map_or(consumer, |it| it.progress);
+        if let Lost { at_least, at_most: count @ 1.. } = observation.lost_since(before) {
+            let bound = if at_least < count { "up to " } else { "" };
+            task.lose(&format!("{bound}{count} messages were removed before the consumer {name} read them"), at_least)?;
+        }
+        let newest = known.and_then(|it| it.newest);
+        task.set_cursor(&Cursor { name, created, progress: observation.progress(), newest });
+        Ok((info, stream.is_some()))
+    }
+
     async fn pull(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<Subject>, Fault> {
         let limits = &self.consumer.cached_info().config;
         let limit =
@@ -103,16 +177,20 @@ impl Puller {
             ..BatchConfig::default()
         };
         let (mut messages, mut replies, count) = (self.messages.lock().await, Vec::new(), request.batch);
+        let mut newest = None;
         self.consumer.request_batch(request, self.inbox.clone()).await.map_err(failed)?;
         while replies.len() < count {
             let Ok(message) = timeout(PULL_SILENCE, messages.next()).await else {
                 // This tells a lost pull from a server that has stopped answering.
-                task.watch.answer(self.lag()).await?;
+                task.watch.answer(self.info()).await?;
                 break;
             };
             match message.ok_or_else(closed)? {
                 Message { reply: Some(reply), subject, payload, .. } => {
-                    chunk.push(&payload, &subject, stored_at(&reply).unwrap_or_else(|| task.clock.now()));
+                    let nanos = stored_at(&reply);
+                    let time = nanos.map(|nanos| Timestamp::from_micros((nanos / 1_000).cast_signed()));
+                    chunk.push(&payload, &subject, time.unwrap_or_else(|| task.clock.now()));
+                    newest = newest.max(nanos);
                     replies.push(reply);
                 }
                 Message { status, description, .. } => {
@@ -120,6 +198,9 @@ impl Puller {
                     break;
                 }
             }
+        }
+        if let Some(cursor) = task.cursor::<Cursor>().filter(|cursor| cursor.newest < newest) {
+            task.set_cursor(&Cursor { newest, ..cursor });
         }
         Ok(replies)
     }
@@ -145,16 +226,49 @@ impl Session for Puller {
         options.client.server()
     }
 
+    fn on_loss(options: &NatsSourceOptions) -> OnLoss {
+        options.on_loss
+    }
+
     async fn connect(options: &NatsSourceOptions, task: &Task) -> Result<Self, Fault> {
         let link = Link::connect(&options.client).await?;
-        let consumer = link.guard(get_or_create_consumer(&link, options)).await?;
+        let mut context = jetstream::new(link.client.clone());
+        context.set_timeout(REQUEST_TIMEOUT);
+        let stream = options.stream.as_deref().unwrap_or_default();
+        let name = format!("{stream}.{}", options.consumer.as_deref().unwrap_or_default());
+        let stream = context.get_stream_no_info(stream).await.map_err(failed)?;
+        // The client's types leave out `filter_subjects`.
+        let request = async {
+            Box::pin(context.request(format!("CONSUMER.INFO.{name}"), &Json::Object(Default::default())))
+                .await
+                .map_err(failed)
+        };
+        let found: Json = link.guard(request).await?;
+        let is_missing = found["error"]["err_code"] == CONSUMER_NOT_FOUND;
+        let deleted = task.cursor::<Cursor>().filter(|it| is_missing && it.name == name);
+        if deleted.is_some() {
+            task.lose(&replaced(&name), 0)?;
+        }
+        let policy = deliver_policy(options, deleted.as_ref())?;
+        let consumer = link.guard(get_or_create_consumer(&stream, options, policy)).await?;
+        if let Some(cursor) = deleted {
+            // The new consumer is no further loss.
+            task.set_cursor(&Cursor { progress: Progress { deliveries: 0, ..cursor.progress }, ..cursor });
+        }
+        let has_filters = found["config"]["filter_subjects"].is_array();
+        let is_filtered = has_filters || !consumer.cached_info().config.filter_subject.is_empty();
         let inbox = Subject::from(link.client.new_inbox());
         let messages = Mutex::new(link.client.subscribe(inbox.clone()).await.map_err(failed)?);
         // Newer messages would overtake those of a task that has died, and make them late.
         let info = consumer.cached_info();
         let must_wait = task.has_event_time && info.num_ack_pending > 0;
         let hold = Cell::new(must_wait.then(|| Instant::now() + info.config.ack_wait + IDLE));
-        Ok(Self { link, consumer, inbox, messages, hold })
+        let puller = Self { link, stream, consumer, name, is_filtered, inbox, messages, hold };
+        if !Box::pin(puller.check_losses(task)).await?.1 {
+            task.logger
+                .warn(&format!("to notice messages that expire unread, allow the user to publish to {STREAM_INFO}.>"));
+        }
+        Ok(puller)
     }
 
     async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<Subject>, Fault> {
@@ -172,8 +286,9 @@ impl Session for Puller {
         self.reply(replies, b"").await
     }
 
-    async fn lag(&self) -> Result<u64, Fault> {
-        self.link.guard(async { Ok(Box::pin(self.consumer.get_info()).await.map_err(failed)?.num_pending) }).await
+    async fn backlog(&self, task: &Task) -> Result<Backlog, Fault> {
+        let (info, _) = Box::pin(self.check_losses(task)).await?;
+        Ok(Backlog { unread: info.num_pending, unacked: info.num_ack_pending as u64 })
     }
 
     fn lease(&self) -> Option<Duration> {
@@ -188,7 +303,7 @@ impl Session for Puller {
         // An open pull would receive the messages that are handed back.
         self.messages.lock().await.unsubscribe().await.map_err(failed)?;
         self.reply(unprocessed, b"-NAK").await?;
-        self.lag().await.map(drop)
+        self.info().await.map(drop)
     }
 }
 
@@ -198,7 +313,7 @@ mod tests {
 
     #[test]
     fn both_forms_of_a_reply_subject_hold_the_time() {
-        let time = Some(Timestamp::from_micros(1_700_000_000_123_456));
+        let time = Some(1_700_000_000_123_456_789);
         assert_eq!(stored_at("$JS.ACK.stream.consumer.1.7.7.1700000000123456789.0"), time);
         assert_eq!(stored_at("$JS.ACK._.account.stream.consumer.1.7.7.1700000000123456789.0"), time);
         assert_eq!(stored_at("$JS.ACK._.account.stream.consumer.1.7.7.1700000000123456789.0.token"), time);

@@ -18,11 +18,15 @@ use crate::outage::Fault;
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of messages that a subscription buffers. The client drops further ones.
 const SUBSCRIPTION_CAPACITY: usize = 16_384;
+/// The subjects of the one request that a source can do without.
+pub(super) const STREAM_INFO: &str = "$JS.API.STREAM.INFO";
 
 pub(super) struct Link {
     pub client: Client,
     /// The first fault that the client has reported.
     fault: watch::Receiver<Option<Fault>>,
+    /// Whether the server has refused a request to [`STREAM_INFO`].
+    stream_info_denied: watch::Receiver<bool>,
     /// A lower bound of the messages that the client has dropped.
     dropped: Arc<AtomicU64>,
 }
@@ -31,10 +35,13 @@ impl Link {
     pub(super) async fn connect(options: &ClientOptions) -> Result<Self, Fault> {
         let servers: Vec<_> = options.addresses().collect();
         let ((report, fault), dropped) = (watch::channel(None), Arc::new(AtomicU64::new(0)));
-        let counter = dropped.clone();
+        let ((deny, stream_info_denied), counter) = (watch::channel(false), dropped.clone());
         let on_event = move |event| {
             if let Event::SlowConsumer(_) = event {
                 counter.fetch_add(1, Ordering::Relaxed);
+            } else if matches!(&event, Event::ServerError(ServerError::Other(it)) if it.to_uppercase().contains(STREAM_INFO))
+            {
+                deny.send_replace(true);
             } else if let Some(fault) = fault_of(&event) {
                 report.send_modify(|first| _ = first.get_or_insert(fault));
             }
@@ -50,7 +57,7 @@ impl Link {
             .max_reconnects(servers.len())
             .connect(servers);
         let client = Box::pin(connect).await.map_err(|error| refused(&error))?;
-        Ok(Self { client, fault, dropped })
+        Ok(Self { client, fault, stream_info_denied, dropped })
     }
 
     /// Awaits a request, unless the connection fails first.
@@ -61,6 +68,16 @@ impl Link {
             biased;
             fault = fault => Err(fault.unwrap_or_else(closed)),
             result = request => result,
+        }
+    }
+
+    /// Awaits a request to [`STREAM_INFO`]. Returns `None` if the user may not send it, in which case no answer comes.
+    pub(super) async fn if_permitted<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let mut denied = self.stream_info_denied.clone();
+        tokio::select! {
+            biased;
+            true = async { denied.wait_for(|denied| *denied).await.is_ok() } => None,
+            answer = request => Some(answer),
         }
     }
 

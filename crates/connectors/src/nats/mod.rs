@@ -2,6 +2,7 @@
 
 mod jetstream;
 mod link;
+mod retention;
 mod sink;
 mod source;
 mod subscriber;

@@ -2,9 +2,10 @@
 
 use std::error::Error;
 
+use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::{self, Context, ErrorCode};
-use async_nats::{Subject, Subscriber};
+use async_nats::{HeaderMap, Subject, Subscriber};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use schemars::JsonSchema;
@@ -15,9 +16,12 @@ use squall_formats::EncodeOptions;
 use super::jetstream::REQUEST_TIMEOUT;
 use super::link::{Link, closed, failed};
 use super::{ClientOptions, MAX_SUBJECT, is_token};
-use crate::broker::{Destination, Payload, Publisher, Refusal, Watch, add_sink};
+use crate::broker::{Delivery, Destination, Outcome, Payload, Publisher, Watch, add_sink};
 use crate::outage::Fault;
 use crate::registry::{Commits, OptionError, SinkConnector};
+
+/// The size of the header block with a message's ID. It counts towards the server's limit.
+const HEADER_BYTES: usize = "NATS/1.0\r\nNats-Msg-Id: \r\n\r\n".len() + 32;
 
 /// Publishes each row as one NATS message.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -114,8 +118,8 @@ enum Confirmation {
     Echo(Subject, Subscriber),
 }
 
-/// A row's index, subject and payload.
-type Message = (usize, Subject, Bytes);
+/// A row, its subject and its payload.
+type Message<'a, 'row> = (&'a mut Delivery<'row>, Subject, Bytes);
 
 impl NatsPublisher {
     /// Returns the subject and the payload of a row, or the reason to reject it.
@@ -137,31 +141,40 @@ impl NatsPublisher {
         }
     }
 
-    async fn store(&self, context: &Context, messages: Vec<Message>, watch: &Watch) -> Result<Vec<Refusal>, Fault> {
+    /// Publishes to JetStream, which drops a repeated message within the stream's `duplicate_window`.
+    async fn store(&self, context: &Context, messages: Vec<Message<'_, '_>>, watch: &Watch) -> Result<(), Fault> {
         let send = async {
             let mut acks = Vec::with_capacity(messages.len());
-            for (row, subject, payload) in messages {
-                acks.push((row, context.publish(subject, payload).await.map_err(failed)?));
+            for (delivery, subject, payload) in messages {
+                let mut headers = HeaderMap::new();
+                headers.insert(NATS_MESSAGE_ID, format!("{:032x}", delivery.id));
+                acks.push((delivery, context.publish_with_headers(subject, headers, payload).await.map_err(failed)?));
             }
             Ok(acks)
         };
-        let mut refusals = Vec::new();
-        for (row, ack) in watch.answer(send).await? {
-            match watch.answer(async { Ok(ack.await) }).await? {
-                Ok(_) => {}
+        let mut failure = None;
+        for (delivery, ack) in watch.answer(send).await? {
+            let fault = match watch.answer(async { Ok(ack.await) }).await? {
+                // A cluster has noted the ID of an earlier attempt, but has not stored that message.
+                Ok(ack) if ack.sequence == 0 => Fault::outage("the stream has not stored a message yet".to_owned()),
+                Ok(_) => {
+                    *delivery.outcome = Outcome::Confirmed;
+                    continue;
+                }
                 Err(error) if is_too_large(&error) => {
-                    refusals.push((row, "the message is too large for the stream's `max_msg_size`".to_owned()));
+                    let reason = "the message is too large for the stream's `max_msg_size`";
+                    *delivery.outcome = Outcome::Refused(reason.to_owned());
+                    continue;
                 }
-                Err(error) if error.kind() == PublishErrorKind::StreamNotFound => {
-                    return Err(Fault::outage(format!(
-                        "no stream stores the subject `{}`; create one, or set `jetstream = false`",
-                        self.options.subject.clone() + &".*".repeat(self.options.key.len())
-                    )));
-                }
-                Err(error) => return Err(failed(error)),
-            }
+                Err(error) if error.kind() == PublishErrorKind::StreamNotFound => Fault::outage(format!(
+                    "no stream stores the subject `{}`; create one, or set `jetstream = false`",
+                    self.options.subject.clone() + &".*".repeat(self.options.key.len())
+                )),
+                Err(error) => failed(error),
+            };
+            failure.get_or_insert(fault);
         }
-        Ok(refusals)
+        failure.map_or(Ok(()), Err)
     }
 }
 
@@ -190,37 +203,41 @@ impl Publisher for NatsPublisher {
         Ok((link, confirmation))
     }
 
+    fn overwrites(&self) -> bool {
+        false
+    }
+
     async fn publish(
         &self,
         (link, confirmation): &mut Self::Connection,
-        rows: &[&[Value]],
+        part: &mut [Delivery<'_>],
         watch: &Watch,
-    ) -> Result<Vec<Refusal>, Fault> {
-        let (mut messages, mut refusals, mut buffer) = (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
-        for (index, row) in rows.iter().enumerate() {
-            match self.encode(row, link.client.max_payload(), &mut buffer) {
-                Ok((subject, payload)) => messages.push((index, subject, payload)),
-                Err(reason) => refusals.push((index, reason)),
+    ) -> Result<(), Fault> {
+        let max_size = link.client.max_payload().saturating_sub(if self.options.jetstream { HEADER_BYTES } else { 0 });
+        let (mut messages, mut buffer) = (Vec::with_capacity(part.len()), Vec::new());
+        for delivery in part {
+            match self.encode(delivery.row, max_size, &mut buffer) {
+                Ok((subject, payload)) => messages.push((delivery, subject, payload)),
+                Err(reason) => *delivery.outcome = Outcome::Refused(reason),
             }
         }
         match confirmation {
-            Confirmation::JetStream(context) => {
-                refusals.extend(link.guard(self.store(context, messages, watch)).await?);
-            }
+            Confirmation::JetStream(context) => link.guard(self.store(context, messages, watch)).await,
             Confirmation::Echo(inbox, echoes) => {
-                messages.push((rows.len(), inbox.clone(), Bytes::new()));
                 let send = async {
-                    for (_, subject, payload) in messages {
-                        link.client.publish(subject, payload).await.map_err(failed)?;
+                    for (_, subject, payload) in &mut messages {
+                        link.client.publish(subject.clone(), std::mem::take(payload)).await.map_err(failed)?;
                     }
+                    link.client.publish(inbox.clone(), Bytes::new()).await.map_err(failed)?;
                     echoes.next().await.ok_or_else(closed)?;
                     // The report of a refused message precedes the echo, but passes through another task.
                     tokio::task::yield_now().await;
                     Ok(())
                 };
                 watch.answer(link.guard(send)).await?;
+                messages.into_iter().for_each(|(delivery, ..)| *delivery.outcome = Outcome::Confirmed);
+                Ok(())
             }
         }
-        Ok(refusals)
     }
 }

@@ -10,6 +10,7 @@ use squall_formats::{DecodeOptions, Pushdown};
 use super::jetstream::Puller;
 use super::subscriber::Subscriber;
 use super::{ClientOptions, MAX_SUBJECT, is_token};
+use crate::OnLoss;
 use crate::broker::{Columns, add_source};
 use crate::registry::{OptionError, SourceConnector};
 
@@ -37,6 +38,9 @@ pub struct NatsSourceOptions {
     pub ack_wait: Option<Duration>,
     /// A queue group of core NATS, whose members share the messages. Without it, the source has one task.
     pub queue_group: Option<String>,
+    /// The action when messages were removed or dropped before they were read, or the consumer was deleted.
+    #[serde(default = "crate::broker::skip")]
+    pub on_loss: OnLoss,
     /// Adds a `text` column that holds the message's subject.
     pub subject_column: Option<String>,
     /// Adds a `timestamp` column that holds the time at which the stream stored the message, or the source received it.
@@ -66,6 +70,7 @@ impl NatsSourceOptions {
             start: None,
             ack_wait: None,
             queue_group: None,
+            on_loss: OnLoss::Skip,
             subject_column: None,
             timestamp_column: None,
         }

@@ -1,24 +1,22 @@
 //! A subscription to core NATS, which has no acknowledgements.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use squall::Logger;
-use squall::metrics::Counter;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::NatsSourceOptions;
 use super::link::{Link, closed, failed};
-use crate::broker::{Chunk, IDLE, Session, Task};
+use crate::OnLoss;
+use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
 use crate::outage::Fault;
 
 pub(super) struct Subscriber {
     link: Link,
     messages: Mutex<async_nats::Subscriber>,
-    lost: Counter,
-    logger: Logger,
 }
 
 impl Session for Subscriber {
@@ -29,19 +27,21 @@ impl Session for Subscriber {
         options.client.server()
     }
 
+    fn on_loss(options: &NatsSourceOptions) -> OnLoss {
+        options.on_loss
+    }
+
     async fn connect(options: &NatsSourceOptions, task: &Task) -> Result<Self, Fault> {
         let link = Link::connect(&options.client).await?;
+        if task.has_connected.load(Ordering::Relaxed) {
+            task.lose("any messages that were published while the source was disconnected are lost; use JetStream", 0)?;
+        }
         let subject = options.subject.clone().unwrap_or_default();
         let messages = match options.queue_group.clone() {
             Some(group) => link.client.queue_subscribe(subject, group).await,
             None => link.client.subscribe(subject).await,
         };
-        Ok(Self {
-            messages: Mutex::new(messages.map_err(failed)?),
-            link,
-            lost: task.lost.clone(),
-            logger: task.logger.clone(),
-        })
+        Ok(Self { messages: Mutex::new(messages.map_err(failed)?), link })
     }
 
     async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<Infallible>, Fault> {
@@ -62,14 +62,14 @@ impl Session for Subscriber {
     }
 
     /// Also counts dropped messages, since `read` is not called during back-pressure.
-    async fn lag(&self) -> Result<u64, Fault> {
-        let (before, dropped) = (self.lost.get(), self.link.take_dropped());
-        self.lost.add(dropped);
-        // The log gets a line each time that the count doubles.
-        if (before + dropped).checked_ilog2() > before.checked_ilog2() {
-            self.logger.warn("messages are lost because they arrive faster than they are processed; use JetStream");
+    async fn backlog(&self, task: &Task) -> Result<Backlog, Fault> {
+        if let dropped @ 1.. = self.link.take_dropped() {
+            task.lose_own(
+                "messages are lost because they arrive faster than they are processed; use JetStream",
+                dropped,
+            )?;
         }
-        self.link.guard(async { Ok(0) }).await
+        self.link.guard(async { Ok(Backlog::default()) }).await
     }
 
     fn lease(&self) -> Option<Duration> {

@@ -7,25 +7,52 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
+use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{Cmd, FromRedisValue, Value, cmd};
+use serde::{Deserialize, Serialize};
 use squall::Timestamp;
 use squall_formats::write_json;
 use tokio::time::Instant;
 
-use super::{RedisSourceOptions, Start, failed};
-use crate::broker::{Chunk, IDLE, Session, Task};
+use super::trimming::{EntryId, Loss, Observation, Progress};
+use super::{RedisSourceOptions, Start, failed, refused};
+use crate::OnLoss;
+use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
 use crate::outage::Fault;
 
 const DEFAULT_CLAIM_AFTER: Duration = Duration::from_secs(10);
 const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of entries in the first read, when their size is unknown.
-const FIRST_COUNT: usize = 16;
+const FIRST_COUNT: usize = 1;
 /// The ID before all entries.
 const BEGINNING: &str = "0-0";
 
 /// An entry's ID and fields. The fields are nil if the entry was deleted while it was pending.
 type Entry = (String, Value);
+
+/// An answer of `XINFO`.
+type Info = HashMap<String, Value>;
+
+/// The group as the task last saw it.
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    /// The database, the stream and the group.
+    name: (u16, String, String),
+    /// `None` if the group has been created since.
+    progress: Option<Progress>,
+    /// The last entry that the group is known to have delivered.
+    newest: EntryId,
+}
+
+impl Cursor {
+    fn name(options: &RedisSourceOptions) -> (u16, String, String) {
+        (options.client.database, options.stream.clone(), options.group.clone())
+    }
+
+    fn load(options: &RedisSourceOptions, task: &Task) -> Option<Self> {
+        task.cursor::<Self>().filter(|cursor| cursor.name == Self::name(options))
+    }
+}
 
 pub(super) struct Consumer {
     options: RedisSourceOptions,
@@ -92,13 +119,67 @@ fn write_object<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>, out: &mu
     is_text
 }
 
-fn count_lost(task: &Task, count: usize) {
-    if count > 0 {
-        task.lost.add(count as u64);
-        task.logger.warn(&format!(
-            "{count} entries were deleted from the stream before they were processed, and are lost; trim it less"
-        ));
+fn count_lost(task: &Task, count: usize) -> Result<(), Fault> {
+    if count == 0 {
+        return Ok(());
     }
+    task.lose_own(&format!("{count} entries were deleted from the stream before they were processed"), count as u64)
+}
+
+fn entry_id(value: &Value) -> Option<EntryId> {
+    match value {
+        Value::BulkString(id) => EntryId::parse(str::from_utf8(id).ok()?),
+        Value::Array(entry) => entry_id(entry.first()?),
+        _ => None,
+    }
+}
+
+fn number(info: &Info, name: &str) -> Option<u64> {
+    if let Value::Int(number) = info.get(name)? { u64::try_from(*number).ok() } else { None }
+}
+
+/// Returns the description of the stream, which is empty if it does not exist, and that of the group if it does.
+async fn describe(
+    connection: &MultiplexedConnection,
+    options: &RedisSourceOptions,
+) -> Result<(Info, Option<Info>), Fault> {
+    let mut both = redis::pipe();
+    both.cmd("XINFO").arg("STREAM").arg(&options.stream).cmd("XINFO").arg("GROUPS").arg(&options.stream);
+    let answers = connection.clone().req_packed_commands(&both, 0, 2).await.map_err(failed)?;
+    if let Some(Value::ServerError(error)) = answers.iter().find(|answer| matches!(answer, Value::ServerError(_))) {
+        let is_missing = error.details().is_some_and(|it| it.contains("no such key"));
+        return if is_missing { Ok(Default::default()) } else { Err(refused(error.code(), error.details())) };
+    }
+    let (stream, groups): (Info, Vec<Info>) =
+        redis::from_redis_value(Value::Array(answers)).map_err(|_| unexpected())?;
+    let name = Value::BulkString(options.group.clone().into_bytes());
+    Ok((stream, groups.into_iter().find(|group| group.get("name") == Some(&name))))
+}
+
+/// Creates the group and the stream if necessary. A group that replaces a deleted one continues where that had been.
+async fn create_group(
+    connection: &MultiplexedConnection,
+    options: &RedisSourceOptions,
+    task: &Task,
+) -> Result<(), Fault> {
+    let (stream, None) = describe(connection, options).await? else { return Ok(()) };
+    let mut start = if options.start == Start::Latest { "$" } else { BEGINNING }.to_owned();
+    let mut deleted = Cursor::load(options, task);
+    if let Some(cursor) = &mut deleted {
+        let RedisSourceOptions { stream: key, group, .. } = options;
+        task.lose(&format!("the stream `{key}` or its group `{group}` was deleted, so unread entries may be lost"), 0)?;
+        // The IDs of a new stream can start again.
+        let continues = stream.get("last-generated-id").and_then(entry_id) >= Some(cursor.newest);
+        (cursor.progress, cursor.newest) = (None, if continues { cursor.newest } else { EntryId::default() });
+        start = cursor.newest.to_string();
+    }
+    let mut create = cmd("XGROUP");
+    create.arg("CREATE").arg(&options.stream).arg(&options.group).arg(start).arg("MKSTREAM");
+    match create.exec_async(&mut connection.clone()).await {
+        Err(error) if error.code() != Some("BUSYGROUP") => return Err(failed(error)),
+        _ => deleted.inspect(|cursor| task.set_cursor(cursor)),
+    };
+    Ok(())
 }
 
 impl Consumer {
@@ -111,6 +192,46 @@ impl Consumer {
         let mut command = cmd(name);
         command.arg(&self.options.stream).arg(&self.options.group);
         command
+    }
+
+    async fn observe(&self, connection: &MultiplexedConnection) -> Result<Observation, Fault> {
+        let (stream, Some(group)) = describe(connection, &self.options).await? else {
+            return Err(Fault::outage("the stream or its group no longer exists".to_owned()));
+        };
+        let id = |info: &Info, name: &str| info.get(name).and_then(entry_id);
+        Ok(Observation {
+            added: number(&stream, "entries-added").ok_or_else(unexpected)?,
+            length: number(&stream, "length").ok_or_else(unexpected)?,
+            entries: id(&stream, "first-entry").zip(id(&stream, "last-entry")),
+            delivered: id(&group, "last-delivered-id").ok_or_else(unexpected)?,
+            read: number(&group, "entries-read"),
+            pending: number(&group, "pending").ok_or_else(unexpected)?,
+        })
+    }
+
+    /// Looks for a loss since the last call. The next read would skip the lost entries without a trace.
+    async fn check_losses(&self, task: &Task) -> Result<(), Fault> {
+        let observation = self.observe(&self.reading).await?;
+        let (progress, loss) = observation.compare(Cursor::load(&self.options, task).and_then(|it| it.progress));
+        let stream = &self.options.stream;
+        match loss {
+            Some(Loss::Trimmed(count)) => {
+                task.lose(
+                    &format!("{count} entries were trimmed from the stream `{stream}` before they were read"),
+                    count,
+                )?;
+            }
+            Some(Loss::Replaced) => {
+                task.lose(&format!("the stream `{stream}` was replaced, or has lost its end"), 0)?;
+            }
+            None => {}
+        }
+        task.set_cursor(&Cursor {
+            name: Cursor::name(&self.options),
+            progress: Some(progress),
+            newest: progress.delivered,
+        });
+        Ok(())
     }
 
     /// Reads this consumer's pending entries after an ID, or new entries if it is `>`.
@@ -134,7 +255,7 @@ impl Consumer {
         claim.arg(&self.name).arg(idle).arg(first).arg("COUNT").arg(abandoned.len());
         let mut answer = items(query(&self.reading, &claim).await?).into_iter().skip(1);
         let claimed = entries(answer.next().ok_or_else(unexpected)?)?;
-        count_lost(task, answer.next().map_or(0, |deleted| items(deleted).len()));
+        count_lost(task, answer.next().map_or(0, |deleted| items(deleted).len()))?;
         Ok(Some(claimed))
     }
 
@@ -153,7 +274,13 @@ impl Consumer {
                 None => self.claim_at.set(Instant::now() + CLAIM_INTERVAL),
             }
         }
-        self.read_group(">").await
+        self.check_losses(task).await?;
+        let entries = self.read_group(">").await?;
+        let newest = entries.last().and_then(|(id, _)| EntryId::parse(id));
+        if let Some((newest, cursor)) = newest.zip(Cursor::load(&self.options, task)) {
+            task.set_cursor(&Cursor { newest, ..cursor });
+        }
+        Ok(entries)
     }
 
     fn push(&self, id: &str, fields: &[Value], buffer: &mut Vec<u8>, chunk: &mut Chunk) {
@@ -184,18 +311,13 @@ impl Session for Consumer {
         options.client.name()
     }
 
+    fn on_loss(options: &RedisSourceOptions) -> OnLoss {
+        options.on_loss
+    }
+
     async fn connect(options: &RedisSourceOptions, task: &Task) -> Result<Self, Fault> {
-        let (reading, mut acking) = (options.client.connect().await?, options.client.connect().await?);
-        let mut create = cmd("XGROUP");
-        let start = if options.start == Start::Latest { "$" } else { BEGINNING };
-        create.arg("CREATE").arg(&options.stream).arg(&options.group).arg(start).arg("MKSTREAM");
-        match create.exec_async(&mut acking).await {
-            Err(error) if error.code() != Some("BUSYGROUP") => return Err(failed(error)),
-            Ok(()) if task.has_received.load(std::sync::atomic::Ordering::Relaxed) => {
-                task.logger.warn("Redis no longer had the consumer group, so entries may be lost or repeated");
-            }
-            _ => {}
-        }
+        let (reading, acking) = (options.client.connect().await?, options.client.connect().await?);
+        create_group(&acking, options, task).await?;
         Ok(Self {
             options: options.clone(),
             name: format!("squall-{}", task.index),
@@ -216,7 +338,7 @@ impl Session for Consumer {
                 _ => deleted += 1,
             }
         }
-        count_lost(task, deleted);
+        count_lost(task, deleted)?;
         self.count.set(next_count(self.count.get(), entries.len() - deleted, chunk.bytes()));
         Ok(entries.into_iter().map(|(id, _)| id).collect())
     }
@@ -225,15 +347,11 @@ impl Session for Consumer {
         query(&self.acking, self.command("XACK").arg(ids)).await
     }
 
-    async fn lag(&self) -> Result<u64, Fault> {
-        let groups: Vec<HashMap<String, Value>> =
-            query(&self.acking, cmd("XINFO").arg("GROUPS").arg(&self.options.stream)).await?;
-        let name = Value::BulkString(self.options.group.clone().into_bytes());
-        // Redis reports the lag only while no unread entry has been deleted.
-        match groups.iter().find(|group| group.get("name") == Some(&name)).and_then(|group| group.get("lag")) {
-            Some(Value::Int(lag)) => Ok(u64::try_from(*lag).unwrap_or(0)),
-            _ => Ok(0),
-        }
+    async fn backlog(&self, task: &Task) -> Result<Backlog, Fault> {
+        // The progress must be older than the observation.
+        let before = Cursor::load(&self.options, task).and_then(|cursor| cursor.progress);
+        let observation = self.observe(&self.acking).await?;
+        Ok(Backlog { unread: observation.unread(before), unacked: observation.pending })
     }
 
     fn lease(&self) -> Option<Duration> {

@@ -4,6 +4,7 @@ mod command;
 mod consumer;
 mod sink;
 mod source;
+mod trimming;
 
 use redis::aio::MultiplexedConnection;
 use redis::{

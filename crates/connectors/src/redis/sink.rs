@@ -6,12 +6,12 @@ use redis::Pipeline;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::{BoltDeclarer, Column, OnError, TopologyBuilder, Value};
+use squall::{BoltDeclarer, Column, OnError, TopologyBuilder};
 use squall_formats::EncodeOptions;
 
 use super::command::Commands;
 use super::{ClientOptions, failed, refused};
-use crate::broker::{Publisher, Refusal, Watch, add_sink};
+use crate::broker::{Delivery, Outcome, Publisher, Watch, add_sink};
 use crate::outage::Fault;
 use crate::registry::{Commits, OptionError, SinkConnector};
 
@@ -101,7 +101,8 @@ impl SinkConnector for RedisSinkOptions {
     ) -> Result<BoltDeclarer<'a>, OptionError> {
         self.client.check().into_iter().next().map_or(Ok(()), Err)?;
         let commands = Commands::new(self, input).map_err(|mut errors| errors.swap_remove(0))?;
-        Ok(add_sink(topology, id, on_error, RedisPublisher { client: self.client.clone(), commands }, input))
+        let publisher = RedisPublisher { client: self.client.clone(), commands, overwrites: self.is_idempotent() };
+        Ok(add_sink(topology, id, on_error, publisher, input))
     }
 }
 
@@ -109,6 +110,7 @@ impl SinkConnector for RedisSinkOptions {
 struct RedisPublisher {
     client: ClientOptions,
     commands: Commands,
+    overwrites: bool,
 }
 
 impl Publisher for RedisPublisher {
@@ -122,35 +124,50 @@ impl Publisher for RedisPublisher {
         self.client.connect().await
     }
 
+    fn overwrites(&self) -> bool {
+        self.overwrites
+    }
+
     async fn publish(
         &self,
         connection: &mut MultiplexedConnection,
-        rows: &[&[Value]],
+        part: &mut [Delivery<'_>],
         watch: &Watch,
-    ) -> Result<Vec<Refusal>, Fault> {
-        let (mut pipeline, mut buffers) = (Pipeline::with_capacity(rows.len()), Default::default());
-        // `owners` holds the row of each command.
-        let (mut owners, mut refusals) = (Vec::with_capacity(rows.len()), Vec::new());
-        for (index, row) in rows.iter().enumerate() {
-            match self.commands.add(row, &mut buffers, &mut pipeline) {
-                Ok(()) => owners.resize(pipeline.len(), index),
-                Err(reason) => refusals.push((index, reason)),
+    ) -> Result<(), Fault> {
+        let (mut pipeline, mut buffers) = (Pipeline::with_capacity(part.len()), Default::default());
+        // Each row that has commands, and their place in the pipeline.
+        let mut sent = Vec::with_capacity(part.len());
+        for delivery in part {
+            let start = pipeline.len();
+            match self.commands.add(delivery.row, &mut buffers, &mut pipeline) {
+                Ok(()) => sent.push((delivery, start..pipeline.len())),
+                Err(reason) => *delivery.outcome = Outcome::Refused(reason),
             }
         }
         if pipeline.is_empty() {
-            return Ok(refusals);
+            return Ok(());
         }
         let request = async { connection.req_packed_commands(&pipeline, 0, pipeline.len()).await.map_err(failed) };
-        for (answer, row) in watch.answer(request).await?.into_iter().zip(owners) {
-            let redis::Value::ServerError(error) = answer else { continue };
-            // If all rows share the key, its type is a mistake in the setup.
-            if error.code() != "WRONGTYPE" || !self.commands.has_key_columns {
-                return Err(refused(error.code(), error.details()));
-            }
-            if refusals.last().is_none_or(|(last, _)| *last != row) {
-                refusals.push((row, "the row's Redis key holds a value of another type".to_owned()));
-            }
+        let (answers, mut failure) = (watch.answer(request).await?, None);
+        for (delivery, commands) in sent {
+            let answers = answers.get(commands).ok_or_else(|| Fault::outage("an answer is missing".to_owned()))?;
+            let error = answers.iter().enumerate().find_map(|(index, answer)| match answer {
+                redis::Value::ServerError(error) => Some((index, error)),
+                _ => None,
+            });
+            *delivery.outcome = match error {
+                None => Outcome::Confirmed,
+                // If all rows share the key, its type is a mistake in the setup.
+                Some((_, error)) if error.code() == "WRONGTYPE" && self.commands.has_key_columns => {
+                    Outcome::Refused("the row's Redis key holds a value of another type".to_owned())
+                }
+                Some((index, error)) => {
+                    failure.get_or_insert_with(|| refused(error.code(), error.details()));
+                    // A stream has the entry even if its expiry has failed.
+                    if index > 0 && !self.overwrites { Outcome::Confirmed } else { Outcome::Unconfirmed }
+                }
+            };
         }
-        Ok(refusals)
+        failure.map_or(Ok(()), Err)
     }
 }

@@ -9,6 +9,7 @@ use squall_formats::{DecodeOptions, Format, Pushdown};
 
 use super::ClientOptions;
 use super::consumer::Consumer;
+use crate::OnLoss;
 use crate::broker::{Columns, add_source};
 use crate::registry::{OptionError, SourceConnector};
 
@@ -35,6 +36,9 @@ pub struct RedisSourceOptions {
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
     pub claim_after: Option<Duration>,
+    /// The action when entries were trimmed before they were read, or the stream or the group was deleted.
+    #[serde(default = "crate::broker::skip")]
+    pub on_loss: OnLoss,
     /// Adds a `text` column that holds the entry's ID.
     pub id_column: Option<String>,
     /// Adds a `timestamp` column that holds the time in the entry's ID.
@@ -69,6 +73,7 @@ impl RedisSourceOptions {
             start: Start::default(),
             payload_field: None,
             claim_after: None,
+            on_loss: OnLoss::Skip,
             id_column: None,
             timestamp_column: None,
         }

@@ -27,6 +27,10 @@ pub struct Spec {
     pub tasks: Option<u32>,
     pub rate: Option<f64>,
     pub event_time: Option<String>,
+    /// Replaces the default `idle_after`.
+    pub idle_after: Option<Duration>,
+    /// Variables of the job's process.
+    pub env: Vec<(String, PathBuf)>,
     /// Whether positions are saved across runs.
     pub durable: bool,
     pub checkpoints: bool,
@@ -80,6 +84,7 @@ impl Job {
         // Unlike the path of the test binary, this stays valid if a build replaces the file.
         let mut command = Command::new("/proc/self/exe");
         command.args(["--exact", "job::a_job_copies_its_input", "--nocapture"]).env(VARIABLE, self.dir.path());
+        command.envs(self.spec.env.iter().cloned());
         command.current_dir(self.dir.path()).stdin(Stdio::piped()).stdout(Stdio::null());
         self.child = Some(command.stderr(File::create(self.path("log")).unwrap()).spawn().unwrap());
     }
@@ -138,6 +143,11 @@ impl Job {
         let status = read(Path::new(&format!("/proc/{}/status", self.child.as_ref().unwrap().id())));
         let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
         kib.unwrap().parse::<u64>().unwrap() >> 10
+    }
+
+    /// Returns the last watermark that the gate has seen, in milliseconds.
+    pub fn watermark(&self) -> Option<i64> {
+        read(&self.path("watermark")).parse().ok()
     }
 
     /// Returns the rows in the output file.
@@ -262,6 +272,11 @@ impl Bolt for Gate {
         }
         Ok(())
     }
+
+    fn watermark(&mut self, watermark: squall::Timestamp, _: &mut Collector<'_>) -> squall::Result {
+        fs::write("watermark.tmp", watermark.millis().to_string())?;
+        Ok(fs::rename("watermark.tmp", "watermark")?)
+    }
 }
 
 fn build(spec: &Spec) -> TopologyBuilder {
@@ -272,6 +287,9 @@ fn build(spec: &Spec) -> TopologyBuilder {
     let mut settings = SourceSettings::default();
     settings.rate = spec.rate;
     settings.event_time = spec.event_time.as_ref().map(|field| EventTime::new(field, Duration::ZERO));
+    if let Some(idle_after) = spec.idle_after {
+        settings.event_time = settings.event_time.map(|it| it.idle_after(idle_after));
+    }
     let add = |topology: &mut TopologyBuilder, id, options, settings, columns, inputs: &[(&str, &str)]| {
         let mut adder = Adder { topology, id, options, settings, columns, inputs };
         registry::visit(&mut adder);

@@ -88,16 +88,24 @@ fn kafka_writes_staged_rows_unless_the_marker_covers_them() {
     use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
     let [writer, checkpoint, _] = marker();
-    for (is_committed, first) in [(false, 0), (true, ROWS / 2)] {
+    let checkpoint: i64 = checkpoint.parse().unwrap();
+    // The last marker is that of a slow commit which was interrupted between two transactions.
+    for (marker, first) in
+        [(None, 0), (Some((checkpoint, "")), ROWS / 2), (Some((checkpoint - 1, "rows-of-next=9")), 9)]
+    {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("events", 1, 1).unwrap();
         let brokers = cluster.bootstrap_servers();
         let mut config = ClientConfig::new();
         let consumer: BaseConsumer =
             config.set("bootstrap.servers", &brokers).set("group.id", &writer).create().unwrap();
-        if is_committed {
+        if let Some((offset, metadata)) = marker {
             let mut offsets = TopicPartitionList::new();
-            offsets.add_partition_offset("events", 0, Offset::Offset(checkpoint.parse().unwrap())).unwrap();
+            let mut entry = offsets.add_partition("events", 0);
+            entry.set_offset(Offset::Offset(offset)).unwrap();
+            if !metadata.is_empty() {
+                entry.set_metadata(metadata);
+            }
             consumer.commit(&offsets, CommitMode::Sync).unwrap();
         }
         resume(json!({ "type": "kafka", "brokers": brokers, "topic": "events" }));

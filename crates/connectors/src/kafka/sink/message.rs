@@ -100,6 +100,10 @@ impl Layout {
         self.key.as_ref().map(|key| key.columns.iter().map(|&column| &row[column]).collect())
     }
 
+    pub(super) fn has_timestamp(&self) -> bool {
+        self.timestamp.is_some()
+    }
+
     /// Returns the partition that a row names, if any.
     pub(super) fn partition(&self, row: &[Value]) -> Option<i64> {
         match row[self.partition?] {

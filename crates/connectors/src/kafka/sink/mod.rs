@@ -1,8 +1,10 @@
 //! The Kafka sink.
 
 mod message;
+mod producer;
 mod task;
 mod transaction;
+mod watchdog;
 
 use std::sync::Arc;
 
@@ -42,7 +44,7 @@ pub struct KafkaSinkOptions {
     /// The compression of message batches.
     #[serde(default)]
     pub compression: Compression,
-    /// With checkpoints, commits rows in one transaction after each checkpoint. With `false`, rows are sent at once,
+    /// With checkpoints, commits rows in a transaction after each checkpoint. With `false`, rows are sent at once,
     /// and a rollback sends them again.
     #[serde(default = "crate::marker::enabled")]
     pub exactly_once: bool,

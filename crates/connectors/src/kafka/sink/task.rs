@@ -5,54 +5,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
-use rdkafka::producer::{Producer, ThreadedProducer};
+use rdkafka::producer::Producer as _;
 use squall::{BoltContext, CommitId, HealthReporter, Rejects, Rows, Sink, SinkError, Value};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
+use super::KafkaSinkOptions;
 use super::message::{Buffers, Layout};
-use super::transaction::Transactor;
-use super::{Compression, KafkaSinkOptions};
-use crate::kafka::link::Link;
+use super::producer::{self, DEFAULT_MAX_BYTES, Producer, QUEUE_FULL_DELAY, SMALL_BATCH_BYTES, is_bad_row};
+use super::transaction::{CommitError, REQUEST_TIMEOUT, Refused, Transactor, transaction_timeout};
+use super::watchdog::{Step, Watchdog};
 use crate::marker::{Marker, StagedRows};
-use crate::outage::{Fault, report_if_slow, report_open};
+use crate::outage::{Fault, report_open};
 
-const SETTINGS: &[(&str, &str)] = &[
-    // Retries neither repeat nor reorder messages, and all in-sync replicas must acknowledge them.
-    ("enable.idempotence", "true"),
-    // A key goes to the same partition as from the Java client.
-    ("partitioner", "murmur2_random"),
-    ("queue.buffering.max.kbytes", "32768"),
-];
 /// A message that timed out may still have been written, so a producer without transactions retries without a limit.
 /// The next batch waits, which is the back-pressure.
 const RETRY_FOREVER: (&str, &str) = ("message.timeout.ms", "0");
-pub(super) const QUEUE_FULL_DELAY: Duration = Duration::from_millis(5);
-/// librdkafka's default for `message.max.bytes`.
-const MAX_MESSAGE_BYTES: usize = 1_000_000;
-
-/// Creates a producer with one more setting, and checks that the topic exists. Blocks.
-pub(super) fn create_producer(
-    options: &KafkaSinkOptions,
-    setting: (&str, &str),
-) -> Result<ThreadedProducer<Link>, Fault> {
-    let codec = match options.compression {
-        Compression::None => "none",
-        Compression::Gzip => "gzip",
-        Compression::Snappy => "snappy",
-        Compression::Lz4 => "lz4",
-        Compression::Zstd => "zstd",
-    };
-    let settings = [SETTINGS, &[("compression.codec", codec), setting]].concat();
-    let link = Link::new(&options.client.brokers, drop);
-    link.set_without_acks(options.client.disables_acks());
-    let producer: ThreadedProducer<Link> = options.client.create(&settings, link.clone())?;
-    link.count_partitions(producer.client(), &options.client.topic).map(|_| producer)
-}
+/// A transactional producer that has lost a connection is replaced after this long without progress.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct KafkaSink {
     options: Arc<KafkaSinkOptions>,
     layout: Arc<Layout>,
     health: Option<HealthReporter>,
-    producer: Option<ThreadedProducer<Link>>,
+    producer: Option<(Producer, Arc<Watchdog>)>,
     /// Whether the sink commits after checkpoints.
     uses_transactions: bool,
     /// The transactor of the last commit, and its writer's name. After a restore, a task also commits for others.
@@ -74,34 +50,59 @@ impl KafkaSink {
         }
     }
 
-    async fn connect(&self) -> Result<ThreadedProducer<Link>, Fault> {
-        let options = self.options.clone();
-        let connect = move || create_producer(&options, RETRY_FOREVER);
+    async fn connect(&self) -> Result<(Producer, Arc<Watchdog>), Fault> {
+        let (options, watchdog) = (self.options.clone(), Arc::new(Watchdog::new(&self.options.client.brokers)));
+        let connect = move || Ok((producer::create(&options, RETRY_FOREVER, &watchdog.link)?, watchdog));
         tokio::task::spawn_blocking(connect).await.map_err(|error| Fault::outage(error.to_string()))?
     }
 
-    /// Commits rows in a transaction. A commit without rows only reads the marker, and only the first time.
+    /// Commits rows in transactions. A commit without rows only reads the marker, and only the first time.
     async fn transact(&mut self, marker: Marker, values: &[Value], rejects: &mut Rejects) -> Result<(), SinkError> {
-        let (options, layout, owned) = (self.options.clone(), self.layout.clone(), values.to_vec());
-        // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
-        let last = self.transactor.take();
-        let commit = tokio::task::spawn_blocking(move || {
-            let mut transactor = match last.filter(|(writer, _)| *writer == marker.writer) {
-                Some((_, transactor)) => transactor,
-                None => Transactor::open(&options, &marker.writer)?,
-            };
-            let refused = transactor.commit(&marker, &layout, &owned)?;
-            Ok::<_, SinkError>(((marker.writer, transactor), refused))
-        });
-        let brokers = &self.options.client.brokers;
-        let problem =
-            || format!("Kafka at {brokers} has not answered a transaction; check the brokers and the network");
-        let committed = report_if_slow(self.health.as_ref(), problem, commit).await;
-        let (transactor, refused) = committed.map_err(SinkError::fatal)??;
-        self.transactor = Some(transactor);
+        let refused = loop {
+            match self.try_transact(marker.clone(), values.to_vec()).await {
+                Ok(refused) => break refused,
+                Err(CommitError::BatchTooLarge) if producer::shrink_batches(Arc::make_mut(&mut self.options)) => {}
+                Err(CommitError::BatchTooLarge) => {
+                    return Err(SinkError::retry("Kafka refuses the size of messages that it has just accepted"));
+                }
+                Err(CommitError::Failed(error)) => return Err(error),
+            }
+        };
         let width = self.layout.input.len();
         refused.into_iter().for_each(|(index, reason)| rejects.push(&values[index * width..][..width], reason));
         Ok(())
+    }
+
+    /// Runs one attempt on a thread that is left behind if it is stuck. The next attempt fences its producer.
+    async fn try_transact(&mut self, marker: Marker, values: Vec<Value>) -> Result<Refused, CommitError> {
+        // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
+        let last = self.transactor.take().filter(|(writer, _)| *writer == marker.writer).map(|(_, it)| it);
+        let new_watchdog = || Arc::new(Watchdog::new(&self.options.client.brokers));
+        let watchdog = last.as_ref().map_or_else(new_watchdog, Transactor::watchdog);
+        let (options, layout, watched) = (self.options.clone(), self.layout.clone(), watchdog.clone());
+        let commit = move || {
+            let mut transactor = last.map_or_else(|| Transactor::open(&options, &marker.writer, watched), Ok)?;
+            let refused = transactor.commit(&marker, &layout, &values)?;
+            Ok::<_, CommitError>(((marker.writer, transactor), refused))
+        };
+        let ((send, result), runtime) = (oneshot::channel(), Handle::current());
+        let thread = std::thread::Builder::new().name("kafka-commit".to_owned()).spawn(move || {
+            let _entered = runtime.enter();
+            drop(send.send(commit()));
+        });
+        thread
+            .map_err(|error| SinkError::retry(format!("cannot start a thread for the Kafka transaction: {error}")))?;
+
+        // A broker that enforces a quota stays connected, and can be silent until the transaction times out.
+        let limit = transaction_timeout(&self.options).max(REQUEST_TIMEOUT) + RECOVERY_TIMEOUT;
+        let is_stuck = |idle| idle >= if watchdog.link.has_failed() { RECOVERY_TIMEOUT } else { limit };
+        let (transactor, refused) = match watchdog.watch(self.health.as_ref(), is_stuck, result).await {
+            Some(Ok(result)) => result?,
+            Some(Err(_)) => return Err(SinkError::fatal("the Kafka transaction has panicked; see the log").into()),
+            None => return Err(SinkError::retry(format!("{}; replacing the producer", watchdog.describe())).into()),
+        };
+        self.transactor = Some(transactor);
+        Ok(refused)
     }
 
     /// Returns the reason why a row cannot be sent, if that is known without the brokers.
@@ -112,19 +113,15 @@ impl KafkaSink {
         };
         let size: usize = [message.key, message.payload].iter().flatten().map(|bytes| bytes.len()).sum();
         let is_too_large =
-            size > MAX_MESSAGE_BYTES && !self.options.client.properties.contains_key("message.max.bytes");
+            size as u64 > DEFAULT_MAX_BYTES && !self.options.client.properties.contains_key("message.max.bytes");
         is_too_large.then(|| format!("the message is too large: {size} bytes; raise the property `message.max.bytes`"))
     }
 
-    /// Delivers every row or rejects it.
+    /// Delivers every row or rejects it. Returns `true` if the producer's batches should be smaller.
     ///
     /// A broker refuses a whole batch for one bad message, so refused rows are sent again in halves.
-    async fn deliver(
-        &self,
-        producer: &ThreadedProducer<Link>,
-        rows: Vec<&[Value]>,
-        rejects: &mut Rejects,
-    ) -> Result<(), Fault> {
+    async fn deliver(&self, producer: &Producer, rows: Vec<&[Value]>, rejects: &mut Rejects) -> Result<bool, Fault> {
+        let (mut exceeded_limit, mut rejected_any) = (false, false);
         // The next part is the last one, which keeps the rows in order.
         let mut parts = vec![rows];
         while let Some(part) = parts.pop() {
@@ -135,8 +132,10 @@ impl KafkaSink {
                 match outcomes.get(&number) {
                     Some(Outcome::Refused(code)) if part.len() == 1 => {
                         rejects.push(row, format!("Kafka refused the message: {code}"));
+                        rejected_any = true;
                     }
-                    Some(Outcome::Refused(_)) => {
+                    Some(Outcome::Refused(code)) => {
+                        exceeded_limit |= producer::is_too_large(*code);
                         refused_keys.extend(self.layout.key(row));
                         again.push(*row);
                     }
@@ -148,18 +147,18 @@ impl KafkaSink {
             let second = again.split_off(again.len() / 2);
             parts.extend([second, again].into_iter().filter(|part| !part.is_empty()));
         }
-        Ok(())
+        Ok(exceeded_limit && (!rejected_any || producer::batch_size(&self.options) > SMALL_BATCH_BYTES))
     }
 
     /// Sends rows and waits for their delivery reports. Returns the rows that were not delivered, by index.
     async fn send(
         &self,
-        producer: &ThreadedProducer<Link>,
+        producer: &Producer,
         rows: &[&[Value]],
         rejects: &mut Rejects,
     ) -> Result<BTreeMap<usize, Outcome>, Fault> {
         let (link, topic) = (producer.context(), &self.options.client.topic);
-        let is_bad_row = |code, row: &[Value]| is_bad_row(&self.layout, code, row);
+        let is_bad_row = |code, row: &[Value]| is_bad_row(&self.layout, link, code, row);
         let (mut outcomes, mut buffers) = (BTreeMap::new(), Buffers::default());
         for (number, row) in rows.iter().enumerate() {
             let reason = loop {
@@ -190,7 +189,7 @@ impl KafkaSink {
     }
 }
 
-/// The fate of a row that was not delivered.
+/// The outcome for a row that was not delivered.
 enum Outcome {
     /// It was not sent, and has been rejected.
     Rejected,
@@ -198,22 +197,10 @@ enum Outcome {
     Refused(RDKafkaErrorCode),
 }
 
-/// Returns `true` if an error is caused by the row's message.
-pub(super) fn is_bad_row(layout: &Layout, code: RDKafkaErrorCode, row: &[Value]) -> bool {
-    match code {
-        RDKafkaErrorCode::UnknownPartition => layout.partition(row).is_some(),
-        RDKafkaErrorCode::MessageSizeTooLarge
-        | RDKafkaErrorCode::MessageBatchTooLarge
-        | RDKafkaErrorCode::InvalidRecord
-        | RDKafkaErrorCode::InvalidTimestamp => true,
-        _ => false,
-    }
-}
-
-fn failure(producer: &ThreadedProducer<Link>, topic: &str, code: Option<RDKafkaErrorCode>) -> Fault {
+fn failure(producer: &Producer, topic: &str, code: Option<RDKafkaErrorCode>) -> Fault {
     match producer.client().fatal_error() {
         Some((_, cause)) => Fault::outage(format!("the Kafka producer for the topic `{topic}` has failed: {cause}")),
-        None => producer.context().fault(topic, code),
+        None => producer::describe(producer.context(), topic, code),
     }
 }
 
@@ -264,14 +251,19 @@ impl Sink for KafkaSink {
             return self.transact(Marker::new(&id), &values, rejects).await;
         }
         // The producer is put back only after a success, so a retry sees no reports of this attempt.
-        let producer = match self.producer.take() {
+        let (producer, watchdog) = match self.producer.take() {
             Some(producer) => producer,
             None => self.connect().await.map_err(|fault| SinkError::retry(fault.message))?,
         };
+        watchdog.enter(Step::Deliver);
         let delivery = self.deliver(&producer, values.chunks(self.layout.input.len()).collect(), rejects);
-        let problem = || producer.context().unreachable().message;
-        report_if_slow(self.health.as_ref(), problem, delivery).await.map_err(|it| SinkError::retry(it.message))?;
-        self.producer = Some(producer);
+        // Replacing this producer could write its rows twice.
+        let delivered = watchdog.watch(self.health.as_ref(), |_| false, delivery).await;
+        let must_shrink = delivered.ok_or_else(|| SinkError::retry(watchdog.describe()))?;
+        let must_shrink = must_shrink.map_err(|fault| SinkError::retry(fault.message))?;
+        if !(must_shrink && producer::shrink_batches(Arc::make_mut(&mut self.options))) {
+            self.producer = Some((producer, watchdog));
+        }
         Ok(())
     }
 }

@@ -11,6 +11,8 @@ use rdkafka::message::{BorrowedMessage, Headers};
 use squall::{RecordBatch, Str, Timestamp, Value};
 use squall_formats::{Decoder, RegistryError};
 
+use super::position::Fingerprint;
+
 const MAX_MESSAGES: usize = 2_048;
 const MAX_BYTES: usize = 256 << 10;
 
@@ -54,7 +56,7 @@ pub(super) struct Chunk {
 }
 
 struct Entry {
-    offset: i64,
+    message: Fingerprint,
     /// The value's place in the chunk's data, or `None` for a tombstone.
     value: Option<Range<usize>>,
     /// The reason why an extra column could not be read.
@@ -80,7 +82,7 @@ impl Chunk {
             self.data.extend_from_slice(payload);
             self.data.len() - payload.len()..self.data.len()
         });
-        self.messages.push(Entry { offset: message.offset(), value, invalid });
+        self.messages.push(Entry { message: Fingerprint::of(message), value, invalid });
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -92,9 +94,8 @@ impl Chunk {
         self.messages.iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count() as u64
     }
 
-    /// Returns the offset after the last message.
-    pub(super) fn next_offset(&self) -> Option<i64> {
-        self.messages.last().map(|entry| entry.offset + 1)
+    pub(super) fn last(&self) -> Option<Fingerprint> {
+        self.messages.last().map(|entry| entry.message)
     }
 
     /// Estimates the memory of the chunk or of its rows, whichever is larger.
@@ -109,24 +110,24 @@ impl Chunk {
         values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))
     }
 
-    /// Returns the records and the offset of each. A blank message may have no record.
-    pub(super) fn decode(self) -> (RecordBatch, Vec<i64>) {
+    /// Returns the records and the message of each. A blank message may have no record.
+    pub(super) fn decode(self) -> (RecordBatch, Vec<Fingerprint>) {
         let Layout { topic, decoder, extras, keeps_tombstones } = &*self.layout;
         let mut decoder = decoder.clone();
         let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.len());
-        let mut offsets = Vec::with_capacity(self.messages.len());
+        let mut messages = Vec::with_capacity(self.messages.len());
         for (index, entry) in self.messages.iter().enumerate() {
             let extras = &self.extras[index * extras.len()..][..extras.len()];
-            let position = || format!("{topic}/{}@{}", self.partition, entry.offset);
+            let position = || format!("{topic}/{}@{}", self.partition, entry.message.offset);
             match (entry.value.clone().map(|range| &self.data[range]), entry.invalid) {
                 (None, _) if !keeps_tombstones => batch.skip(None),
                 (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
                 (None, None) => decoder.null_message(extras, &mut batch),
                 (Some(value), None) => decoder.message(value, extras, position, &mut batch),
             }
-            offsets.resize(batch.records(), entry.offset);
+            messages.resize(batch.records(), entry.message);
         }
-        (batch, offsets)
+        (batch, messages)
     }
 }
 

@@ -3,9 +3,12 @@
 //! Each task has one consumer, which is assigned its partitions directly and joins no group. The [`reader`] thread
 //! copies messages into chunks for the decoding pool. The [`monitor`] threads find partitions, measure lag and commit
 //! offsets. The [`task`] passes their results to the runtime.
+//!
+//! A [`position`] identifies the log that it belongs to, so that a recreated topic or a truncated partition is noticed.
 
 mod chunk;
 mod monitor;
+mod position;
 mod reader;
 mod task;
 
@@ -31,7 +34,7 @@ pub struct KafkaSourceOptions {
     /// The format of message values.
     #[serde(flatten)]
     pub decode: DecodeOptions,
-    /// For the `avro` format: the registry's `url`, and optionally `username`, `password` and `ca_file`.
+    /// For the `avro` format: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// The first message to read if there is no saved position and no committed offset.
     #[serde(default)]
@@ -41,7 +44,7 @@ pub struct KafkaSourceOptions {
     /// Stops at the end that each partition has when the source starts.
     #[serde(default)]
     pub bounded: bool,
-    /// The action when Kafka has deleted messages before they were read.
+    /// The action when messages were deleted before they were read, or the topic was recreated or truncated.
     #[serde(default)]
     pub on_loss: OnLoss,
     /// Adds a column with this name that holds the message's key.
@@ -162,7 +165,11 @@ impl SourceConnector for KafkaSourceOptions {
         pushdown: &Pushdown,
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let decoder = Decoder::with_registry(&self.decode, self.schema_registry.as_ref(), pushdown)
+        let mut registry = self.schema_registry.clone();
+        if let Some(registry) = &mut registry {
+            registry.subject.get_or_insert_with(|| format!("{}-value", self.client.topic));
+        }
+        let decoder = Decoder::with_registry(&self.decode, registry.as_ref(), pushdown)
             .map_err(|error| OptionError::new(error.key, error.message))?;
         let is_used = |column: usize| {
             pushdown.used.as_ref().is_none_or(|used| used.contains(&column))

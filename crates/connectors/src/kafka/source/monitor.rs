@@ -9,11 +9,14 @@ use rdkafka::error::KafkaResult;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::Start;
-use super::task::{Found, Shared};
+use super::task::{Found, Shared, Topic};
 use crate::kafka::link::{Link, lock};
 use crate::outage::{Fault, SLOW};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The settings of the [probe](Monitor::probe). They replace the user's.
+pub(super) const PROBE_SETTINGS: &[(&str, &str)] = &[("isolation.level", "read_uncommitted"), ("debug", "topic")];
 
 /// Offsets by partition number.
 pub(super) type Offsets = BTreeMap<i32, i64>;
@@ -22,6 +25,8 @@ pub(super) type Offsets = BTreeMap<i32, i64>;
 #[derive(Clone, Copy)]
 pub(super) struct Monitor<'a> {
     pub consumer: &'a BaseConsumer<Link>,
+    /// A client that fetches nothing. It sees the topic's ID, and the offsets beyond an open transaction.
+    pub probe: &'a BaseConsumer<Link>,
     pub shared: &'a Shared,
 }
 
@@ -44,9 +49,37 @@ impl Monitor<'_> {
         }
     }
 
+    /// Handles the probe's log lines and errors, which would otherwise pile up.
+    fn drain_probe(&self) {
+        loop {
+            let before = self.probe.context().events();
+            // A poll without a timeout handles one event.
+            self.probe.poll(Duration::ZERO);
+            if self.probe.context().events() == before {
+                return;
+            }
+        }
+    }
+
+    /// Updates the topic's ID and number of partitions, and returns that number.
+    pub(super) fn identify(&self) -> Result<usize, Fault> {
+        // The lock keeps another thread from handling the log line with the ID after this one has read it.
+        let _identifying = lock(&self.shared.identifying);
+        let link = self.probe.context();
+        let counted = link.count_partitions(self.probe.client(), self.topic());
+        self.drain_probe();
+        let found = Topic { id: link.topic_id(), partitions: counted? };
+        if std::mem::replace(&mut *lock(&self.shared.topic), found.clone()) != found {
+            self.shared.changed.store(true, Ordering::Release);
+        }
+        Ok(found.partitions)
+    }
+
     fn find_partitions(&self) -> Result<(), Fault> {
         let options = &self.shared.options;
-        let count = self.link().count_partitions(self.consumer.client(), self.topic())?;
+        // The consumer's own request comes first, since only its errors arrive while the request is waiting.
+        self.link().count_partitions(self.consumer.client(), self.topic()).inspect_err(|_| self.drain_probe())?;
+        let count = self.identify()?;
         let known = lock(&self.shared.found).len();
         if count <= known || (options.bounded && known > 0) {
             return Ok(());
@@ -68,18 +101,47 @@ impl Monitor<'_> {
 
     fn measure_ends(&self) -> Result<(), Fault> {
         let numbers: Vec<i32> = lock(&self.shared.assigned).keys().copied().collect();
-        for (number, end) in self.query(numbers, Offset::End)? {
-            lock(&self.shared.assigned).entry(number).and_modify(|partition| partition.end = end);
+        // A recreated topic can have fewer partitions.
+        let count = lock(&self.shared.topic).partitions;
+        let existing = || numbers.iter().copied().filter(|number| (*number as usize) < count);
+        let (ends, highs) = (self.query(existing(), Offset::End)?, self.high_watermarks(existing())?);
+        let mut assigned = lock(&self.shared.assigned);
+        for number in &numbers {
+            let Some(partition) = assigned.get_mut(number) else { continue };
+            partition.end = ends.get(number).copied().unwrap_or_default();
+            partition.high = Some(highs.get(number).copied().unwrap_or_default());
         }
         Ok(())
     }
 
-    /// Returns the first or the end offset of each of the partitions.
+    /// Returns the first offset of each of the partitions, or the end of what the consumer may read.
     pub(super) fn query(&self, numbers: impl IntoIterator<Item = i32>, which: Offset) -> Result<Offsets, Fault> {
+        self.query_with(self.consumer, numbers, which)
+    }
+
+    /// Returns the end of each of the partitions, including its open transactions.
+    pub(super) fn high_watermarks(&self, numbers: impl IntoIterator<Item = i32>) -> Result<Offsets, Fault> {
+        self.query_with(self.probe, numbers, Offset::End)
+    }
+
+    /// Returns the offset of a partition's first message that is newer than `millis`, if it has one.
+    pub(super) fn first_after(&self, number: i32, millis: i64) -> Result<Option<i64>, Fault> {
+        let list = self.list([(number, Offset::Offset(millis.saturating_add(1).max(0)))]);
+        let found = list.and_then(|list| offsets(&self.probe.offsets_for_times(list, SLOW)?));
+        let found = found.map_err(|error| self.link().fault(self.topic(), error.rdkafka_error_code()))?;
+        Ok(found.get(&number).copied())
+    }
+
+    fn query_with(
+        &self,
+        client: &BaseConsumer<Link>,
+        numbers: impl IntoIterator<Item = i32>,
+        which: Offset,
+    ) -> Result<Offsets, Fault> {
         let query = || {
             let list = self.list(numbers.into_iter().map(|number| (number, which)))?;
             let count = list.count();
-            let answer = if count == 0 { list } else { self.consumer.offsets_for_times(list, SLOW)? };
+            let answer = if count == 0 { list } else { client.offsets_for_times(list, SLOW)? };
             offsets(&answer).map(|offsets| (offsets.len() == count).then_some(offsets))
         };
         match query() {

@@ -17,10 +17,12 @@ use squall::RecordBatch;
 use squall_formats::pool::Jobs;
 
 use super::chunk::{Chunk, Layout};
-use super::monitor::{Monitor, offsets};
+use super::monitor::{Monitor, PROBE_SETTINGS, offsets};
+use super::position::{Fingerprint, Position};
 use super::task::{Event, Shared};
-use crate::OnLoss;
+use crate::kafka::client::Detached;
 use crate::kafka::link::{Link, lock};
+use crate::outage::Fault;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -43,14 +45,16 @@ const SETTINGS: &[(&str, &str)] = &[
 
 /// Runs the consumer and its monitor threads until the task stops.
 pub(super) fn run(shared: &Arc<Shared>, layout: Arc<Layout>, jobs: Jobs<(i32, Event)>) {
-    let Some(consumer) = create_consumer(shared) else { return };
-    let monitor = Monitor { consumer: &consumer, shared };
+    let Some((consumer, probe)) = create_clients(shared) else { return };
+    let probe = Detached::new(probe);
+    let monitor = Monitor { consumer: &consumer, probe: &probe, shared };
     thread::scope(|scope| {
         scope.spawn(move || monitor.watch());
         if let Some(group) = &shared.options.group {
             scope.spawn(move || monitor.commit(group));
         }
-        let mut reader = Reader { monitor, layout, jobs, partitions: BTreeMap::new(), chunk: None, failed_at: None };
+        let partitions = BTreeMap::new();
+        let mut reader = Reader { monitor, layout, jobs, partitions, chunk: None, failed_at: None };
         // The scope waits for the monitor threads, so a panic would otherwise go unnoticed until the task stops.
         if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run())).is_err() {
             shared.fetch_health.fatal("the thread that reads from Kafka has panicked; see the log");
@@ -64,16 +68,19 @@ pub(super) fn run(shared: &Arc<Shared>, layout: Arc<Layout>, jobs: Jobs<(i32, Ev
     }
 }
 
-/// Retries until the secrets can be read. Returns `None` if the task stops first.
-fn create_consumer(shared: &Arc<Shared>) -> Option<BaseConsumer<Link>> {
+/// Creates the consumer and the probe. Retries until the secrets can be read, and returns `None` if the task stops first.
+fn create_clients(shared: &Arc<Shared>) -> Option<(BaseConsumer<Link>, BaseConsumer<Link>)> {
     let options = &shared.options;
+    let mut probing = options.client.clone();
+    probing.properties.retain(|name, _| PROBE_SETTINGS.iter().all(|(own, _)| own != name));
     // librdkafka needs a group name even if it never commits.
     let settings = [SETTINGS, &[("group.id", options.group.as_deref().unwrap_or("squall"))]].concat();
     loop {
         let reporter = shared.clone();
         let link = Link::new(&options.client.brokers, move |fault| reporter.report(Err(fault)));
-        match options.client.create(&settings, link) {
-            Ok(consumer) => return Some(consumer),
+        let probe = || probing.create(PROBE_SETTINGS, Link::new(&probing.brokers, drop));
+        match options.client.create(&settings, link).and_then(|consumer| Ok((consumer, probe()?))) {
+            Ok(clients) => return Some(clients),
             Err(fault) => shared.report(Err(fault)),
         }
         if !shared.sleep(RETRY_DELAY) {
@@ -83,12 +90,14 @@ fn create_consumer(shared: &Arc<Shared>) -> Option<BaseConsumer<Link>> {
 }
 
 struct Partition {
-    /// The offset after the last message that was passed on.
-    next: i64,
+    /// The position after the last message that was passed on.
+    position: Position,
     stop: Option<i64>,
     paused: bool,
-    /// Whether the consumer is fetching it. A pause unassigns it, so that it resumes exactly at `next`.
+    /// Whether the consumer is fetching it. A pause unassigns it, so that it resumes exactly at `position`.
     fetching: bool,
+    /// Whether the position has had a topic ID from the start, so that it cannot belong to an earlier topic.
+    is_identified: bool,
     /// Whether it is finished, or cannot be read because of a loss.
     ended: bool,
 }
@@ -105,7 +114,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn run(&mut self) {
-        let Monitor { consumer, shared } = self.monitor;
+        let Monitor { consumer, shared, .. } = self.monitor;
         while shared.sleep(Duration::ZERO) {
             if shared.changed.swap(false, Ordering::Acquire) {
                 self.follow_assignment();
@@ -146,9 +155,15 @@ impl Reader<'_> {
         }
         let (chunk, stop) = match &mut self.chunk {
             Some(open) => open,
-            closed => match self.partitions.get(&number).filter(|it| !it.ended && message.offset() >= it.next) {
-                Some(it) => closed.insert((Chunk::new(self.layout.clone(), number), it.stop.unwrap_or(i64::MAX))),
-                None => return true,
+            closed => match self.partitions.get(&number).filter(|it| it.fetching && !it.ended) {
+                Some(it) if message.offset() >= it.position.offset => {
+                    closed.insert((Chunk::new(self.layout.clone(), number), it.stop.unwrap_or(i64::MAX)))
+                }
+                Some(it) if it.position.contradicts(Fingerprint::of(message)) => {
+                    self.recover(Some((number, message.offset())));
+                    return false;
+                }
+                _ => return true,
             },
         };
         if message.offset() < *stop {
@@ -165,16 +180,18 @@ impl Reader<'_> {
 
     fn flush(&mut self) {
         let Some((chunk, _)) = self.chunk.take() else { return };
-        let (number, Some(next)) = (chunk.partition, chunk.next_offset()) else { return };
+        let (number, Some(last)) = (chunk.partition, chunk.last()) else { return };
         if !self.wait_for_schemas(&chunk) {
             return;
         }
-        self.partitions.entry(number).and_modify(|partition| partition.next = next);
+        let Some(Partition { position, .. }) = self.partitions.get_mut(&number) else { return };
+        (position.offset, position.last) = (last.offset + 1, Some(last));
+        let position = position.clone();
         self.monitor.shared.tombstones.add(chunk.skipped_tombstones());
         // This fails only when the task stops, which the main loop notices.
         self.jobs.submit(chunk.bytes(), move || {
-            let (batch, offsets) = chunk.decode();
-            (number, Event::Records(batch, offsets, next))
+            let (batch, messages) = chunk.decode();
+            (number, Event::Records(batch, messages, position))
         });
     }
 
@@ -194,19 +211,27 @@ impl Reader<'_> {
         false
     }
 
-    /// Moves a partition's position without a record.
-    fn move_to(&mut self, number: i32, next: i64) {
-        if let Some(partition) = self.partitions.get_mut(&number).filter(|partition| partition.next != next) {
-            partition.next = next;
-            self.jobs.send((number, Event::Records(RecordBatch::new(self.layout.width()), Vec::new(), next)));
+    /// Changes a partition's position without a record.
+    fn reposition(&mut self, number: i32, change: impl FnOnce(&mut Position)) {
+        let Some(Partition { position, .. }) = self.partitions.get_mut(&number) else { return };
+        let before = position.clone();
+        change(position);
+        if *position != before {
+            let batch = RecordBatch::new(self.layout.width());
+            self.jobs.send((number, Event::Records(batch, Vec::new(), position.clone())));
         }
+    }
+
+    /// Moves a partition's position over offsets that have no messages.
+    fn advance(&mut self, number: i32, offset: i64) {
+        self.reposition(number, |position| position.offset = position.offset.max(offset));
     }
 
     fn finish(&mut self, number: i32) {
         let Some(partition) = self.partitions.get_mut(&number).filter(|partition| !partition.ended) else { return };
         partition.ended = true;
-        let end = partition.next.max(partition.stop.unwrap_or_default());
-        self.move_to(number, end);
+        let stop = partition.stop.unwrap_or_default();
+        self.advance(number, stop);
         self.jobs.send((number, Event::Finished));
         self.monitor.shared.changed.store(true, Ordering::Release);
     }
@@ -214,23 +239,38 @@ impl Reader<'_> {
     fn follow_assignment(&mut self) {
         let assigned = lock(&self.monitor.shared.assigned).clone();
         for (number, wanted) in assigned {
-            let new = Partition { next: wanted.from, stop: wanted.stop, paused: false, fetching: false, ended: false };
-            let partition = self.partitions.entry(number).or_insert(new);
-            partition.paused = wanted.paused;
-            if partition.stop == Some(partition.next) {
+            let (position, stop) = (wanted.from, wanted.stop);
+            let is_identified = position.topic_id.is_some();
+            let new = Partition { position, stop, paused: false, fetching: false, is_identified, ended: false };
+            self.partitions.entry(number).or_insert(new).paused = wanted.paused;
+        }
+        if let Err(fault) = self.check_topic_id() {
+            return self.retry(&fault.message);
+        }
+        let count = lock(&self.monitor.shared.topic).partitions;
+        for number in self.open_partitions() {
+            if self.partitions.get(&number).is_some_and(|it| it.stop == Some(it.position.offset)) {
                 self.finish(number);
+            } else if number as usize >= count {
+                // The recreated topic has no such partition.
+                self.jobs.send((number, Event::Drained));
             }
         }
-        if let Err(error) = self.fetch_only(|partition| !partition.paused && !partition.ended) {
+        if let Err(error) = self.fetch_only(|number, it| !it.paused && !it.ended && (number as usize) < count) {
             self.retry(&error.to_string());
         }
     }
 
+    /// Returns the numbers of the partitions that have not ended.
+    fn open_partitions(&self) -> Vec<i32> {
+        self.partitions.iter().filter(|(_, it)| !it.ended).map(|(number, _)| *number).collect()
+    }
+
     /// Makes the consumer fetch the partitions that pass `test`, and no others.
-    fn fetch_only(&mut self, test: impl Fn(&Partition) -> bool) -> KafkaResult<()> {
+    fn fetch_only(&mut self, test: impl Fn(i32, &Partition) -> bool) -> KafkaResult<()> {
         let consumer = self.monitor.consumer;
-        for (number, partition) in self.partitions.iter_mut().filter(|(_, it)| test(it) != it.fetching) {
-            let list = self.monitor.list([(*number, Offset::Offset(partition.next))])?;
+        for (number, partition) in self.partitions.iter_mut().filter(|(number, it)| test(**number, it) != it.fetching) {
+            let list = self.monitor.list([(*number, Offset::Offset(partition.position.fetch_from()))])?;
             if partition.fetching {
                 consumer.incremental_unassign(&list)?;
             } else {
@@ -244,7 +284,7 @@ impl Reader<'_> {
     fn handle(&mut self, error: &KafkaError) {
         match (error, error.rdkafka_error_code()) {
             (KafkaError::PartitionEOF(number), _) => self.reached_end(*number),
-            (_, Some(RDKafkaErrorCode::AutoOffsetReset)) => self.find_losses(),
+            (_, Some(RDKafkaErrorCode::AutoOffsetReset)) => self.recover(None),
             // The monitor reports the connection and the group, and librdkafka retries.
             (
                 KafkaError::MessageConsumption(_),
@@ -268,13 +308,16 @@ impl Reader<'_> {
         let shared = self.monitor.shared;
         shared.fetch_health.problem(&format!("cannot read the topic `{}`: {cause}", self.monitor.topic()));
         self.failed_at = Some(Instant::now());
+        for number in self.open_partitions() {
+            self.jobs.send((number, Event::Blocked));
+        }
         self.restart_fetching();
         shared.sleep(RETRY_DELAY);
     }
 
     fn restart_fetching(&mut self) {
         let shared = self.monitor.shared;
-        if let Err(error) = self.fetch_only(|_| false) {
+        if let Err(error) = self.fetch_only(|_, _| false) {
             shared.fetch_health.fatal(&format!("the Kafka consumer has failed: {error}; restart the topology"));
         }
         shared.changed.store(true, Ordering::Release);
@@ -287,38 +330,94 @@ impl Reader<'_> {
         }
         // The consumer's position also counts transaction markers, which are not messages.
         let positions = self.monitor.consumer.position().and_then(|list| offsets(&list)).unwrap_or_default();
-        self.move_to(number, partition.next.max(positions.get(&number).copied().unwrap_or_default()));
-        self.jobs.send((number, Event::CaughtUp));
+        self.advance(number, positions.get(&number).copied().unwrap_or_default());
+        self.jobs.send((number, Event::Drained));
     }
 
-    /// Finds the partitions that no longer hold their next offset. The error does not name them.
-    fn find_losses(&mut self) {
-        let Monitor { shared, .. } = self.monitor;
-        let numbers: Vec<i32> = self.partitions.iter().filter(|(_, it)| !it.ended).map(|(number, _)| *number).collect();
-        let query = |which| self.monitor.query(numbers.iter().copied(), which);
-        let (lows, ends) = match query(Offset::Beginning).and_then(|lows| Ok((lows, query(Offset::End)?))) {
-            Ok(range) => range,
-            Err(fault) => return self.retry(&fault.message),
-        };
-        for ((number, low), end) in lows.into_iter().zip(ends.into_values()) {
+    /// Handles a position that its partition no longer has, and fetches again.
+    ///
+    /// `changed` is the partition and the offset of a message that contradicts the position. Without it, librdkafka has
+    /// refused an offset, and its error does not name the partition.
+    fn recover(&mut self, changed: Option<(i32, i64)>) {
+        match self.find_losses(changed) {
+            Ok(()) => self.restart_fetching(),
+            Err(fault) => self.retry(&fault.message),
+        }
+    }
+
+    fn find_losses(&mut self, changed: Option<(i32, i64)>) -> Result<(), Fault> {
+        let monitor = self.monitor;
+        let count = monitor.identify()?;
+        if self.check_topic_id()? {
+            return Ok(());
+        }
+        let numbers = Vec::from_iter(self.open_partitions().into_iter().filter(|number| (*number as usize) < count));
+        let (lows, highs) = (monitor.query(numbers.clone(), Offset::Beginning)?, monitor.high_watermarks(numbers)?);
+        for ((number, low), high) in lows.into_iter().zip(highs.into_values()) {
             let Some(partition) = self.partitions.get_mut(&number) else { continue };
-            let Some(loss) = describe_loss(self.monitor.topic(), number, partition.next, low, end) else { continue };
-            if shared.options.on_loss == OnLoss::Skip {
-                shared.logger.warn(&format!("{loss}; continuing at offset {low}"));
-                self.move_to(number, low);
-            } else {
-                partition.ended = true;
-                shared.loss_health.fatal(&format!("{loss}; set `on_loss = \"skip\"` to continue at offset {low}"));
+            let Position { offset: next, last, .. } = partition.position;
+            let name = format!("{}/{number}", monitor.topic());
+            let changed = changed.filter(|(it, _)| *it == number).map(|(_, offset)| offset);
+            if next < low {
+                let cause = format!("offsets {next} to {} of {name} were deleted before they were read", low - 1);
+                self.lose(number, &cause, (low - next).cast_unsigned(), low, high);
+            } else if changed.is_some() || next > high {
+                // The messages that were written after the truncation are newer than the last one that was read.
+                let resume = match last {
+                    Some(last) => monitor.first_after(number, last.timestamp)?.unwrap_or(high),
+                    None if partition.is_identified => high,
+                    // The topic may as well have been recreated.
+                    None => low,
+                };
+                let resume = resume.min(changed.unwrap_or(high)).max(low);
+                let cause =
+                    format!("{name} was truncated or replaced from offset {resume}, before the position {next}");
+                self.lose(number, &cause, 0, resume, high);
+            } else if last.is_some_and(|last| last.offset < low) {
+                partition.position.last = None;
             }
         }
-        self.restart_fetching();
+        Ok(())
     }
-}
 
-/// Returns `None` if a partition that holds the offsets `low..end` can be read from `next`.
-fn describe_loss(topic: &str, number: i32, next: i64, low: i64, end: i64) -> Option<String> {
-    if next < low {
-        return Some(format!("offsets {next} to {} of {topic}/{number} were deleted before they were read", low - 1));
+    /// Handles the positions that belong to an earlier topic with the same name. Returns `true` if there were any.
+    fn check_topic_id(&mut self) -> Result<bool, Fault> {
+        let topic = lock(&self.monitor.shared.topic).clone();
+        let Some(id) = topic.id else { return Ok(false) };
+        let mut outdated = Vec::new();
+        for (number, partition) in self.partitions.iter_mut().filter(|(_, it)| !it.ended) {
+            if *partition.position.topic_id.get_or_insert_with(|| id.clone()) != id {
+                outdated.push(*number);
+            }
+        }
+        if outdated.is_empty() {
+            return Ok(false);
+        }
+        let highs =
+            self.monitor.high_watermarks(outdated.iter().copied().filter(|it| (*it as usize) < topic.partitions))?;
+        let cause = format!(
+            "the topic `{}` was deleted and created again, so its unread messages are lost",
+            self.monitor.topic()
+        );
+        for number in outdated {
+            self.lose(number, &cause, 0, 0, highs.get(&number).copied().unwrap_or_default());
+        }
+        self.restart_fetching();
+        Ok(true)
     }
-    (next > end).then(|| format!("{topic}/{number} ends at offset {end}, before {next}: it was truncated or recreated"))
+
+    /// Applies `on_loss` to a partition that ends at `high`. It either continues at `resume`, or ends.
+    fn lose(&mut self, number: i32, cause: &str, count: u64, resume: i64, high: i64) {
+        let shared = self.monitor.shared;
+        let Some(partition) = self.partitions.get_mut(&number) else { return };
+        self.jobs.send((number, Event::Blocked));
+        if !shared.losses.report(cause, count) {
+            partition.ended = true;
+            return;
+        }
+        partition.stop = partition.stop.map(|stop| stop.min(high));
+        let topic_id = lock(&shared.topic).id.clone();
+        partition.is_identified = topic_id.is_some();
+        self.reposition(number, |position| *position = Position { offset: resume, topic_id, last: None });
+    }
 }

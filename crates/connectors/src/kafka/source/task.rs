@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use squall::metrics::Counter;
@@ -16,14 +16,25 @@ use squall_formats::RegistryError;
 use squall_formats::pool::{self, Results};
 
 use super::chunk::Layout;
+use super::position::{Fingerprint, Position};
 use super::{KafkaSourceOptions, reader};
 use crate::kafka::link::lock;
+use crate::loss::Losses;
 use crate::outage::Fault;
 
 /// The time that `close` waits for the last offset commit.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of records after which a declared field that none of them had is reported.
 const SAMPLE_RECORDS: usize = 1_000;
+/// No partition counts as caught up if the brokers have not answered for this long.
+const STALE_AFTER: Duration = Duration::from_secs(3);
+
+/// The topic, as the brokers last described it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Topic {
+    pub id: Option<String>,
+    pub partitions: usize,
+}
 
 /// A partition of the topic, as it was when it was found.
 #[derive(Clone, Copy, Debug)]
@@ -36,16 +47,18 @@ pub(super) struct Found {
 }
 
 /// A partition that is assigned to this task.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Assigned {
-    pub from: i64,
+    pub from: Position,
     /// The offset at which a bounded read stops.
     pub stop: Option<i64>,
     pub paused: bool,
     /// All messages before this offset are acked.
     pub acked: i64,
-    /// The partition's end when it was last measured.
+    /// The end of what the consumer may read, when it was last measured.
     pub end: i64,
+    /// The end including open transactions, once it has been measured.
+    pub high: Option<i64>,
 }
 
 /// The state that a task shares with its threads.
@@ -54,22 +67,27 @@ pub(super) struct Shared {
     /// By partition number. Empty until the brokers have answered.
     pub found: Mutex<Vec<Found>>,
     pub assigned: Mutex<BTreeMap<i32, Assigned>>,
-    /// Set when a partition is assigned, paused or resumed.
+    pub topic: Mutex<Topic>,
+    /// Held while `topic` is being updated.
+    pub identifying: Mutex<()>,
+    /// Set when a partition is assigned, paused or resumed, or `topic` changes.
     pub changed: AtomicBool,
     pub connected: AtomicBool,
+    /// The time of the last successful request.
+    answered: Mutex<Instant>,
     /// Whether the reader is waiting for a schema registry that has failed.
     stalled: AtomicBool,
     /// Disconnects when the threads must stop.
     pub stop: Receiver<()>,
-    pub logger: Logger,
+    logger: Logger,
     /// The tombstones that were skipped.
     pub tombstones: Counter,
     /// Each kind of problem has its own reporter, so that the end of one does not hide another.
     pub connection_health: HealthReporter,
     pub commit_health: HealthReporter,
     pub fetch_health: HealthReporter,
-    pub loss_health: HealthReporter,
     registry_health: HealthReporter,
+    pub losses: Losses,
     waker: SpoutWaker,
 }
 
@@ -78,7 +96,10 @@ impl Shared {
     pub(super) fn report(&self, outcome: Result<(), Fault>) {
         self.connected.store(outcome.is_ok(), Ordering::Relaxed);
         match outcome {
-            Ok(()) => self.connection_health.clear(),
+            Ok(()) => {
+                *lock(&self.answered) = Instant::now();
+                self.connection_health.clear();
+            }
             Err(fault) if fault.is_setup => self.connection_health.fatal(&fault.message),
             Err(fault) => self.connection_health.problem(&fault.message),
         }
@@ -96,6 +117,12 @@ impl Shared {
         self.waker.wake();
     }
 
+    /// Returns `true` if the brokers and the schema registry answer.
+    fn is_healthy(&self) -> bool {
+        let is_fresh = lock(&self.answered).elapsed() < STALE_AFTER;
+        is_fresh && self.connected.load(Ordering::Relaxed) && !self.stalled.load(Ordering::Relaxed)
+    }
+
     /// Sleeps, and returns `false` if the threads must stop.
     pub(super) fn sleep(&self, time: Duration) -> bool {
         self.stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
@@ -104,9 +131,12 @@ impl Shared {
 
 /// A report from the reader about a partition.
 pub(super) enum Event {
-    /// Records, the offset of each, and the offset after them.
-    Records(RecordBatch, Vec<i64>, i64),
-    CaughtUp,
+    /// Records, the message of each, and the position after them.
+    Records(RecordBatch, Vec<Fingerprint>, Position),
+    /// The consumer has fetched all that it may read.
+    Drained,
+    /// The partition cannot be read at present.
+    Blocked,
     Finished,
 }
 
@@ -114,6 +144,8 @@ pub(super) enum Event {
 struct Reported {
     split: SplitHandle,
     next: i64,
+    /// The end of the partition, if all messages before it have been read.
+    drained: Option<i64>,
     caught_up: bool,
 }
 
@@ -130,9 +162,8 @@ struct Running {
     partitions: BTreeMap<i32, Reported>,
     /// The partition numbers by split index.
     numbers: BTreeMap<usize, i32>,
-    /// The batches of the latest poll: the split, the offset after the batch and the offsets of its records.
-    polled: Vec<(SplitHandle, i64, Vec<i64>)>,
-    connected: bool,
+    /// The batches of the latest poll: the split, the position after the batch and the messages of its records.
+    polled: Vec<(SplitHandle, Position, Vec<Fingerprint>)>,
     records: usize,
     reader: JoinHandle<()>,
     stop: Sender<()>,
@@ -162,24 +193,26 @@ impl Running {
         self.reader.thread().unpark();
     }
 
-    /// Reports lag and progress, and keeps partitions from becoming idle while the brokers or the schema registry
-    /// cannot be reached.
-    fn report_state(&mut self, out: &mut SourceCollector<'_, i64>) {
-        let connected = self.shared.connected.load(Ordering::Relaxed) && !self.shared.stalled.load(Ordering::Relaxed);
-        for (reported, assigned) in self.partitions.values().zip(lock(&self.shared.assigned).values()) {
+    /// Reports lag, progress and the partitions that are caught up.
+    ///
+    /// A partition is not caught up while it has an open transaction, or while the brokers or the schema registry cannot
+    /// be reached.
+    fn report_state(&mut self, out: &mut SourceCollector<'_, Position>) {
+        let is_healthy = self.shared.is_healthy();
+        for (reported, assigned) in self.partitions.values_mut().zip(lock(&self.shared.assigned).values()) {
             let distance = |from: i64, to: i64| (to - from).max(0).cast_unsigned();
             out.lag(reported.split, distance(reported.next, assigned.stop.unwrap_or(assigned.end)));
             if let Some(stop) = assigned.stop {
-                let total = distance(assigned.from, stop);
-                out.progress(reported.split, distance(assigned.from, reported.next).min(total), total);
+                let total = distance(assigned.from.offset, stop);
+                out.progress(reported.split, distance(assigned.from.offset, reported.next).min(total), total);
             }
-            match (reported.caught_up, self.connected, connected) {
-                (true, false, true) => out.caught_up(reported.split),
-                (true, true, false) => out.behind(reported.split),
+            let caught_up = is_healthy && reported.drained.zip(assigned.high).is_some_and(|(end, high)| high <= end);
+            match (std::mem::replace(&mut reported.caught_up, caught_up), caught_up) {
+                (false, true) => out.caught_up(reported.split),
+                (true, false) => out.behind(reported.split),
                 _ => {}
             }
         }
-        self.connected = connected;
     }
 
     fn warn_of_absent_fields(&self, layout: &Layout) {
@@ -188,8 +221,7 @@ impl Running {
 }
 
 impl Source for KafkaSource {
-    /// The next offset to read.
-    type Position = i64;
+    type Position = Position;
 
     fn fields(&self) -> Vec<String> {
         self.fields.clone()
@@ -204,6 +236,9 @@ impl Source for KafkaSource {
             options: self.options.clone(),
             found: Mutex::default(),
             assigned: Mutex::default(),
+            topic: Mutex::default(),
+            identifying: Mutex::default(),
+            answered: Mutex::new(Instant::now()),
             changed: AtomicBool::new(false),
             connected: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
@@ -213,7 +248,7 @@ impl Source for KafkaSource {
             connection_health: context.health(),
             commit_health: context.health(),
             fetch_health: context.health(),
-            loss_health: context.health(),
+            losses: Losses::new(self.options.on_loss, context),
             registry_health: context.health(),
             waker: context.waker(),
         });
@@ -223,28 +258,21 @@ impl Source for KafkaSource {
             drop(stopped_signal);
         })?;
         let (partitions, numbers, polled) = Default::default();
-        self.running = Some(Running {
-            shared,
-            events,
-            partitions,
-            numbers,
-            polled,
-            connected: false,
-            records: 0,
-            reader,
-            stop,
-            stopped,
-        });
+        self.running = Some(Running { shared, events, partitions, numbers, polled, records: 0, reader, stop, stopped });
         Ok(())
     }
 
-    fn discover(&mut self) -> Result<Discovery<i64>> {
+    fn discover(&mut self) -> Result<Discovery<Position>> {
         let shared = &self.running()?.shared;
+        // The monitor identifies the topic before it lists the partitions.
+        let found = lock(&shared.found).clone();
+        let topic_id = lock(&shared.topic).id.clone();
+        let position = |offset| Position { offset, topic_id: topic_id.clone(), last: None };
         let split = |(found, number): (&Found, u32)| {
             let id = format!("{}/{number}", shared.options.client.topic);
-            Split::new(id, found.start).beginning(found.beginning).ordinal(number)
+            Split::new(id, position(found.start)).beginning(position(found.beginning)).ordinal(number)
         };
-        let splits: Vec<_> = lock(&shared.found).iter().zip(0..).map(split).collect();
+        let splits: Vec<_> = found.iter().zip(0..).map(split).collect();
         Ok(match (splits.is_empty(), shared.options.bounded) {
             (true, _) => Discovery::pending(),
             (false, true) => Discovery::complete(splits),
@@ -252,20 +280,21 @@ impl Source for KafkaSource {
         })
     }
 
-    fn assign(&mut self, split: SplitHandle, id: &str, from: i64) -> Result {
+    fn assign(&mut self, split: SplitHandle, id: &str, from: Position) -> Result {
         let running = self.running()?;
         let shared = &running.shared;
         let number: i32 = id.rsplit('/').next().unwrap_or_default().parse()?;
         let end = lock(&shared.found).get(usize::try_from(number)?).ok_or("the partition has not been found")?.end;
         let stop = shared.options.bounded.then_some(end);
-        lock(&shared.assigned).insert(number, Assigned { from, stop, paused: false, acked: from, end });
-        running.partitions.insert(number, Reported { split, next: from, caught_up: false });
+        let next = from.offset;
+        lock(&shared.assigned).insert(number, Assigned { from, stop, paused: false, acked: next, end, high: None });
+        running.partitions.insert(number, Reported { split, next, drained: None, caught_up: false });
         running.numbers.insert(split.index(), number);
         running.notify_reader();
         Ok(())
     }
 
-    fn poll(&mut self, out: &mut SourceCollector<'_, i64>) -> Result<Next> {
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next> {
         let Some(running) = &mut self.running else { return Ok(Next::Wait) };
         running.polled.clear();
         let sampled = running.records >= SAMPLE_RECORDS;
@@ -274,19 +303,23 @@ impl Source for KafkaSource {
         {
             let Some(partition) = running.partitions.get_mut(&number) else { continue };
             match event {
-                Event::Records(batch, offsets, next) => {
-                    running.polled.push((partition.split, next, offsets));
+                Event::Records(batch, messages, position) => {
                     running.records += batch.records();
-                    (partition.next, partition.caught_up) = (next, partition.caught_up && batch.records() == 0);
-                    out.batch(partition.split, next, batch);
+                    partition.next = position.offset;
+                    if batch.records() > 0 {
+                        (partition.drained, partition.caught_up) = (None, false);
+                        running.polled.push((partition.split, position.clone(), messages));
+                    }
+                    out.batch(partition.split, position, batch);
                 }
-                Event::CaughtUp if running.connected => {
-                    partition.caught_up = true;
-                    out.caught_up(partition.split);
+                Event::Drained => {
+                    // The last offsets may have no messages.
+                    let end = lock(&running.shared.assigned).get(&number).map_or(0, |assigned| assigned.end);
+                    partition.drained = Some(partition.next.max(end));
                 }
-                Event::CaughtUp => partition.caught_up = true,
+                Event::Blocked => partition.drained = None,
                 Event::Finished => {
-                    partition.caught_up = false;
+                    (partition.drained, partition.caught_up) = (None, false);
                     out.finished(partition.split);
                 }
             }
@@ -295,7 +328,8 @@ impl Source for KafkaSource {
         if !sampled && running.records >= SAMPLE_RECORDS {
             running.warn_of_absent_fields(&self.layout);
         }
-        Ok(if out.has_capacity() { Next::Wait } else { Next::More })
+        // Nothing wakes the task while a request hangs.
+        Ok(if out.has_capacity() { Next::WaitFor(STALE_AFTER / 3) } else { Next::More })
     }
 
     fn pause(&mut self, split: SplitHandle, paused: bool) {
@@ -304,14 +338,15 @@ impl Source for KafkaSource {
         }
     }
 
-    fn commit(&mut self, split: SplitHandle, upto: &i64) {
-        self.update(split, |partition| partition.acked = *upto);
+    fn commit(&mut self, split: SplitHandle, upto: &Position) {
+        self.update(split, |partition| partition.acked = upto.offset);
     }
 
     /// A count of records is not a safe position, because compaction may remove some of them before a restore.
-    fn position_in_batch(&self, split: SplitHandle, end: &i64, records: usize) -> Option<i64> {
-        let (.., offsets) = self.running.as_ref()?.polled.iter().find(|it| (it.0, it.1) == (split, *end))?;
-        Some(offsets.get(records).copied().unwrap_or(*end))
+    fn position_in_batch(&self, split: SplitHandle, end: &Position, records: usize) -> Option<Position> {
+        let (.., messages) = self.running.as_ref()?.polled.iter().find(|it| it.0 == split && it.1 == *end)?;
+        let last = *messages.get(records.checked_sub(1)?)?;
+        Some(Position { offset: last.offset + 1, topic_id: end.topic_id.clone(), last: Some(last) })
     }
 
     fn close(&mut self) {

@@ -11,7 +11,7 @@ use super::{
     assert_invalid, assert_reasons, assert_verifies_the_server, check_sink, check_source, login, reader, wait_for_ids,
     wait_for_metric, writer,
 };
-use crate::job::{id_lines, ids, run_cases, with};
+use crate::job::{Job, id_lines, ids, run_cases, with};
 
 const PROTOCOLS: [&str; 2] = ["3.1.1", "5"];
 
@@ -41,6 +41,9 @@ fn source_and_sink() {
         a_new_process_resumes_the_session_and_subscribes_to_new_topics,
         reads_large_messages_and_rejects_those_above_the_limit,
         several_tasks_read_each_message_once,
+        overlapping_filters_deliver_each_message_once,
+        a_filter_that_was_removed_delivers_nothing,
+        a_lost_session_follows_on_loss,
         a_window_of_twenty_messages_does_not_stall_the_sink,
         the_sink_builds_topics_from_keys_and_retains,
         the_sink_rejects_a_message_above_the_brokers_limit,
@@ -94,6 +97,85 @@ fn reads_large_messages_and_rejects_those_above_the_limit(broker: &Broker) {
         assert_reasons(&job, &["max_record_size"]);
         assert_eq!(job.rejected()[0]["position"], name);
     }
+}
+
+/// Starts a job, and waits until it has subscribed. A retained message with the id -1 shows that.
+fn subscribe(broker: &Broker, job: &mut Job, name: &str) {
+    let ready = format!("{name}-ready");
+    broker.client("mosquitto_pub", &["-r", "-q", "1", "-t", &ready, "-m", "{\"id\":-1}"], "");
+    job.spec.source["topics"].as_array_mut().unwrap().push(ready.into());
+    job.start();
+    wait_for_ids(job, -1..0);
+}
+
+fn overlapping_filters_deliver_each_message_once(broker: &Broker) {
+    for protocol in PROTOCOLS {
+        let name = format!("overlap{protocol}");
+        let topics = ["a/#", "a/b", "+/b", "a/#"].map(|filter| format!("{name}/{filter}"));
+        let mut job = reader(source(broker, protocol, &name), json!({ "topics": topics }));
+        subscribe(broker, &mut job, &name);
+        publish(broker, &format!("{name}/a/b"), &id_lines([0, 0, 1]));
+        publish(broker, &format!("{name}/c/b"), &id_lines([2]));
+        wait_for_ids(&job, -1..3);
+        assert_eq!(ids(&job.rows()), [-1, 0, 0, 1, 2]);
+    }
+}
+
+fn a_filter_that_was_removed_delivers_nothing(broker: &Broker) {
+    for protocol in PROTOCOLS {
+        let name = format!("removed{protocol}");
+        let (kept, removed) = (format!("{name}/kept"), format!("{name}/removed"));
+        let mut job = reader(source(broker, protocol, &name), json!({ "topics": [format!("{name}/#")] }));
+        job.spec.durable = true;
+        subscribe(broker, &mut job, &name);
+        job.stop();
+        job.spec.source["topics"] = json!([kept]);
+        publish(broker, &removed, &id_lines([99]));
+        publish(broker, &kept, &id_lines([0]));
+        job.start();
+        wait_for_ids(&job, -1..1);
+        publish(broker, &removed, &id_lines([99]));
+        publish(broker, &kept, &id_lines(1..3));
+        wait_for_ids(&job, -1..3);
+        job.stop();
+        assert_eq!(ids(&job.rows()), [-1, 0, 1, 2]);
+
+        // The session no longer collects the messages of the old filter.
+        publish(broker, &removed, &id_lines([99]));
+        publish(broker, &kept, &id_lines([3]));
+        let session = ["-c", "-q", "1", "-C", "1", "-i", &name, "-t", &kept];
+        assert_eq!(broker.client("mosquitto_sub", &session, ""), id_lines([3]));
+    }
+}
+
+fn a_lost_session_follows_on_loss(broker: &Broker) {
+    let mut job = reader(source(broker, "5", "wiped"), json!({ "on_loss": "fail" }));
+    job.spec.durable = true;
+    subscribe(broker, &mut job, "wiped");
+    job.stop();
+    // A clean session replaces the lasting one.
+    broker.client("mosquitto_sub", &["-E", "-i", "wiped", "-t", "wiped"], "");
+    for _ in 0..2 {
+        let error = job.run().unwrap_err();
+        assert!(error.contains("no longer has the source's session") && error.contains("on_loss"), "{error}");
+    }
+    job.spec.source["on_loss"] = "skip".into();
+    job.start();
+    job.wait_until("a report", |job| job.log().contains("SQ9012") && job.rows().len() == 2);
+}
+
+#[test]
+fn a_message_above_mosquittos_size_limit_is_rejected_and_repeats_no_other() {
+    let broker = Broker::mosquitto("message_size_limit 100");
+    create_session(&broker, "limited", "limited");
+    let lines = [id_lines(0..50), format!("{{\"name\":\"{}\"}}\n", "x".repeat(200)), id_lines(50..100)].concat();
+    let mut job = writer(sink(&broker, "5", "limited"), json!({}), &lines);
+    job.run().unwrap();
+    assert_reasons(&job, &["too large"]);
+    let mut job = reader(source(&broker, "5", "limited"), json!({}));
+    job.start();
+    wait_for_ids(&job, 0..100);
+    assert_eq!(ids(&job.rows()), Vec::from_iter(0..100));
 }
 
 fn several_tasks_read_each_message_once(broker: &Broker) {
@@ -173,15 +255,22 @@ fn the_source_subscribes_again_when_the_broker_has_lost_its_session() {
     assert!(job.log().contains("no longer has the source's session"), "{}", job.log());
 }
 
-/// The broker's end of an MQTT 3.1.1 connection. A real broker does not show which acknowledgements it receives.
+/// The broker's end of a connection. A real broker does not show which acknowledgements it receives.
 struct Script(TcpStream);
 
 impl Script {
-    fn accept(listener: &TcpListener) -> Self {
+    /// Accepts a client, and answers its CONNECT packet with `connack`.
+    fn connect(listener: &TcpListener, connack: &[u8]) -> Self {
         let mut script = Self(listener.accept().unwrap().0);
         script.0.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
         assert_eq!(script.receive().0, 0x10);
-        script.0.write_all(b"\x20\x02\x01\x00").unwrap();
+        script.0.write_all(connack).unwrap();
+        script
+    }
+
+    /// Accepts an MQTT 3.1.1 source and its subscription.
+    fn accept(listener: &TcpListener) -> Self {
+        let mut script = Self::connect(listener, b"\x20\x02\x01\x00");
         assert_eq!(script.receive().0, 0x82);
         script.0.write_all(b"\x90\x03\x00\x01\x01").unwrap();
         script
@@ -225,6 +314,39 @@ fn acknowledgements_keep_their_order_and_end_with_their_connection() {
     assert_eq!([(); 3].map(|()| second.receive()), [9, 3, 5].map(|packet_id| (0x40, vec![0, packet_id])));
     // The failed row was replayed from memory, since this broker never sent it again.
     wait_for_ids(&job, 0..4);
+}
+
+#[test]
+fn a_shorter_session_expiry_is_reported() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut job = reader(json!({ "type": "mqtt", "broker": address, "client_id": "c", "topics": ["t"] }), json!({}));
+    job.start();
+    let _connection = Script::connect(&listener, b"\x20\x08\x00\x00\x05\x11\x00\x00\x00\x3c");
+    job.wait_until("a warning", |job| job.log().contains("only 60 s instead of 604800 s"));
+}
+
+#[test]
+fn the_sink_repeats_only_the_message_that_exceeded_a_quota() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = json!({ "type": "mqtt", "broker": listener.local_addr().unwrap().to_string(), "topic": "t" });
+    let mut job = writer(options, json!({ "value": ["id"], "format": "text" }), &id_lines(0..3));
+    job.start();
+    let (mut accepted, mut refusals) = (Vec::new(), 2);
+    while accepted.len() < 3 {
+        let mut script = Script::connect(&listener, b"\x20\x03\x00\x00\x00");
+        // The sink closes the connection after a refusal, and when it ends.
+        while script.0.peek(&mut [0]).is_ok_and(|count| count > 0) {
+            let (_, body) = script.receive();
+            let is_refused = body.ends_with(b"1") && refusals > 0;
+            refusals -= i32::from(is_refused);
+            accepted.extend(body.last().copied().filter(|_| !is_refused));
+            script.0.write_all(&[0x40, 3, body[3], body[4], if is_refused { 0x97 } else { 0 }]).unwrap();
+        }
+    }
+    job.wait().unwrap();
+    accepted.sort_unstable();
+    assert_eq!((&accepted[..], job.rejected()), (&b"012"[..], vec![]));
 }
 
 #[test]

@@ -32,6 +32,18 @@ pub fn create_stream(broker: &Broker, name: &str) {
     with_client(broker, async |_, context| drop(context.create_stream(config).await.unwrap()));
 }
 
+pub fn delete_stream(broker: &Broker, name: &str) {
+    with_client(broker, async |_, context| assert!(context.delete_stream(name).await.unwrap().success));
+}
+
+/// Limits the number of a stream's messages.
+pub fn set_limit(broker: &Broker, name: &str, max_messages: i64, discard: stream::DiscardPolicy) {
+    with_client(broker, async |_, context| {
+        let config = context.get_stream(name).await.unwrap().cached_info().config.clone();
+        context.update_stream(stream::Config { max_messages, discard, ..config }).await.unwrap();
+    });
+}
+
 /// Stores each line as a message.
 pub fn publish(broker: &Broker, subject: &str, lines: &str) {
     with_client(broker, async |_, context| {
@@ -92,7 +104,56 @@ fn source_and_sink() {
         an_unsuitable_consumer_is_refused,
         the_sink_waits_until_a_stream_stores_its_messages,
     );
-    run_cases!(&broker; core_nats_delivers_to_one_task_of_a_queue_group, permissions_and_certificates_are_checked);
+    run_cases!(&broker;
+        core_nats_delivers_to_one_task_of_a_queue_group,
+        permissions_and_certificates_are_checked,
+        a_full_stream_holds_rows_back_and_gets_each_once,
+        a_filtered_consumer_notices_expired_messages,
+    );
+}
+
+fn a_full_stream_holds_rows_back_and_gets_each_once(broker: &Broker) {
+    create_stream(broker, "full");
+    set_limit(broker, "full", 40, stream::DiscardPolicy::New);
+    let mut job = writer(sink(broker, "full"), json!({ "key": ["id"] }), &id_lines(0..100));
+    job.start();
+    job.wait_until("a report", |job| job.problem("sink").is_some_and(|it| it.contains("maximum messages")));
+    set_limit(broker, "full", -1, stream::DiscardPolicy::New);
+    job.wait().unwrap();
+    let mut stored = subjects(broker, "full");
+    stored.sort_by_key(|subject| (subject.len(), subject.clone()));
+    assert_eq!((stored, job.rejected()), (Vec::from_iter((0..100).map(|id| format!("full.{id}"))), vec![]));
+    let first =
+        with_client(broker, async |_, it| it.get_stream("full").await.unwrap().get_raw_message(1).await.unwrap());
+    assert!(first.headers.get("Nats-Msg-Id").is_some());
+}
+
+fn a_filtered_consumer_notices_expired_messages(broker: &Broker) {
+    let mut job = stream_reader(broker, "filtered", -50..0, json!({ "subject": "filtered.a" }));
+    publish(broker, "filtered.a", &id_lines(0..5));
+    set_limit(broker, "filtered", 10, stream::DiscardPolicy::Old);
+    job.start();
+    wait_for_ids(&job, 0..5);
+    job.stop();
+    assert!(!job.log().contains("SQ9012"), "{}", job.log());
+
+    publish(broker, "filtered.a", &id_lines(-20..0));
+    publish(broker, "filtered.a", &id_lines(5..15));
+    job.start();
+    wait_for_ids(&job, 0..15);
+    assert!(job.log().contains("up to 20 messages were removed"), "{}", job.log());
+}
+
+#[test]
+fn the_source_reads_without_the_permission_to_see_the_stream() {
+    let limited = r#"{ user: limited, password: p, permissions: { publish: ["$JS.API.CONSUMER.>", "$JS.ACK.>"] } }"#;
+    let users = format!("no_auth_user: a\nauthorization {{ users: [{{ user: a, password: a }}, {limited}] }}");
+    let broker = Broker::nats(Some(&users));
+    let mut job = stream_reader(&broker, "hidden", 0..3, json!({ "username": "limited", "password": "p" }));
+    job.start();
+    wait_for_ids(&job, 0..3);
+    job.stop();
+    assert!(job.log().contains("allow the user to publish to $JS.API.STREAM.INFO"), "{}", job.log());
 }
 
 fn a_row_that_outlives_the_ack_wait_is_not_redelivered(broker: &Broker) {

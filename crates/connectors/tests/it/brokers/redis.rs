@@ -8,6 +8,7 @@ use super::{
     assert_invalid, assert_reasons, assert_verifies_the_server, check_sink, check_source, login, reader, wait_for_ids,
     wait_for_metric, writer,
 };
+use crate::conformance::idleness::{assert_not_idle, timed};
 use crate::job::{id_lines, ids, run_cases, with};
 
 /// Runs commands, one on each line, and returns the lines of their answers with spaces between.
@@ -41,6 +42,8 @@ fn source_and_sink() {
         reads_its_own_pending_entries_first_and_claims_abandoned_ones,
         pending_entries_that_were_trimmed_are_counted_as_lost,
         slow_rows_are_not_claimed_and_a_quiet_stream_is_no_error,
+        entries_that_a_dead_consumer_holds_are_not_silence,
+        a_refused_key_repeats_no_other_row,
         writes_and_trims_a_stream,
         writes_hashes,
         writes_a_sorted_set,
@@ -104,6 +107,25 @@ fn slow_rows_are_not_claimed_and_a_quiet_stream_is_no_error(broker: &Broker) {
     job.stop();
     assert_eq!((job.metric("source.records"), pending(broker, "slow")), (Some(3), 0));
     assert!(!job.log().contains("Redis at"), "{}", job.log());
+}
+
+fn entries_that_a_dead_consumer_holds_are_not_silence(broker: &Broker) {
+    add_lines(broker, "held", "{\"id\":0,\"at\":1}\n{\"id\":1,\"at\":1}\n");
+    cli(broker, "XGROUP CREATE held g 0\nXREADGROUP GROUP g squall-7 COUNT 1 STREAMS held >");
+    let mut job = timed(reader(source(broker, "held"), json!({ "claim_after": "1h" })));
+    job.start();
+    assert_not_idle(&job);
+    cli(broker, "XGROUP DELCONSUMER held g squall-7");
+    job.wait_until("idleness", |job| job.watermark() > Some(1_000));
+}
+
+fn a_refused_key_repeats_no_other_row(broker: &Broker) {
+    cli(broker, "ACL SETUSER picky on >p ~part:ok +@all");
+    let line = |id| format!("{}\n", json!({ "id": id, "name": if id == 50 { "no" } else { "ok" } }));
+    let options = json!({ "stream": "part", "key": ["name"], "username": "picky", "password": "p" });
+    let mut job = writer(connector(broker, options), json!({}), &String::from_iter((0..100).map(line)));
+    assert!(job.run().unwrap_err().contains("NOPERM"));
+    assert!((50..100).contains(&cli(broker, "XLEN part:ok").parse::<u32>().unwrap()) && job.rejected().is_empty());
 }
 
 fn writes_and_trims_a_stream(broker: &Broker) {

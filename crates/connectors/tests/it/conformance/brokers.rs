@@ -202,6 +202,46 @@ fn nats() {
     check(Some(server), &[&source, &stored, &core]);
 }
 
+#[cfg(feature = "nats")]
+#[test]
+fn nats_notices_lost_input() {
+    use crate::brokers::nats::{create_stream, delete_stream, publish, set_limit, source};
+
+    let server = &Running(RefCell::new(Broker::nats(None)), "servers");
+    let source = Source {
+        server,
+        create: &|broker, name| {
+            create_stream(broker, name);
+            source(broker, name)
+        },
+        send: |broker, options, lines| publish(broker, options["stream"].as_str().unwrap(), lines),
+    };
+    let replace = &|name: &str| {
+        delete_stream(&server.broker(), name);
+        create_stream(&server.broker(), name);
+    };
+    let expire = &|name: &str, left: u64| set_limit(&server.broker(), name, left.cast_signed(), Default::default());
+    super::loss::check(&source, &super::loss::Faults { expire, replace });
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn redis_notices_lost_input() {
+    use crate::brokers::redis::{add_lines, cli, source};
+
+    let server = &Running(RefCell::new(Broker::redis()), "server");
+    let source = Source {
+        server,
+        create: &source,
+        send: |broker, options, lines| add_lines(broker, options["stream"].as_str().unwrap(), lines),
+    };
+    let faults = super::loss::Faults {
+        expire: &|name, left| drop(cli(&server.broker(), &format!("XTRIM {name} MAXLEN {left}"))),
+        replace: &|name| drop(cli(&server.broker(), &format!("DEL {name}"))),
+    };
+    super::loss::check(&source, &faults);
+}
+
 #[cfg(feature = "redis")]
 #[test]
 fn redis() {

@@ -6,6 +6,10 @@
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
 mod brokers;
 mod checkpoints;
+#[cfg(any(feature = "kafka", feature = "redis"))]
+pub mod idleness;
+#[cfg(any(feature = "kafka", feature = "nats", feature = "redis"))]
+mod loss;
 #[cfg(feature = "s3")]
 mod s3;
 mod subjects;

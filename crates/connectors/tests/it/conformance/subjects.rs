@@ -40,7 +40,7 @@ mod kafka {
 
     use squall_test_servers::Kafka;
 
-    use super::super::Server;
+    use super::super::{Server, loss};
     use super::*;
 
     struct Broker(RefCell<Kafka>);
@@ -77,7 +77,8 @@ mod kafka {
         fn options(&self, topic: &str) -> Value {
             // Only the broker knows this limit, which is below the client's.
             let limit = if topic.starts_with("checkpoints_repeated") { "2000" } else { "1048588" };
-            self.0.borrow().create_topic_with(topic, 3, &[("max.message.bytes", limit)]);
+            let partitions = if topic == "lost_input" { 1 } else { 3 };
+            self.0.borrow().create_topic_with(topic, partitions, &[("max.message.bytes", limit)]);
             json!({ "type": "kafka", "brokers": self.address(), "topic": topic })
         }
 
@@ -140,6 +141,11 @@ mod kafka {
     #[test]
     fn source_and_sink() {
         let broker = Broker(RefCell::new(Kafka::start()));
+        let faults = loss::Faults {
+            expire: &|topic, left| broker.0.borrow().delete_records(topic, 0, 600 - left.cast_signed()),
+            replace: &|topic| broker.0.borrow().recreate_topic(topic),
+        };
+        loss::check(&Source(&broker), &faults);
         check(Some(&broker), &[&Source(&broker), &Sink(&broker)]);
     }
 }

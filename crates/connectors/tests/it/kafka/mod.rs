@@ -2,8 +2,10 @@
 
 #[cfg(feature = "avro")]
 mod avro;
+mod losses;
 mod options;
 mod sink;
+mod soak;
 mod source;
 
 use serde_json::{Value, json};
@@ -51,7 +53,17 @@ fn source_and_sink() {
         sink::partitions_keys_as_the_java_client_does,
         sink::rejects_only_the_rows_that_the_broker_refuses,
     );
-    run_cases!(&kafka; every_compression_works, every_authentication_works, an_untrusted_broker_is_refused);
+    run_cases!(&kafka;
+        every_compression_works,
+        every_authentication_works,
+        an_untrusted_broker_is_refused,
+        the_systems_authorities_are_trusted,
+        losses::a_position_of_release_0_2_0_is_resumed,
+        losses::reading_resumes_where_a_rewritten_log_diverges,
+        losses::an_open_transaction_is_not_silence,
+        sink::batches_shrink_to_the_limit_of_the_topic,
+        sink::a_compacted_topic_holds_back_a_sink_without_a_key,
+    );
     #[cfg(feature = "avro")]
     avro::a_registry_outage_delays_messages_and_rejects_none(&kafka);
     sink::retries_neither_repeat_nor_reorder(&kafka);
@@ -111,4 +123,17 @@ fn an_untrusted_broker_is_refused(kafka: &Kafka) {
         let error = job.run().unwrap_err();
         assert!(error.contains("certificate verify failed"), "{error}");
     }
+}
+
+/// The test cannot add to the system's own file, so it names another one, as an administrator can.
+fn the_systems_authorities_are_trusted(kafka: &Kafka) {
+    kafka.create_topic("trusted", 1);
+    kafka.kcat(&["-P", "-t", "trusted"], id_lines(0..1));
+    let sasl = json!({ "mechanism": "PLAIN", "username": Kafka::USER, "password": Kafka::PASSWORD });
+    let options = json!({ "brokers": kafka.sasl_brokers(), "tls": {}, "sasl": sasl, "bounded": true });
+    let mut job = reader(kafka, "trusted", options);
+    assert!(job.run().unwrap_err().contains("certificate verify failed"));
+    job.spec.env = vec![("SSL_CERT_FILE".to_owned(), kafka.certificates().ca.clone())];
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows()), [0]);
 }

@@ -81,6 +81,37 @@ pub fn rejects_only_the_rows_that_the_broker_refuses(kafka: &Kafka) {
     assert_eq!(last_by_key(written), last_by_key(good().collect()));
 }
 
+pub fn batches_shrink_to_the_limit_of_the_topic(kafka: &Kafka) {
+    for (topic, checkpoints) in [("small-exactly-once", true), ("small-at-least-once", false)] {
+        kafka.create_topic_with(topic, 1, &[("max.message.bytes", "65536")]);
+        // The delay lets batches fill up on a slow machine too.
+        let options = json!({ "key": ["id"], "properties": { "linger.ms": 50 } });
+        let mut job = Job::writing(json!({ "id": "int", "text": "text" }), connector(kafka, topic, options));
+        (job.spec.checkpoints, job.spec.durable) = (checkpoints, checkpoints);
+        let line = |id| format!("{}\n", json!({ "id": id, "text": "x".repeat(if id == 900 { 70_000 } else { 500 }) }));
+        job.feed(&String::from_iter((0..1_000).map(line)));
+        job.run().unwrap();
+        let mut written = Vec::from_iter(consume(kafka, topic, "%k\n").lines().map(|id| id.parse::<i64>().unwrap()));
+        if !checkpoints {
+            written.sort_unstable();
+        }
+        assert_eq!(written, Vec::from_iter((0..1_000).filter(|id| *id != 900)), "{}", job.log());
+        assert_eq!(job.rejected().len(), 1);
+    }
+}
+
+pub fn a_compacted_topic_holds_back_a_sink_without_a_key(kafka: &Kafka) {
+    kafka.create_topic_with("keyless", 1, &[("cleanup.policy", "compact")]);
+    for checkpoints in [true, false] {
+        let mut job = Job::writing(json!({ "id": "int" }), connector(kafka, "keyless", json!({})));
+        (job.spec.checkpoints, job.spec.durable) = (checkpoints, checkpoints);
+        job.feed(&id_lines(0..3));
+        job.start();
+        job.wait_until("a report", |job| job.log().contains("if the topic is compacted, set `key`"));
+        assert!(job.rejected().is_empty());
+    }
+}
+
 /// Requests time out while the broker is frozen. It then receives both the originals and their retries.
 pub fn retries_neither_repeat_nor_reorder(kafka: &Kafka) {
     kafka.create_topic("retried", 1);
@@ -117,4 +148,21 @@ fn a_refused_first_batch_is_sent_again_although_the_second_is_accepted() {
     reader.run().unwrap();
     let found = ids(&reader.rows());
     assert!(found.ends_with(&Vec::from_iter(0..30)), "{found:?}\n{}", writer.log());
+}
+
+/// The mock answers as a single broker with the default replication factor does. The soak uses a real one.
+#[test]
+fn a_missing_transaction_coordinator_is_named() {
+    let cluster = MockCluster::new(1).unwrap();
+    cluster.create_topic("alone", 1, 1).unwrap();
+    let errors = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE; 10_000];
+    cluster.request_errors(RDKafkaApiKey::FindCoordinator, &errors);
+    let sink = json!({ "type": "kafka", "brokers": cluster.bootstrap_servers(), "topic": "alone" });
+    let mut job = Job::writing(json!({ "id": "int" }), sink);
+    (job.spec.checkpoints, job.spec.durable) = (true, true);
+    job.feed(&id_lines(0..3));
+    job.start();
+    job.wait_until("a report", |job| job.log().contains("`transaction.state.log.replication.factor` (3 by default)"));
+    cluster.clear_request_errors(RDKafkaApiKey::FindCoordinator);
+    job.wait().unwrap();
 }
