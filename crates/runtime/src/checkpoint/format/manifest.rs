@@ -46,8 +46,10 @@ pub struct TaskEntry {
     /// The task's watermark, in microseconds.
     pub watermark: Option<i64>,
     /// The lowest time to which a bolt's watermark can go back, if its sources rewind.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub floor: Option<i64>,
     /// The highest watermark that such a bolt or its receivers may have had.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub peak: Option<i64>,
     /// A source's progress, by split ID.
     pub splits: BTreeMap<String, SplitEntry>,
@@ -64,6 +66,7 @@ pub struct SplitEntry {
     /// The number of records after the position that have already been read.
     pub skip: u64,
     /// Later event times that the following rows have yet to confirm.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jumps: Vec<i64>,
 }
 

@@ -80,7 +80,7 @@ impl Acceptor for Gate {
     }
 
     fn coordinate(&self, hello: &Hello, invitation: &[u8], session: Session) -> Result<(), Refusal> {
-        let invitation: Invitation = postcard::from_bytes(invitation).map_err(|_| Refusal::Malformed)?;
+        let invitation: Invitation = rmp_serde::from_slice(invitation).map_err(|_| Refusal::Malformed)?;
         if hello.cluster != self.own.cluster {
             return Err(Refusal::OtherCluster);
         }

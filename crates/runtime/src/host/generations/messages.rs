@@ -1,4 +1,6 @@
 //! The messages of a control session. Both ends run the same program, so they need no version.
+//!
+//! They are MessagePack with field names, because they hold manifest entries, which leave out their empty fields.
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -52,11 +54,11 @@ pub(super) enum Up {
 }
 
 pub(super) fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(message).expect("control messages are plain data").into()
+    rmp_serde::to_vec_named(message).expect("control messages are plain data").into()
 }
 
 /// Returns the next message, or `None` if the session has ended or the message is invalid. Cancel safe.
 pub(super) async fn receive<T: DeserializeOwned>(receiver: &mut BoxStream<'static, Bytes>) -> Option<T> {
-    let decoded = postcard::from_bytes(&receiver.next().await?);
+    let decoded = rmp_serde::from_slice(&receiver.next().await?);
     decoded.inspect_err(|error| tracing::error!("ending a control session after an invalid message: {error}")).ok()
 }
