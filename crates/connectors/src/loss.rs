@@ -23,17 +23,6 @@ pub enum OnLoss {
     Skip,
 }
 
-impl OnLoss {
-    /// Handles the loss of a file's unread records. `cause` describes it.
-    pub(crate) fn apply_to_file(self, cause: &str, logger: &squall::Logger) -> Result<(), String> {
-        if self == Self::Fail {
-            return Err(format!("{cause}; put it back, or set `on_loss = \"skip\"` to continue without its records"));
-        }
-        logger.warn(&format!("{cause}; skipping its unread records"));
-        Ok(())
-    }
-}
-
 /// Applies `on_loss` for one source task. It can be cloned and used from any thread.
 #[derive(Clone)]
 #[cfg_attr(not(all(feature = "kafka", feature = "nats")), allow(dead_code, reason = "some connectors are left out"))]
@@ -62,11 +51,16 @@ impl Losses {
             self.health.fatal(&format!("{cause}; set `on_loss = \"skip\"` to continue with the remaining input"));
             return false;
         }
+        self.skip(cause, records);
+        true
+    }
+
+    /// Reports a loss after which the source continues.
+    pub(crate) fn skip(&self, cause: &str, records: u64) {
         self.lost.add(records);
-        self.logger.warn(&format!("{cause}; continuing with the remaining input"));
+        self.logger.warn(&format!("{cause}; skipping the unread records"));
         let next_step = "keep the input for longer, or set `on_loss = \"fail\"` to stop at a loss";
         self.health.raise(Severity::Amber, INPUT_LOST, cause, next_step);
-        true
     }
 
     /// Returns `true` if a loss has been reported as an error.

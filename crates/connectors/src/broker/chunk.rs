@@ -62,6 +62,8 @@ pub(crate) struct Chunk {
     payloads: Vec<u8>,
     names: String,
     messages: Vec<Entry>,
+    /// Whether the times of the messages are those at which the server stored them.
+    pub(crate) has_append_times: bool,
 }
 
 struct Entry {
@@ -79,7 +81,7 @@ impl Chunk {
     pub(crate) const BYTES: usize = 512 << 10;
 
     pub(super) fn new(layout: Arc<Layout>) -> Self {
-        Self { layout, payloads: Vec::new(), names: String::new(), messages: Vec::new() }
+        Self { layout, payloads: Vec::new(), names: String::new(), messages: Vec::new(), has_append_times: false }
     }
 
     /// Adds a message. `name` is its topic, subject or ID, which is also its position if it is rejected.
@@ -122,6 +124,9 @@ impl Chunk {
         let mut extras = Vec::new();
         for entry in &self.messages {
             let (payload, name) = (&self.payloads[entry.payload.clone()], &self.names[entry.name.clone()]);
+            if self.has_append_times && entry.invalid.is_none() {
+                batch.arrived_at(entry.time);
+            }
             extras.clear();
             extras.extend(self.layout.has_name.then(|| Value::Str(name.into())));
             extras.extend(self.layout.has_timestamp.then_some(Value::Timestamp(entry.time)));

@@ -3,6 +3,7 @@
 use squall::SpoutContext;
 
 use crate::OnLoss;
+use crate::loss::Losses;
 
 /// The option `on_loss`, whose default depends on the kind of loss.
 #[derive(Clone, Copy)]
@@ -29,16 +30,12 @@ pub(crate) enum Loss {
 pub(crate) struct FileLosses {
     option: LossOption,
     has_checkpoints: bool,
-    reporter: (squall::metrics::Counter, squall::Logger),
+    reporter: Losses,
 }
 
 impl FileLosses {
     pub(crate) fn new(option: LossOption, context: &SpoutContext<'_>) -> Self {
-        Self {
-            option,
-            has_checkpoints: context.has_checkpoints(),
-            reporter: (context.counter("lost"), context.logger()),
-        }
+        Self { option, has_checkpoints: context.has_checkpoints(), reporter: Losses::new(OnLoss::Skip, context) }
     }
 
     /// Reports a loss that is skipped, or returns the error with which to stop. `remedy` avoids the loss.
@@ -52,7 +49,7 @@ impl FileLosses {
         if self.option.action == OnLoss::Fail && (self.option.is_set || fails_by_default) {
             return Err(format!("{cause}; {remedy}, or set `on_loss = \"skip\"` to continue without the records"));
         }
-        self.reporter.0.increment();
-        OnLoss::Skip.apply_to_file(cause, &self.reporter.1)
+        self.reporter.skip(cause, 1);
+        Ok(())
     }
 }

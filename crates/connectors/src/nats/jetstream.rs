@@ -178,6 +178,7 @@ impl Puller {
         };
         let (mut messages, mut replies, count) = (self.messages.lock().await, Vec::new(), request.batch);
         let mut newest = None;
+        chunk.has_append_times = true;
         self.consumer.request_batch(request, self.inbox.clone()).await.map_err(failed)?;
         while replies.len() < count {
             let Ok(message) = timeout(PULL_SILENCE, messages.next()).await else {

@@ -331,6 +331,7 @@ impl Session for Consumer {
 
     async fn read(&self, task: &Task, chunk: &mut Chunk) -> Result<Vec<String>, Fault> {
         let entries = task.watch.answer(self.next_entries(task)).await?;
+        chunk.has_append_times = entries.iter().all(|(id, _)| EntryId::parse(id).is_some_and(EntryId::is_time));
         let (mut buffer, mut deleted) = (Vec::new(), 0);
         for (id, fields) in &entries {
             match fields {

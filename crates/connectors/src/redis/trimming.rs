@@ -14,6 +14,11 @@ impl EntryId {
         let (millis, sequence) = text.split_once('-')?;
         Some(Self(millis.parse().ok()?, sequence.parse().ok()?))
     }
+
+    /// Returns `true` if the ID is a time between the years 2001 and 2286. Producers may choose IDs such as counters.
+    pub(super) fn is_time(self) -> bool {
+        (10_u64.pow(12)..10_u64.pow(13)).contains(&self.0)
+    }
 }
 
 impl std::fmt::Display for EntryId {

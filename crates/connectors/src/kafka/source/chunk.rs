@@ -57,6 +57,8 @@ pub(super) struct Chunk {
 
 struct Entry {
     message: Fingerprint,
+    /// Whether the broker has set the timestamp.
+    has_append_time: bool,
     /// The value's place in the chunk's data, or `None` for a tombstone.
     value: Option<Range<usize>>,
     /// The reason why an extra column could not be read.
@@ -82,7 +84,8 @@ impl Chunk {
             self.data.extend_from_slice(payload);
             self.data.len() - payload.len()..self.data.len()
         });
-        self.messages.push(Entry { message: Fingerprint::of(message), value, invalid });
+        let has_append_time = has_append_time(message);
+        self.messages.push(Entry { message: Fingerprint::of(message), has_append_time, value, invalid });
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -92,6 +95,12 @@ impl Chunk {
     /// Returns the number of tombstones that [`decode`](Self::decode) skips.
     pub(super) fn skipped_tombstones(&self) -> u64 {
         self.messages.iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count() as u64
+    }
+
+    /// Returns `false` if the topic has switched to or from `LogAppendTime`. A batch's arrival time cannot be unset.
+    pub(super) fn fits(&self, message: &BorrowedMessage<'_>) -> bool {
+        self.partition == message.partition()
+            && self.messages.last().is_none_or(|last| last.has_append_time == has_append_time(message))
     }
 
     pub(super) fn last(&self) -> Option<Fingerprint> {
@@ -119,6 +128,9 @@ impl Chunk {
         for (index, entry) in self.messages.iter().enumerate() {
             let extras = &self.extras[index * extras.len()..][..extras.len()];
             let position = || format!("{topic}/{}@{}", self.partition, entry.message.offset);
+            if entry.has_append_time {
+                batch.arrived_at(Timestamp::from_millis(entry.message.timestamp));
+            }
             match (entry.value.clone().map(|range| &self.data[range]), entry.invalid) {
                 (None, _) if !keeps_tombstones => batch.skip(None),
                 (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
@@ -129,6 +141,10 @@ impl Chunk {
         }
         (batch, messages)
     }
+}
+
+fn has_append_time(message: &BorrowedMessage<'_>) -> bool {
+    matches!(message.timestamp(), rdkafka::Timestamp::LogAppendTime(_))
 }
 
 fn extra_value(extra: Extra, message: &BorrowedMessage<'_>) -> Result<Value, &'static str> {

@@ -150,7 +150,7 @@ impl Reader<'_> {
     /// Adds a message to the open chunk. Returns `false` if the chunk must be flushed.
     fn receive(&mut self, message: &BorrowedMessage<'_>) -> bool {
         let number = message.partition();
-        if self.chunk.as_ref().is_some_and(|(chunk, _)| chunk.partition != number) {
+        if self.chunk.as_ref().is_some_and(|(chunk, _)| !chunk.fits(message)) {
             self.flush();
         }
         let (chunk, stop) = match &mut self.chunk {

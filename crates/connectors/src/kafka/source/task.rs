@@ -1,6 +1,6 @@
 //! Connects the runtime to the threads of one source task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -26,6 +26,8 @@ use crate::outage::Fault;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of records after which a declared field that none of them had is reported.
 const SAMPLE_RECORDS: usize = 1_000;
+/// The number of uncommitted records whose offsets a task remembers. It exceeds what the runtime holds back unread.
+const MAX_REMEMBERED: usize = 1 << 19;
 /// No partition counts as caught up if the brokers have not answered for this long.
 const STALE_AFTER: Duration = Duration::from_secs(3);
 
@@ -147,6 +149,16 @@ struct Reported {
     /// The end of the partition, if all messages before it have been read.
     drained: Option<i64>,
     caught_up: bool,
+    /// The batches that are not committed: the position after each, and the messages of its records.
+    batches: VecDeque<(Position, Vec<Fingerprint>)>,
+    /// The number of records in `batches`.
+    remembered: usize,
+}
+
+impl Reported {
+    fn forget(&mut self, batches: usize) {
+        self.remembered -= self.batches.drain(..batches).map(|(_, messages)| messages.len()).sum::<usize>();
+    }
 }
 
 pub(super) struct KafkaSource {
@@ -162,8 +174,6 @@ struct Running {
     partitions: BTreeMap<i32, Reported>,
     /// The partition numbers by split index.
     numbers: BTreeMap<usize, i32>,
-    /// The batches of the latest poll: the split, the position after the batch and the messages of its records.
-    polled: Vec<(SplitHandle, Position, Vec<Fingerprint>)>,
     records: usize,
     reader: JoinHandle<()>,
     stop: Sender<()>,
@@ -215,6 +225,15 @@ impl Running {
         }
     }
 
+    /// Bounds the memory between commits. The partition that has delivered most is the one that the runtime is reading.
+    fn forget_old_batches(&mut self) {
+        while self.partitions.values().map(|it| it.remembered).sum::<usize>() > MAX_REMEMBERED
+            && let Some(largest) = self.partitions.values_mut().max_by_key(|it| it.remembered)
+        {
+            largest.forget(1);
+        }
+    }
+
     fn warn_of_absent_fields(&self, layout: &Layout) {
         layout.decoder.warnings().iter().for_each(|warning| self.shared.logger.warn(warning));
     }
@@ -257,8 +276,8 @@ impl Source for KafkaSource {
             reader::run(&for_reader, layout, jobs);
             drop(stopped_signal);
         })?;
-        let (partitions, numbers, polled) = Default::default();
-        self.running = Some(Running { shared, events, partitions, numbers, polled, records: 0, reader, stop, stopped });
+        let (partitions, numbers) = Default::default();
+        self.running = Some(Running { shared, events, partitions, numbers, records: 0, reader, stop, stopped });
         Ok(())
     }
 
@@ -288,7 +307,8 @@ impl Source for KafkaSource {
         let stop = shared.options.bounded.then_some(end);
         let next = from.offset;
         lock(&shared.assigned).insert(number, Assigned { from, stop, paused: false, acked: next, end, high: None });
-        running.partitions.insert(number, Reported { split, next, drained: None, caught_up: false });
+        let (drained, caught_up, batches, remembered) = Default::default();
+        running.partitions.insert(number, Reported { split, next, drained, caught_up, batches, remembered });
         running.numbers.insert(split.index(), number);
         running.notify_reader();
         Ok(())
@@ -296,7 +316,7 @@ impl Source for KafkaSource {
 
     fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next> {
         let Some(running) = &mut self.running else { return Ok(Next::Wait) };
-        running.polled.clear();
+        running.forget_old_batches();
         let sampled = running.records >= SAMPLE_RECORDS;
         while out.has_capacity()
             && let Some((number, event)) = running.events.try_next()
@@ -308,7 +328,8 @@ impl Source for KafkaSource {
                     partition.next = position.offset;
                     if batch.records() > 0 {
                         (partition.drained, partition.caught_up) = (None, false);
-                        running.polled.push((partition.split, position.clone(), messages));
+                        partition.remembered += messages.len();
+                        partition.batches.push_back((position.clone(), messages));
                     }
                     out.batch(partition.split, position, batch);
                 }
@@ -340,11 +361,19 @@ impl Source for KafkaSource {
 
     fn commit(&mut self, split: SplitHandle, upto: &Position) {
         self.update(split, |partition| partition.acked = upto.offset);
+        let Some(Running { partitions, numbers, .. }) = &mut self.running else { return };
+        if let Some(partition) = numbers.get(&split.index()).and_then(|number| partitions.get_mut(number)) {
+            // A position that has moved without records still has the last message of its batch.
+            let committed = partition.batches.iter().position(|(end, _)| end.last == upto.last);
+            partition.forget(committed.map_or(0, |index| index + 1));
+        }
     }
 
     /// A count of records is not a safe position, because compaction may remove some of them before a restore.
     fn position_in_batch(&self, split: SplitHandle, end: &Position, records: usize) -> Option<Position> {
-        let (.., messages) = self.running.as_ref()?.polled.iter().find(|it| it.0 == split && it.1 == *end)?;
+        let running = self.running.as_ref()?;
+        let partition = running.partitions.get(running.numbers.get(&split.index())?)?;
+        let (_, messages) = partition.batches.iter().rfind(|(position, _)| position == end)?;
         let last = *messages.get(records.checked_sub(1)?)?;
         Some(Position { offset: last.offset + 1, topic_id: end.topic_id.clone(), last: Some(last) })
     }

@@ -43,6 +43,7 @@ fn source_and_sink() {
         pending_entries_that_were_trimmed_are_counted_as_lost,
         slow_rows_are_not_claimed_and_a_quiet_stream_is_no_error,
         entries_that_a_dead_consumer_holds_are_not_silence,
+        a_row_from_the_future_advances_time_only_to_its_id,
         a_refused_key_repeats_no_other_row,
         writes_and_trims_a_stream,
         writes_hashes,
@@ -117,6 +118,15 @@ fn entries_that_a_dead_consumer_holds_are_not_silence(broker: &Broker) {
     assert_not_idle(&job);
     cli(broker, "XGROUP DELCONSUMER held g squall-7");
     job.wait_until("idleness", |job| job.watermark() > Some(1_000));
+}
+
+fn a_row_from_the_future_advances_time_only_to_its_id(broker: &Broker) {
+    cli(broker, r#"XADD future 1500000000000-0 json '{"id":0,"at":1500000060}'"#);
+    let mut job = timed(reader(source(broker, "future"), json!({})));
+    job.spec.idle_after = Some(std::time::Duration::from_secs(3_600));
+    job.start();
+    job.wait_until("a watermark", |job| job.watermark().is_some());
+    assert!((1_499_999_999_999..=1_500_000_000_000).contains(&job.watermark().unwrap()), "{:?}", job.watermark());
 }
 
 fn a_refused_key_repeats_no_other_row(broker: &Broker) {
