@@ -53,7 +53,8 @@ pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
 }
 
-/// Returns comments that propose an `event_time` with which no row of the sample is late.
+/// Returns comments that propose an `event_time` with which no row of the sample is late. Both kinds of source end, so
+/// a late row of other input can fail the run.
 fn event_time(field: &str, disorder: Option<&Disorder>) -> String {
     let (max_delay, finding) = match disorder {
         Some(Disorder { is_complete: true, max_delay, .. }) if max_delay.is_zero() => {
@@ -71,7 +72,7 @@ fn event_time(field: &str, disorder: Option<&Disorder>) -> String {
     };
     format!(
         "# Windows need an event time. Rows that are more than max_delay out of order are late.\n# {finding}\n\
-         # event_time = {{ field = {}, max_delay = \"{max_delay}\" }}\n",
+         # event_time = {{ field = {}, max_delay = \"{max_delay}\", on_late = \"fail\" }}\n",
         string(field)
     )
 }

@@ -106,7 +106,7 @@ fn the_event_time_that_new_proposes_counts_an_unsorted_file_whole() {
         run(&folder, &format!("new {name} --from {source} {input}"), 0);
         let path = folder.path().join(format!("{name}.toml"));
         let file = std::fs::read_to_string(&path).unwrap();
-        assert!(file.contains(&format!("max_delay = \"{max_delay}\"")), "{file}");
+        assert!(file.contains(&format!("max_delay = \"{max_delay}\", on_late = \"fail\"")), "{file}");
         let sql = "SELECT count(*) AS n FROM TUMBLE(events, pickup, INTERVAL '1 hour') GROUP BY window_start";
         std::fs::write(&path, file.replace("# event_time", "event_time").replace("SELECT * FROM events", sql)).unwrap();
         assert_eq!(sum(&run(&folder, &format!("run {name}.toml --cores 2 {input}"), 0).0, "n"), 6_433);

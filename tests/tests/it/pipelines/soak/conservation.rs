@@ -155,7 +155,6 @@ impl<'a> Conservation<'a> {
 
     fn wait_for_balance(&self, cluster: &Whole) {
         let rejected = self.ids(|kind| matches!(kind, Kind::Malformed | Kind::FarAhead));
-        let id_in_record = |row: &Value| serde_json::from_str::<Value>(row["record"].as_str()?).ok()?["id"].as_u64();
         self.wait_for_ids(cluster, "rejected", &rejected, id_in_record);
         let late = self.ids(|kind| kind == Kind::FarBehind);
         let counted = self.ids(|kind| matches!(kind, Kind::Normal | Kind::Ahead));
@@ -163,7 +162,7 @@ impl<'a> Conservation<'a> {
         for sink in ["kept_counts", "bare_counts"] {
             wait_for(&format!("the count and the sum {expected:?} in `{sink}`"), || {
                 // A row that is wrongly late explains a missing count, so that fails first.
-                let missing_late = self.missing_ids("late", &late, |row| row["id"].as_u64());
+                let missing_late = self.missing_ids("late", &late, id_in_record);
                 let rows = self.rows(sink);
                 let found =
                     ["n", "total"].map(|column| rows.iter().map(|row| row[column].as_u64().unwrap()).sum::<u64>());
@@ -207,6 +206,11 @@ impl<'a> Conservation<'a> {
             missing.first().map(describe).map_or(Ok(()), Err)
         });
     }
+}
+
+/// Returns the id of a rejected or late row.
+fn id_in_record(row: &Value) -> Option<u64> {
+    serde_json::from_str::<Value>(row["record"].as_str()?).ok()?["id"].as_u64()
 }
 
 fn status(cluster: &Whole) -> String {
