@@ -29,6 +29,11 @@ impl Assignment {
         self.places.contains_key(executor) || self.unplaced.contains_key(executor)
     }
 
+    /// Returns `true` if the assignment lists no executor, which marks its topology version as finished.
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty() && self.unplaced.is_empty()
+    }
+
     /// Returns the slot that runs the first task of `executor`. This also works for an executor that is not listed
     /// because the parallelism has changed.
     pub fn slot_of_first_task(&self, executor: &ExecutorId) -> Option<&SlotId> {

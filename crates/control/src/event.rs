@@ -263,6 +263,7 @@ impl EventKind {
             Self::TopologyRebalanced { .. } => "topology-rebalanced",
             Self::TopologyKilled { .. } => "topology-killed",
             Self::TopologyForgotten(_) => "topology-forgotten",
+            Self::TopologyAssigned { placed: 0, unplaced: 0, .. } => "topology-finished",
             Self::TopologyAssigned { .. } => "topology-assigned",
             Self::WorkerRegistered { .. } => "worker-registered",
             Self::WorkerDraining(_) => "worker-draining",
@@ -353,6 +354,9 @@ impl fmt::Display for EventKind {
             Self::TopologyRebalanced { name, evenly: true } => write!(f, "{name} was rebalanced evenly"),
             Self::TopologyKilled { name, stops_at } => write!(f, "{name} was killed; it stops at {}", stops_at.utc()),
             Self::TopologyForgotten(name) => write!(f, "{name} was stopped and removed"),
+            Self::TopologyAssigned { name, placed: 0, unplaced: 0, .. } => {
+                write!(f, "{name} has finished: its input has ended, and its slots are free")
+            }
             Self::TopologyAssigned { name, version, placed, unplaced: 0 } => {
                 write!(f, "{name} has assignment {version}: all {placed} executors are placed")
             }

@@ -15,7 +15,10 @@ impl Supported {
     /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(7);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(8);
+
+    /// The first level at which an assignment without executors marks a topology as finished.
+    pub const FINISHED: FeatureLevel = FeatureLevel::new(8);
 
     /// The first level at which the leader can rewind the cluster time.
     pub const CLOCK_REWIND: FeatureLevel = FeatureLevel::new(7);

@@ -75,6 +75,7 @@ impl Leadership {
         parts.spawn(crate::leader::migrations(self.core.clone(), leading.clone()));
         parts.spawn(crate::leader::upgrades(self.core.clone(), leading.clone()));
         parts.spawn(crate::leader::kills(self.core.clone(), leading.clone()));
+        parts.spawn(crate::leader::finishing(self.core.clone(), leading.clone()));
         parts.spawn(crate::packages::chase(self.core.clone()));
         self.leading.send_replace(Some(leading));
         self.publish(Leader::Here);

@@ -9,6 +9,7 @@
 
 pub mod blobs;
 mod bootstrap;
+mod cells;
 mod certificate_health;
 mod checkpoint_files;
 mod clocks;

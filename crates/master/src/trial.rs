@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use squall_control::{CellScope, Command, Deployed, Stage, State, SwapCell};
+use squall_control::{Command, Deployed, Stage, State};
 use squall_proto::v1;
 use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
-use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis};
+use squall_types::cluster::{SlotId, TopologyName, UnixMillis};
 
+use crate::cells;
 use crate::health::components::printable;
 use crate::health::progress::{ack_deadline, after_colon, blocked};
 use crate::soft_state::{ComponentProgress, Outcomes, Trend, VersionProgress, View};
@@ -103,26 +104,14 @@ pub(crate) fn announce(state: &State, view: &View, topology: &Deployed, now: Uni
         // The verdict also applies to the last checkpoint of the version that is rolled back.
         Stage::Return => return None,
     };
-    write_trial(state, topology, Trial { version: new.current().version.get(), holds }.encode())
+    cells::write(state, topology, TRIAL_KEY, Trial { version: new.current().version.get(), holds }.encode())
 }
 
 /// Returns the command that ends the trial of a topology's current version, once its upgrade has finished.
 pub(crate) fn announce_end(state: &State, topology: &Deployed) -> Option<Command> {
     let trial = Trial::decode(&state.topology_cell(topology.name(), TRIAL_KEY)?.value)?;
     let has_passed = trial.version == topology.current().version.get() && state.beside(topology.name()).is_none();
-    has_passed.then(|| write_trial(state, topology, Vec::new())).flatten()
-}
-
-fn write_trial(state: &State, topology: &Deployed, value: Vec<u8>) -> Option<Command> {
-    let cell = state.topology_cell(topology.name(), TRIAL_KEY);
-    if cell.is_some_and(|cell| *cell.value == *value) {
-        return None;
-    }
-    // The state machine accepts a swap only in the name of a worker that runs the topology.
-    let worker = topology.slots().next()?.worker.clone();
-    let scope = CellScope { worker, topology: topology.name().clone(), store_id: topology.store_id() };
-    let expected = cell.map_or(Revision::ZERO, |cell| cell.version);
-    Some(Command::SwapCell(Box::new(SwapCell { scope, key: TRIAL_KEY.to_owned(), expected, value: value.into() })))
+    has_passed.then(|| cells::write(state, topology, TRIAL_KEY, Vec::new())).flatten()
 }
 
 /// Returns `true` if a component rejects clearly more records than in the old version, or all that it has had so far.

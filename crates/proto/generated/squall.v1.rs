@@ -1015,6 +1015,8 @@ pub enum TopologyState {
     Inactive = 2,
     /// The spouts have stopped. The topology is removed when its wait ends.
     Killed = 3,
+    /// The input has ended, and all output is committed. The topology has no slots.
+    Finished = 4,
 }
 impl TopologyState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1027,6 +1029,7 @@ impl TopologyState {
             Self::Active => "TOPOLOGY_STATE_ACTIVE",
             Self::Inactive => "TOPOLOGY_STATE_INACTIVE",
             Self::Killed => "TOPOLOGY_STATE_KILLED",
+            Self::Finished => "TOPOLOGY_STATE_FINISHED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1036,6 +1039,7 @@ impl TopologyState {
             "TOPOLOGY_STATE_ACTIVE" => Some(Self::Active),
             "TOPOLOGY_STATE_INACTIVE" => Some(Self::Inactive),
             "TOPOLOGY_STATE_KILLED" => Some(Self::Killed),
+            "TOPOLOGY_STATE_FINISHED" => Some(Self::Finished),
             _ => None,
         }
     }
@@ -5611,6 +5615,9 @@ pub struct SlotReport {
     /// True if the slot lets its spouts emit. Unset until it runs, or if its SDK does not report this.
     #[prost(bool, optional, tag = "17")]
     pub active: ::core::option::Option<bool>,
+    /// The slot's spouts are done, and their tuples are complete. With checkpoints: all the topology's output is committed.
+    #[prost(bool, tag = "18")]
+    pub finished: bool,
     /// For the coordinator of checkpoints: generations that a component ended since the last commit.
     #[prost(uint32, tag = "30")]
     pub failed_generations: u32,
@@ -5685,6 +5692,9 @@ pub struct DesiredState {
     pub revision: u64,
     #[prost(message, repeated, tag = "3")]
     pub slots: ::prost::alloc::vec::Vec<DesiredSlot>,
+    /// The names of the finished topologies. The worker keeps their logs when it reuses their slots.
+    #[prost(string, repeated, tag = "4")]
+    pub finished: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DesiredSlot {

@@ -1,6 +1,6 @@
 //! The worker's event loop, which feeds events to the state machine and performs its effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +111,8 @@ pub(crate) struct Daemon {
     /// The error, if the last attempt to persist the state failed.
     persist_error: Option<String>,
     linked: bool,
+    /// The topologies whose logs are archived when their slots are reused.
+    finished: BTreeSet<String>,
 }
 
 impl Daemon {
@@ -134,6 +136,7 @@ impl Daemon {
             tasks: JoinSet::new(),
             persist_error: None,
             linked: false,
+            finished: BTreeSet::new(),
         };
         daemon.parts.cells.set_masters(daemon.masters());
         for number in folders {
@@ -202,7 +205,11 @@ impl Daemon {
                 self.core.raise_incarnation(incarnation);
                 Some(Event::Tick)
             }
-            LinkEvent::Desired(desired) => Some(Event::Desired(desired)),
+            LinkEvent::Desired(desired, finished) => {
+                crate::logs::archive::retain(&self.parts.store, &finished);
+                self.finished = finished;
+                Some(Event::Desired(desired))
+            }
             LinkEvent::Lost(why) => {
                 self.linked = false;
                 self.parts.metrics.linked.set(0);
@@ -301,6 +308,7 @@ impl Daemon {
     }
 
     async fn start(&mut self, number: u16, incarnation: SlotIncarnation, package: BlobId) {
+        crate::logs::archive::save(&self.parts.store, number, &self.finished);
         let context = self.slot_context(number);
         let made = std::fs::create_dir_all(&context.folder).map_err(|error| slots::start_error(&error));
         let launch = match made {

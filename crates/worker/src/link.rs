@@ -51,8 +51,8 @@ pub(crate) enum LinkEvent {
     Beat,
     /// The leader has assigned a higher incarnation.
     Incarnation(WorkerIncarnation),
-    /// The leader sent a desired state.
-    Desired(Desired),
+    /// The leader sent a desired state, and the names of the finished topologies.
+    Desired(Desired, BTreeSet<String>),
     /// The connection failed or timed out, for this reason.
     Lost(String),
 }
@@ -245,11 +245,12 @@ impl Stream<'_> {
 
     async fn receive(&mut self, message: MasterMessage) -> Option<Disconnect> {
         match message.kind? {
-            Down::Desired(state) => {
+            Down::Desired(mut state) => {
+                let finished = std::mem::take(&mut state.finished).into_iter().collect();
                 match wire::desired_with(self.cluster, &self.link.name, state, &mut self.link.descriptions) {
                     Ok(desired) => {
                         self.transfer = Duration::ZERO;
-                        let sent = self.link.link_events.send(LinkEvent::Desired(desired)).await;
+                        let sent = self.link.link_events.send(LinkEvent::Desired(desired, finished)).await;
                         sent.is_err().then_some(Disconnect::DaemonExited)
                     }
                     Err(error) => Some(Disconnect::Lost(format!("cannot decode the desired state: {error}"))),

@@ -71,6 +71,11 @@ impl Store {
         self.folder.join("cells")
     }
 
+    /// Returns the folder for the logs of finished topologies. It is created when it is first needed.
+    pub(crate) fn archived_logs(&self) -> PathBuf {
+        self.folder.join("finished-logs")
+    }
+
     /// Returns the folder for slot certificates.
     pub(crate) fn keys(&self) -> PathBuf {
         self.folder.join("keys")

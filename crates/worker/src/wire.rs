@@ -238,6 +238,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
         lifecycle_busy: report.lifecycle_busy,
         active: report.active,
         failed_generations: report.failed_generations,
+        finished: report.finished,
         certificate: certificate.map(|it| it.as_bytes().to_vec()).unwrap_or_default().into(),
         upgraded: report.upgraded.get(),
         misread: truncated(&report.restore_error),
@@ -409,6 +410,7 @@ mod tests {
         let state = v1::DesiredState {
             epoch: 1,
             revision: 2,
+            finished: Vec::new(),
             slots: vec![v1::DesiredSlot {
                 number: 3,
                 topology: "t".to_owned(),

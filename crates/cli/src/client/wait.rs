@@ -130,7 +130,8 @@ fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v
     if it.state() == v1::TopologyState::Killed {
         return Some(Unmet { what: format!("{name} has been killed"), next: who(), achievable: false });
     }
-    if state.is_none_or(|state| it.state() == state) && it.placed == it.executors {
+    let is_placed = state.is_none_or(|state| it.state() == state) && it.placed == it.executors;
+    if is_placed || it.state() == v1::TopologyState::Finished {
         return None;
     }
     let is = topology_state(it.state);

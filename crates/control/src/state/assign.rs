@@ -19,12 +19,21 @@ impl State {
             |name| transferring(name).map(|change| &*change.other),
             |deployed, assignment| {
                 let may_stay = self.level >= Supported::TASKS_STAY && has_same_executors(deployed, assignment);
-                if may_stay { Ok(()) } else { check_executors(deployed, assignment) }
+                let finishes = assignment.is_empty() && self.may_finish(deployed);
+                if may_stay || finishes { Ok(()) } else { check_executors(deployed, assignment) }
             },
         )?;
         self.free_slots(assign);
         let taken = assign.assignments.iter().flat_map(|(name, it)| self.apply_assignment(name, it, assign)).collect();
         Ok((Reply::Done, taken))
+    }
+
+    /// Returns `true` if a topology may give up its slots: its current version is assigned, and nothing is changing.
+    pub fn may_finish(&self, deployed: &Deployed) -> bool {
+        self.level >= Supported::FINISHED
+            && deployed.is_assigned_as_it_is()
+            && self.change(&deployed.name).is_none()
+            && self.beside(&deployed.name).is_none()
     }
 
     /// Checks that all assignments of a plan can be applied.

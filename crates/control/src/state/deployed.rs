@@ -193,12 +193,18 @@ impl Deployed {
     /// Returns `true` if the assignment matches the current version and executors. Otherwise the topology needs a new
     /// plan.
     pub fn is_assigned_as_it_is(&self) -> bool {
-        self.assignment.as_ref().is_some_and(|it| {
-            let executors = self.shape.executors();
-            it.topology == self.current.version
-                && it.places.len() + it.unplaced.len() == executors.len()
-                && executors.keys().all(|executor| it.has(executor))
-        })
+        self.is_finished()
+            || self.assignment.as_ref().is_some_and(|it| {
+                let executors = self.shape.executors();
+                it.topology == self.current.version
+                    && it.places.len() + it.unplaced.len() == executors.len()
+                    && executors.keys().all(|executor| it.has(executor))
+            })
+    }
+
+    /// Returns `true` if the current version has reached the end of its input, and has given up its slots.
+    pub fn is_finished(&self) -> bool {
+        self.assignment.as_ref().is_some_and(|it| it.is_empty() && it.topology == self.current.version)
     }
 
     /// Returns the slot of each placed executor. A slot appears once for each executor in it.

@@ -203,7 +203,12 @@ impl State {
             members: self.members.len(),
             workers: self.workers.len(),
             topologies: self.topologies.len(),
-            executors: self.topologies.values().map(|it| it.shape.executors().len()).sum(),
+            executors: self
+                .topologies
+                .values()
+                .filter(|it| !it.is_finished())
+                .map(|it| it.shape.executors().len())
+                .sum(),
             placed: self.topologies.values().map(placed).sum(),
             blobs: self.blobs.len(),
             tokens: self.tokens.len(),

@@ -84,12 +84,17 @@ pub(crate) fn executor(topology: &Deployed, id: ExecutorId) -> v1::Executor {
 
 /// The executors that are still without a place.
 pub(crate) fn without_place(topology: &Deployed) -> Vec<v1::Executor> {
-    executors(topology).into_iter().filter(|executor| executor.slot.is_none()).collect()
+    executors(topology).into_iter().filter(|executor| executor.slot.is_none() && !topology.is_finished()).collect()
 }
 
 /// A topology at a glance. Without reports it is judged by its places alone.
 pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::TopologySummary {
-    let (state, _) = lifecycle(topology.lifecycle());
+    let state = match lifecycle(topology.lifecycle()).0 {
+        v1::TopologyState::Active | v1::TopologyState::Inactive if topology.is_finished() => {
+            v1::TopologyState::Finished
+        }
+        state => state,
+    };
     let current = topology.current();
     let workers: BTreeSet<_> = topology.slots().map(|slot| &slot.worker).collect();
     let shape = topology.shape();
@@ -124,6 +129,7 @@ fn health(topology: &Deployed, reported: &SlotReports) -> v1::Health {
     let runs = |report: &&v1::SlotReport| report.state() == v1::SlotState::Running;
     let is_well = reports.iter().all(|report| runs(report) && !is_failing(report));
     match placed {
+        0 if topology.is_finished() => v1::Health::Green,
         0 => v1::Health::Red,
         _ if runs_nowhere(topology, reported) || without_program(topology).is_some() => v1::Health::Red,
         all if all >= topology.shape().executors().len() && is_well => v1::Health::Green,

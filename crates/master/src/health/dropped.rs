@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use squall_control::Deployed;
+use squall_control::{Deployed, State};
 use squall_proto::live::reaches_sink;
 use squall_proto::v1;
 use squall_types::codes;
 use squall_types::topology::Checked;
 
 use super::progress::{ack_deadline, after_colon};
+use crate::cells::DROPPED_KEY;
 use crate::health_issues::amber;
-use crate::soft_state::{ComponentProgress, Count, VersionProgress};
+use crate::soft_state::{ComponentProgress, Count, VersionProgress, View};
 
 /// Dropped rows are reported for this long after the last one.
 const SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
@@ -21,6 +22,22 @@ pub(super) fn concerns(topology: &Deployed, progress: &VersionProgress) -> Vec<v
     let subject = format!("topology {}", topology.name());
     let drops = drops(topology.shape().checked(), ack_deadline(topology).is_some(), progress);
     drops.into_iter().map(|(cause, next_step)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step)).collect()
+}
+
+/// Returns the value of [`DROPPED_KEY`] for a topology that is about to finish.
+pub(crate) fn save(topology: &Deployed, view: &View) -> Vec<u8> {
+    let concerns = view.progress_of(topology).map(|progress| concerns(topology, progress)).unwrap_or_default();
+    let pairs: Vec<_> = concerns.into_iter().map(|it| (it.cause, it.next_step)).collect();
+    serde_json::json!(pairs).to_string().into_bytes()
+}
+
+/// Returns the issues that a topology had when it finished.
+pub(super) fn saved(state: &State, topology: &Deployed) -> Vec<v1::Concern> {
+    let cell = state.topology_cell(topology.name(), DROPPED_KEY).filter(|_| topology.is_finished());
+    let pairs: Option<Vec<(String, String)>> = cell.and_then(|cell| serde_json::from_slice(&cell.value).ok());
+    let subject = format!("topology {}", topology.name());
+    let concern = |(cause, next_step): (String, String)| amber(subject.clone(), codes::ROWS_DROPPED, cause, next_step);
+    pairs.into_iter().flatten().map(concern).collect()
 }
 
 /// Returns the cause and the next step of each issue. `replays` is `false` if failed tuples never reach their spout.

@@ -3,7 +3,7 @@
 pub(crate) mod causes;
 pub(crate) mod checkpoints;
 pub(crate) mod components;
-mod dropped;
+pub(crate) mod dropped;
 pub(crate) mod progress;
 mod silence;
 pub(crate) mod uncommitted;
@@ -53,6 +53,7 @@ pub(crate) fn of_topologies(
     concerns.extend(progress::tuples(state, view, only));
     for topology in state.topologies().values().filter(|it| is_selected(it.name().as_str())) {
         concerns.extend(silence::concern(topology, view));
+        concerns.extend(dropped::saved(state, topology));
         if let Some(measured) = view.progress_of(topology) {
             concerns.extend(dropped::concerns(topology, measured));
             concerns.extend(progress::lag(topology, measured));

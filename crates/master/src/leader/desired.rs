@@ -18,7 +18,8 @@ pub(crate) fn desired(
     worker: &WorkerName,
 ) -> v1::DesiredState {
     let slots = state.slots_on(worker).filter_map(|(slot, name)| self::slot(state, known, slot, name));
-    v1::DesiredState { epoch: state.epoch().get(), revision: state.revision().get(), slots: slots.collect() }
+    let finished = state.topologies().values().filter(|it| it.is_finished()).map(|it| it.name().to_string()).collect();
+    v1::DesiredState { epoch: state.epoch().get(), revision: state.revision().get(), slots: slots.collect(), finished }
 }
 
 /// What one slot has to run; nothing, where a new version is ended again.

@@ -8,6 +8,7 @@ mod bare;
 mod decisions;
 mod desired;
 mod fenced;
+mod finishing;
 mod kills;
 pub(crate) mod losses;
 mod maintenance;
@@ -29,6 +30,7 @@ mod wait;
 
 #[cfg(feature = "simulation")]
 pub use bare::{BareLeader, Question};
+pub(crate) use finishing::run as finishing;
 pub(crate) use kills::run as kills;
 pub(crate) use maintenance::run as maintenance;
 pub(crate) use member_poll::run as member_poll;

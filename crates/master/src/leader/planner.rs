@@ -213,6 +213,7 @@ const fn calls_for_a_plan(what: &EventKind) -> bool {
         EventKind::TopologySubmitted { .. }
         | EventKind::TopologyRebalanced { .. }
         | EventKind::TopologyForgotten(_)
+        | EventKind::TopologyAssigned { placed: 0, unplaced: 0, .. }
         | EventKind::WorkerRegistered { .. }
         | EventKind::WorkerDraining(_)
         | EventKind::WorkerOpened(_)
@@ -413,6 +414,9 @@ fn standing(worker: &squall_control::Worker, seen: Option<&WorkerView>, now: Uni
 fn planned_topology(state: &State, topology: &Deployed) -> plan::Topology {
     let mut planned = planned_as_it_is(topology);
     planned.evenly = topology.evenly_since().is_some();
+    if topology.is_finished() {
+        planned.components.clear();
+    }
     // What is being prepared is as good as done: whoever plans goes on from there.
     if let Some(target) = prepared(state, topology.name()) {
         planned.current = Some((**target).clone());

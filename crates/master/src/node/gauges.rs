@@ -84,10 +84,12 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
             view.map_or(0, |view| view.workers.values().filter(|seen| standing.contains(&seen.standing)).count());
         kind(&metrics.workers, name, among);
     }
-    let phase = |wanted: fn(Lifecycle) -> bool| state.topologies().values().filter(|it| wanted(it.lifecycle())).count();
+    let (finished, others): (Vec<_>, Vec<_>) = state.topologies().values().partition(|it| it.is_finished());
+    let phase = |wanted: fn(Lifecycle) -> bool| others.iter().filter(|it| wanted(it.lifecycle())).count();
     kind(&metrics.topologies, "active", phase(|it| it == Lifecycle::Active));
     kind(&metrics.topologies, "inactive", phase(|it| it == Lifecycle::Inactive));
     kind(&metrics.topologies, "killed", phase(|it| matches!(it, Lifecycle::Killed { .. })));
+    kind(&metrics.topologies, "finished", finished.len());
     kind(&metrics.executors, "placed", counts.placed);
     kind(&metrics.executors, "unplaced", counts.executors.saturating_sub(counts.placed));
     metrics.blobs.set(whole(here.len() as u64));

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use squall_control::Deployed;
+use prost::Message as _;
+use squall_control::{Deployed, State};
 use squall_proto::internal::slot_live_client::SlotLiveClient;
 use squall_proto::internal::{SlotViews, TapSlot};
 use squall_proto::live::{DEFAULT_TAP_RATE, alert_components, alert_list_name, tapped_stream, view_components};
 use squall_proto::v1::live_server::Live;
 use squall_proto::{slot, v1};
 use squall_types::cluster::{SlotId, TopologyName};
+use squall_types::codes;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,9 +22,9 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::read;
-use crate::convert;
 use crate::core::Core;
 use crate::fault::Fault;
+use crate::{cells, convert};
 
 /// The interval at which the placement is checked and broken streams are reopened.
 const RETRY: Duration = Duration::from_millis(500);
@@ -64,6 +66,11 @@ trait Feed: Send + Sync + 'static {
     /// Returns the slots to read.
     fn parts(&self, topology: &Deployed) -> Result<BTreeMap<SlotId, Self::Part>, Status>;
 
+    /// Returns the items that were saved when the topology finished.
+    fn saved(_: &State, _: &Deployed) -> Vec<Self::Item> {
+        Vec::new()
+    }
+
     /// Opens one slot's stream.
     fn open(
         &self,
@@ -82,6 +89,11 @@ impl Feed for v1::TapRequest {
     type Item = v1::TapBatch;
 
     fn parts(&self, topology: &Deployed) -> Result<BTreeMap<SlotId, u32>, Status> {
+        if topology.is_finished() {
+            let cause = format!("topology {} has finished, so no more rows pass through it", topology.name());
+            let next_step = "read its output in its sinks or views";
+            return Err(Fault::new(tonic::Code::FailedPrecondition, codes::BAD_REQUEST, cause, next_step).into());
+        }
         let checked = topology.shape().checked();
         let tasks = checked.tasks_of(tapped_stream(checked, self)?.0);
         let places = topology.assignment().into_iter().flat_map(|assignment| &assignment.places);
@@ -126,6 +138,15 @@ impl Feed for v1::ViewsRequest {
         Ok(parts)
     }
 
+    fn saved(state: &State, topology: &Deployed) -> Vec<v1::ViewUpdate> {
+        let checked = topology.shape().checked();
+        let tasks = alert_components(checked).flat_map(|rule| checked.tasks_of(rule).iter());
+        let views = view_components(checked).map(|view| checked.component(view).id.to_string());
+        let names = views.chain(tasks.map(|task| alert_list_name(task.get().into())));
+        let cells = names.filter_map(|name| state.topology_cell(topology.name(), &cells::view_key(&name)));
+        cells.filter_map(|cell| v1::ViewUpdate::decode(&*cell.value).ok()).collect()
+    }
+
     async fn open(&self, mut worker: Worker, slot: &SlotId, views: Self::Part) -> Result<Items<Self::Item>, Status> {
         let request = worker.request(SlotViews { number: slot.number.into(), topology: self.topology.clone() })?;
         let updates = worker.client.views(request).await?.into_inner();
@@ -135,6 +156,21 @@ impl Feed for v1::ViewsRequest {
     fn notice(_: &SlotId, _: String) -> Option<v1::ViewUpdate> {
         None
     }
+}
+
+/// Returns the current content of all views and alert lists of a running topology.
+pub(crate) async fn current_views(core: &Core, topology: &Deployed) -> Result<Vec<v1::ViewUpdate>, Status> {
+    let (request, mut views) = (v1::ViewsRequest { topology: topology.name().to_string() }, Vec::new());
+    for (slot, mut missing) in request.parts(topology)? {
+        let mut updates = request.open(Worker::connect(core, &slot).await?, &slot, missing.clone()).await?;
+        while !missing.is_empty() {
+            let update = updates.try_next().await?.ok_or_else(|| Status::unavailable("a slot has stopped"))?;
+            if missing.remove(&update.view) {
+                views.push(update);
+            }
+        }
+    }
+    Ok(views)
 }
 
 /// A connection to a worker's daemon.
@@ -185,6 +221,7 @@ async fn supervise<F: Feed>(
 ) -> Result<(), Status> {
     let mut tasks = JoinSet::new();
     let mut readers = BTreeMap::<SlotId, (F::Part, AbortHandle)>::new();
+    let mut sent_version = None;
     loop {
         core.leading()?;
         let Some(parts) = core.read().topology(&name).map(|topology| feed.parts(topology)).transpose()? else {
@@ -197,6 +234,16 @@ async fn supervise<F: Feed>(
             readers.entry(slot.clone()).or_insert_with(|| {
                 (part.clone(), tasks.spawn(read_slot(core.clone(), feed.clone(), slot, part, items.clone())))
             });
+        }
+        let saved = {
+            let state = core.read();
+            let finished = state.topology(&name).filter(|topology| topology.is_finished());
+            let unsent = finished.filter(|it| sent_version.replace(it.current().version) != Some(it.current().version));
+            unsent.map(|topology| F::saved(&state, topology)).unwrap_or_default()
+        };
+        for item in saved {
+            // If the caller has gone, this future is dropped with its stream.
+            let _ = items.send(item).await;
         }
         while tasks.try_join_next().is_some() {}
         tokio::time::sleep(RETRY).await;

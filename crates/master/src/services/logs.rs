@@ -114,10 +114,13 @@ impl Reading {
         }
     }
 
-    /// Slots where its files still are, though it may run elsewhere now: a version that was gone back from is read there. None, if only some
-    /// components are wanted: which ran there isn't known any more.
+    /// Returns all slots that still have logs of the topology, such as those of a version that was rolled back.
+    ///
+    /// Their components are unknown, so a request for some components skips them, unless no other logs are left.
     async fn left(&self) -> Answer<Vec<(SlotId, WorkerEndpoint)>> {
-        if !self.request.components.is_empty() {
+        if !self.request.components.is_empty()
+            && !self.core.read().topology(&self.name).is_some_and(Deployed::is_finished)
+        {
             return Ok(Vec::new());
         }
         let tickets = self.core.leading()?.view().await?.tickets;

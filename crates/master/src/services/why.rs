@@ -33,6 +33,11 @@ pub(crate) fn why(
         return Err(unknown_executor(topology, wanted));
     }
     let executors = ids.iter().map(|id| convert::executor(topology, *id)).collect();
+    if topology.is_finished() {
+        let line =
+            format!("{name}@{} has finished: its input has ended, so it needs no slots", topology.current().version);
+        return Ok(v1::WhyResponse { executors, lines: vec![line], stale: known.stale, considered: Vec::new() });
+    }
     let mut lines = vec![lifecycle(topology)];
     lines.extend(issues(known, name));
     lines.extend(decision(topology));

@@ -50,6 +50,8 @@ pub struct Report {
     pub active: Option<bool>,
     /// Generations that a component ended since the last committed checkpoint.
     pub failed_generations: u32,
+    /// The slot has reached the end of its input.
+    pub finished: bool,
     /// The process's incarnation, or `None` if there is no process.
     pub incarnation: Option<SlotIncarnation>,
     /// The slot's state.
@@ -133,6 +135,7 @@ impl Core {
             restore_error: beat.map(|beat| beat.restore_error.clone()).unwrap_or_default(),
             lifecycle_busy: beat.is_some_and(|beat| beat.lifecycle_busy),
             active: beat.and_then(|beat| beat.active),
+            finished: beat.is_some_and(|beat| beat.activity == Activity::Finished),
             failed_generations: beat.map_or(0, |beat| beat.failed_generations),
             transfer_progress: beat.map(|beat| beat.transfer_progress).unwrap_or_default(),
             incarnation: Some(process.identity.incarnation),
@@ -255,6 +258,7 @@ fn waiting_report(number: u16, slot: &Slot, wanted: &DesiredSlot) -> Report {
         lifecycle_busy: false,
         active: None,
         failed_generations: 0,
+        finished: false,
         incarnation: None,
         state: State::Waiting,
         address: String::new(),

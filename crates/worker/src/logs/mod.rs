@@ -1,5 +1,6 @@
 //! Rotates the stdout and stderr logs of slots and serves them to the leader.
 
+pub(crate) mod archive;
 mod reader;
 mod service;
 

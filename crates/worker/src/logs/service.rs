@@ -1,6 +1,6 @@
 //! The gRPC service that streams slot logs to the leader, which authenticates with a ticket that it issued.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -106,8 +106,7 @@ impl SlotLogs for Logs {
             )
         })?;
         let number = u16::try_from(query.number).ok();
-        let number = number.filter(|it| owner(&self.store.owner(*it)).as_deref() == Some(&query.topology));
-        let folder = number.map(|number| self.store.slot(number));
+        let folder = number.and_then(|number| super::archive::find(&self.store, number, &query.topology));
         let (chunks, receiver) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
         let served = serve(folder, query, pattern, chunks, permit);
         // The response stream owns the future, so a disconnect cancels it.
@@ -121,7 +120,7 @@ impl SlotLogs for Logs {
         let (store, topology) = (self.store.clone(), request.into_inner().topology);
         let scan = move || {
             let numbers = store.slots().unwrap_or_default().into_iter();
-            numbers.filter(|it| owner(&store.owner(*it)).as_deref() == Some(&topology)).map(u32::from).collect()
+            numbers.filter(|it| super::archive::find(&store, *it, &topology).is_some()).map(u32::from).collect()
         };
         // A failed scan finds no logs.
         let numbers = tokio::task::spawn_blocking(scan).await.unwrap_or_default();
@@ -142,14 +141,6 @@ fn pattern(text: &str) -> Result<Option<Regex>, Status> {
     }
     let made = RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
     made.map(Some).map_err(|error| refused(format!("invalid regular expression {text:?}: {error}")))
-}
-
-/// Returns the name of the topology that last ran in a slot.
-fn owner(file: &Path) -> Option<String> {
-    use std::io::Read as _;
-    let mut name = String::new();
-    super::open(file).ok()?.take(1 << 10).read_to_string(&mut name).ok()?;
-    Some(name)
 }
 
 async fn serve(
@@ -265,6 +256,8 @@ async fn stream_log(log: PathBuf, query: &ReadLogs, lines: Lines) {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     fn read_request(follow: bool, grep: &str, tail: Option<u32>) -> ReadLogs {

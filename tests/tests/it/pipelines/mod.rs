@@ -1,5 +1,6 @@
 //! Topology files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
 
+mod finished;
 mod operations;
 mod proof;
 mod sensors;

@@ -60,8 +60,9 @@ impl SourceArgs {
         let topology = session.client.look(call).await?;
         let settings = serde_json::from_str::<Topology>(&topology.description).ok().and_then(|it| it.checkpoints);
         let settings = settings.ok_or_else(|| no_checkpoint(format!("topology {name} does not use checkpoints")))?;
-        let is_active = topology.summary.is_some_and(|summary| summary.state() == v1::TopologyState::Active);
-        let running = Some(Running { interval: settings.interval, is_active });
+        let state = topology.summary.map(|summary| summary.state());
+        let running = Running { interval: settings.interval, is_active: state == Some(v1::TopologyState::Active) };
+        let running = Some(running).filter(|_| state != Some(v1::TopologyState::Finished));
         if let (CheckpointStore::S3(s3), Some(url)) = (&settings.store, settings.store.url()) {
             return Ok(Source { store: self.s3(url, s3)?.open(), location: url.to_owned(), running, masters: None });
         }

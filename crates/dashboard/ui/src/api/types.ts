@@ -630,7 +630,7 @@ export interface TopologySummary {
   placed: number;
   /** The revision of the last change. */
   revision: number;
-  /** `active`, `inactive`, `killed` or `unknown`. */
+  /** `active`, `inactive`, `finished`, `killed` or `unknown`. */
   state: string;
   /** The time of submission, in RFC 3339. */
   submitted_at: string;

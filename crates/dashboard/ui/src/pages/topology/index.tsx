@@ -41,6 +41,7 @@ function tabsOf({ detail, query }: TopologyProps, local: boolean) {
 function Actions({ detail }: { detail: TopologyDetail }) {
   const { name: topology, state } = detail.summary;
   if (state === "killed") return null;
+  if (state === "finished") return <ActionButton action={{ action: "kill", topology }} icon="stop" />;
   const active = state === "active";
   return (
     <>

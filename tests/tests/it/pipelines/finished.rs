@@ -1,0 +1,74 @@
+//! A topology whose input has ended frees its slots, and its results stay readable.
+
+use std::fs;
+
+use squall_test_servers::wait_for;
+use squall_tests::whole::Whole;
+
+/// Rejects the row with ID 2, and leaves an alert firing.
+const ALERTING: &str = r#"
+[spout.ids]
+type = "generator"
+count = 3
+fields = { id = { type = "sequence" } }
+
+[bolt.shares]
+sql = "SELECT id, 6 / (id - 2) AS share FROM ids"
+
+[bolt.large]
+type = "alert"
+input = "shares"
+when = "share > 5"
+message = "the share is {{ share }}"
+
+[view.latest]
+type = "table"
+input = "large"
+"#;
+
+/// Has no state, and so no checkpoints.
+const STATELESS: &str = r#"
+[spout.ids]
+type = "generator"
+count = 3
+fields = { id = { type = "sequence" } }
+
+[sink.printed]
+type = "stdout"
+input = "ids"
+"#;
+
+#[test]
+fn a_finished_topology_frees_its_slots_and_keeps_its_results() {
+    let cluster = Whole::start(1, 1);
+    let text = |line: &[&str]| String::from_utf8_lossy(&cluster.squall(line).stdout).into_owned();
+    let submit = |name: &str, body: &str| {
+        let file = cluster.folder().join(format!("{name}.toml"));
+        fs::write(&file, format!("name = '{name}'\n{body}")).unwrap();
+        cluster.json(&["submit", file.to_str().unwrap(), "--wait"]).unwrap();
+    };
+    let finish = |count: usize| {
+        wait_for("finished topologies without processes", || {
+            let listed = cluster.json(&["topologies"])?.to_string();
+            let is_done = listed.matches(r#""state":"finished""#).count() == count;
+            (is_done && cluster.processes_on("worker-1").is_empty()).then_some(()).ok_or(listed + &text(&["status"]))
+        });
+    };
+    submit("alerting", ALERTING);
+    finish(1);
+    // The second topology takes the freed slot.
+    submit("stateless", STATELESS);
+    finish(2);
+
+    assert!(text(&["alerts"]).contains("the share is 6"), "{}", text(&["alerts"]));
+    assert!(text(&["logs", "alerting"]).contains("rejected a record"), "{}", text(&["logs", "alerting"]));
+    let printed = text(&["logs", "stateless"]).replace('\\', "");
+    assert_eq!(printed.matches(r#"{"id":"#).count(), 3, "{printed}");
+    let status = text(&["status"]);
+    assert!(status.contains("shares has rejected 1 record") && !status.contains("stateless"), "{status}");
+    assert!(text(&["why", "alerting"]).contains("has finished"));
+    cluster.json(&["savepoint", "alerting", "--to", cluster.folder().join("savepoint").to_str().unwrap()]).unwrap();
+    cluster.json(&["rebalance", "alerting", "--evenly", "--wait"]).unwrap();
+    cluster.json(&["kill", "alerting", "--wait"]).unwrap();
+    assert_eq!(cluster.json(&["status"]).unwrap()["health"], "green");
+}
