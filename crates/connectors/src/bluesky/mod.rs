@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall::{Column, Secret, Source, SourceSettings, SpoutDeclarer, Timestamp, TopologyBuilder};
+use squall::{Column, Secret, Source, SourceSettings, SpoutContext, SpoutDeclarer, Timestamp, TopologyBuilder};
 use squall_formats::{DecodeOptions, Field, FieldType, Fields, Format, Pushdown, TimeUnit, parse_timestamp};
 
 use self::cursor::{Overlap, Position, Verdict};
+use crate::loss::Losses;
 use crate::registry::{OptionError, SourceConnector};
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
@@ -82,8 +83,13 @@ impl BlueskyOptions {
     }
 
     fn factory(&self, pushdown: &Pushdown) -> Result<impl Fn() -> Subscription<Jetstream> + use<>, OptionError> {
-        let protocol =
-            Jetstream { target: self.target(), filters: self.filters(), start: self.start()?, on_loss: self.on_loss };
+        let protocol = Jetstream {
+            target: self.target(),
+            filters: self.filters(),
+            start: self.start()?,
+            on_loss: self.on_loss,
+            skipped: None,
+        };
         subscription::factory(protocol, self.check(), &self.decode(), pushdown)
     }
 
@@ -177,6 +183,8 @@ struct Jetstream {
     filters: Vec<(&'static str, String)>,
     start: Option<Timestamp>,
     on_loss: OnLoss,
+    /// Set while the source is open, if it continues after a gap.
+    skipped: Option<Losses>,
 }
 
 impl Jetstream {
@@ -185,17 +193,17 @@ impl Jetstream {
         let [last, next] = times_us.map(Timestamp::from_micros);
         let gap =
             format!("{host} no longer has the last event that was read; events from {last} to {next} may be lost");
-        match self.on_loss {
-            OnLoss::Fail => return Err(Fault::setup(format!("{gap}; set `on_loss = \"skip\"` to continue"))),
-            OnLoss::Skip => tracing::warn!("{gap}"),
-        }
-        Ok(())
+        subscription::handle_gap(self.skipped.as_ref(), &gap, 1)
     }
 }
 
 impl Protocol for Jetstream {
     type Position = Position;
     type Connection = (Socket, Overlap);
+
+    fn open(&mut self, context: &SpoutContext<'_>) {
+        self.skipped = (self.on_loss == OnLoss::Skip).then(|| Losses::new(crate::OnLoss::Skip, context));
+    }
 
     fn start(&self, now: Timestamp) -> Position {
         Position::start(self.start.unwrap_or(now).micros())

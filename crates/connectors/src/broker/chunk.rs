@@ -62,6 +62,8 @@ pub(crate) struct Chunk {
     payloads: Vec<u8>,
     names: String,
     messages: Vec<Entry>,
+    /// The memory of the `json` fields once they are decoded.
+    json_memory: usize,
     /// Whether the times of the messages are those at which the server stored them.
     pub(crate) has_append_times: bool,
 }
@@ -81,7 +83,14 @@ impl Chunk {
     pub(crate) const BYTES: usize = 512 << 10;
 
     pub(super) fn new(layout: Arc<Layout>) -> Self {
-        Self { layout, payloads: Vec::new(), names: String::new(), messages: Vec::new(), has_append_times: false }
+        Self {
+            layout,
+            payloads: Vec::new(),
+            names: String::new(),
+            messages: Vec::new(),
+            json_memory: 0,
+            has_append_times: false,
+        }
     }
 
     /// Adds a message. `name` is its topic, subject or ID, which is also its position if it is rejected.
@@ -90,6 +99,7 @@ impl Chunk {
         // One byte beyond the limit is enough for the decoder to reject the message.
         self.payloads.extend_from_slice(&payload[..payload.len().min(self.layout.max_record_size.saturating_add(1))]);
         self.names.push_str(name);
+        self.json_memory += self.layout.decoder.json_memory(payload);
         let (payload, name) = (payload_start..self.payloads.len(), name_start..self.names.len());
         self.messages.push(Entry { payload, name, time, invalid: None });
     }
@@ -109,17 +119,23 @@ impl Chunk {
 
     #[cfg(any(feature = "mqtt", feature = "nats"))]
     pub(crate) fn is_full(&self) -> bool {
-        self.messages.len() >= Self::MESSAGES || self.payloads.len() + self.names.len() >= Self::BYTES
+        self.messages.len() >= Self::MESSAGES
+            || self.payloads.len() + self.names.len() + self.json_memory >= Self::BYTES
     }
 
     /// Estimates the memory of the chunk or of its rows, whichever is larger.
     pub(crate) fn bytes(&self) -> usize {
         let per_message = size_of::<Entry>().max(self.layout.fields.len() * size_of::<Value>());
-        self.payloads.len() + self.names.len() + self.messages.len() * per_message
+        self.payloads.len() + self.names.len() + self.json_memory + self.messages.len() * per_message
     }
 
-    pub(super) fn decode(self) -> RecordBatch {
-        let mut decoder = self.layout.decoder.clone();
+    /// Returns the decoder of this chunk. Call this for a task's chunks in their order.
+    pub(super) fn decoder(&self, task: usize) -> Decoder {
+        let payload = |index: usize| Some(&self.payloads[self.messages[index].payload.clone()]);
+        self.layout.decoder.for_messages(task as u64, self.messages.len(), payload)
+    }
+
+    pub(super) fn decode(self, mut decoder: Decoder) -> RecordBatch {
         let mut batch = RecordBatch::with_capacity(self.layout.fields.len(), self.messages.len());
         let mut extras = Vec::new();
         for entry in &self.messages {

@@ -331,7 +331,8 @@ impl<S: Session> Reader<S> {
                 let position = Position { chunk: self.position.borrow().chunk + 1, cursor };
                 self.position.replace(position.clone());
                 unacked.borrow_mut().push(position.chunk, receipts);
-                self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(), position));
+                let decoder = chunk.decoder(self.shared.task.index);
+                self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(decoder), position));
             }
             if is_quiet && all_acked && self.shared.is_drained.load(Relaxed) {
                 self.jobs.send(Event::CaughtUp);

@@ -179,6 +179,7 @@ impl<S: Session> Source for BrokerSource<S> {
         }
         // Every task sees the lag of the whole source, and the gauge is their sum.
         out.lag(split, if open.shared.task.index == 0 { open.shared.lag.load(Relaxed) } else { 0 });
+        self.layout.decoder.input_warnings().iter().for_each(|warning| open.shared.task.logger.warn(warning));
         if !sampled && open.records >= SAMPLE_RECORDS {
             open.warn_of_absent_fields(&self.layout);
         }

@@ -1,18 +1,23 @@
 //! The source for server-sent events.
 
 mod parser;
+mod sequence;
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use reqwest::header::{self, HeaderMap, HeaderValue};
 use reqwest::{Response, StatusCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::{Column, Rewind, Secret, SourceSettings, SpoutDeclarer, Timestamp, TopologyBuilder};
+use squall::{Column, Rewind, Secret, SourceSettings, SpoutContext, SpoutDeclarer, Timestamp, TopologyBuilder};
 use squall_formats::{DecodeOptions, Pushdown};
 
 use self::parser::Parser;
+use self::sequence::{Gap, Numbering, Sequence};
+use crate::OnLoss;
 use crate::http::endpoint::{MAX_WAIT, root_cause};
+use crate::loss::Losses;
 use crate::registry::{OptionError, SourceConnector};
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::{self, Chunk, Fault, Protocol, Target};
@@ -31,6 +36,9 @@ pub struct SseOptions {
     /// Declares that every event has an ID, and that the server sends exactly the events after `Last-Event-ID`.
     #[serde(default)]
     pub replayable: bool,
+    /// The action when consecutive event IDs have a gap between two connections.
+    #[serde(default = "skip")]
+    pub on_loss: OnLoss,
     /// Connects again if nothing has arrived for this long. Set it above the interval of the server's heartbeats.
     #[serde(default, with = "squall::duration::option")]
     #[schemars(with = "Option<String>")]
@@ -43,11 +51,15 @@ pub struct SseOptions {
     pub decode: DecodeOptions,
 }
 
+fn skip() -> OnLoss {
+    OnLoss::Skip
+}
+
 impl SseOptions {
     /// Creates options that read all events.
     pub fn new(url: Secret, decode: DecodeOptions) -> Self {
         let connection = ConnectionOptions::default();
-        Self { url, events: Vec::new(), replayable: false, idle_timeout: None, connection, decode }
+        Self { url, events: Vec::new(), replayable: false, on_loss: skip(), idle_timeout: None, connection, decode }
     }
 
     fn target(&self) -> Target {
@@ -89,6 +101,9 @@ impl SourceConnector for SseOptions {
             target: self.target(),
             events: self.events.clone(),
             idle_timeout: self.idle_timeout,
+            on_loss: self.on_loss,
+            skipped: None,
+            numbering: Arc::default(),
             max_data: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
         };
         let factory = subscription::factory(protocol, self.check(), &self.decode, pushdown)?;
@@ -103,6 +118,17 @@ struct Sse {
     events: Vec<String>,
     idle_timeout: Option<Duration>,
     max_data: usize,
+    on_loss: OnLoss,
+    /// Set while the source is open, if it continues after a gap.
+    skipped: Option<Losses>,
+    /// The evidence of all connections so far.
+    numbering: Arc<Mutex<Numbering>>,
+}
+
+impl Sse {
+    fn numbering(&self) -> MutexGuard<'_, Numbering> {
+        self.numbering.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 struct Connection {
@@ -123,6 +149,10 @@ impl Protocol for Sse {
     type Position = String;
     type Connection = Connection;
 
+    fn open(&mut self, context: &SpoutContext<'_>) {
+        self.skipped = (self.on_loss == OnLoss::Skip).then(|| Losses::new(OnLoss::Skip, context));
+    }
+
     fn start(&self, _: Timestamp) -> String {
         String::new()
     }
@@ -140,7 +170,9 @@ impl Protocol for Sse {
         if !content_type.is_some_and(|value| value.to_ascii_lowercase().starts_with(MEDIA_TYPE)) {
             return Err(Fault::setup(format!("the response of {host} is not of type {MEDIA_TYPE}; check the URL")));
         }
-        Ok(Connection { host, response, parser: Parser::new(self.max_data, last_id.clone()) })
+        let mut parser = Parser::new(self.max_data, last_id.clone());
+        parser.sequence = Sequence::new(last_id, *self.numbering(), self.on_loss == OnLoss::Fail);
+        Ok(Connection { host, response, parser })
     }
 
     async fn read(&self, connection: &mut Connection, last_id: &mut String, chunk: &mut Chunk) -> Result<(), Fault> {
@@ -157,6 +189,17 @@ impl Protocol for Sse {
                 }
             }
         });
+        *self.numbering() = connection.parser.sequence.numbering;
+        if let Some(Gap { last, next }) = connection.parser.sequence.take_gap() {
+            let effect =
+                if next > last { "the events between them are lost" } else { "events may be lost or repeated" };
+            let cause = format!("{host} continued with event {next} after event {last}, so {effect}");
+            subscription::handle_gap(
+                self.skipped.as_ref(),
+                &cause,
+                next.saturating_sub(last).saturating_sub(1).max(1),
+            )?;
+        }
         last_id.clone_from(&connection.parser.last_id);
         Ok(())
     }

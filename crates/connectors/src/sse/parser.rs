@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::sequence::Sequence;
+
 const BOM: &[u8] = "\u{feff}".as_bytes();
 /// A longer ID is ignored, because it must fit in a request header and in the saved position.
 const MAX_ID: usize = 4 << 10;
@@ -22,6 +24,7 @@ pub(super) struct Parser {
     pub last_id: String,
     /// The delay before a new connection, as the server has set it.
     pub retry: Duration,
+    pub sequence: Sequence,
     max_data: usize,
     /// The start of a line whose end has not arrived.
     line: Vec<u8>,
@@ -93,10 +96,13 @@ impl Parser {
     }
 
     fn dispatch(&mut self, emit: &mut impl FnMut(Event<'_>)) {
-        self.last_id.clone_from(&self.id);
+        if self.last_id != self.id {
+            self.sequence.observe(&self.id);
+            self.last_id.clone_from(&self.id);
+        }
         self.data.pop();
         // Servers send events with empty data as heartbeats.
-        if self.is_oversized || !self.data.is_empty() {
+        if (self.is_oversized || !self.data.is_empty()) && !self.sequence.is_stopped() {
             let kind = if self.kind.is_empty() { &b"message"[..] } else { &self.kind };
             emit(Event { kind, data: (!self.is_oversized).then_some(&self.data) });
         }

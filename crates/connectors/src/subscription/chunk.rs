@@ -37,8 +37,14 @@ impl Chunk {
     }
 
     /// Estimates the memory of the chunk and of its rows.
-    pub(super) fn memory(&self, width: usize) -> usize {
-        self.data.capacity() + self.messages.len() * (width + 1) * size_of::<Value>()
+    pub(super) fn memory(&self, decoder: &Decoder) -> usize {
+        let trees: usize =
+            (0..self.len()).filter_map(|index| self.message(index)).map(|it| decoder.json_memory(it)).sum();
+        self.data.capacity() + trees + self.messages.len() * (decoder.width() + 1) * size_of::<Value>()
+    }
+
+    pub(super) fn message(&self, index: usize) -> Option<&[u8]> {
+        self.messages[index].clone().ok().map(|range| &self.data[range])
     }
 
     /// Decodes the messages. `before` is the number of messages that the task has read before them.

@@ -29,6 +29,9 @@ pub(crate) trait Protocol: Clone + Send + 'static {
     type Position: serde::Serialize + serde::de::DeserializeOwned + Clone + Send + Sync + 'static;
     type Connection;
 
+    /// Takes what the protocol needs from its task, before the first connection.
+    fn open(&mut self, _context: &SpoutContext<'_>) {}
+
     /// Returns the position from which to read if none is saved.
     fn start(&self, now: Timestamp) -> Self::Position;
 
@@ -49,6 +52,15 @@ pub(crate) trait Protocol: Clone + Send + 'static {
 
     /// Checks a connection on which nothing has arrived. Fails if it must be considered dead.
     async fn silent(&self, connection: &mut Self::Connection) -> Result<(), Fault>;
+}
+
+/// Applies `on_loss` to a gap of at least `records` events. A fault stops the connection before it passes the gap.
+#[cfg(any(feature = "bluesky", feature = "sse"))]
+pub(crate) fn handle_gap(skipped: Option<&crate::loss::Losses>, cause: &str, records: u64) -> Result<(), Fault> {
+    match skipped {
+        Some(losses) if losses.report(cause, records) => Ok(()),
+        _ => Err(Fault::setup(format!("{cause}; set `on_loss = \"skip\"` to continue"))),
+    }
 }
 
 /// Returns the columns of `decode`, or else its errors together with the other `errors`.
@@ -106,6 +118,7 @@ impl<P: Protocol> Source for Subscription<P> {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
+        self.protocol.open(context);
         let (sender, feed) = Feed::open(&self.decoder, true, context)?;
         let reports = reader::Reports { health: context.health(), reconnects: context.counter("reconnects") };
         self.unassigned = Some(Unassigned { start: self.protocol.start(context.now()), sender, reports });

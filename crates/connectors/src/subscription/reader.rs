@@ -137,8 +137,8 @@ impl<P: Protocol> Reader<P> {
             return Ok(());
         }
         self.messages += count;
-        let (position, mut decoder) = (self.position.clone(), self.sender.decoder.clone());
-        let memory = chunk.memory(decoder.width());
+        let mut decoder = self.sender.decoder.for_messages(0, chunk.len(), |index| chunk.message(index));
+        let (position, memory) = (self.position.clone(), chunk.memory(&decoder));
         let job = move || Event::Batch(split, position, chunk.decode(&mut decoder, before));
         self.sender.submit(memory, job).then_some(()).ok_or(Closed)
     }

@@ -52,6 +52,7 @@ pub(super) struct Chunk {
     messages: Vec<Entry>,
     /// The extra columns of all messages.
     extras: Vec<Value>,
+    /// The memory of the extra columns, and of the `json` fields once they are decoded.
     extra_bytes: usize,
 }
 
@@ -81,6 +82,7 @@ impl Chunk {
             self.extras.push(value);
         }
         let value = message.payload().map(|payload| {
+            self.extra_bytes += self.layout.decoder.json_memory(payload);
             self.data.extend_from_slice(payload);
             self.data.len() - payload.len()..self.data.len()
         });
@@ -119,10 +121,15 @@ impl Chunk {
         values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))
     }
 
+    /// Returns the decoder of this chunk. Call this for a partition's chunks in their order.
+    pub(super) fn decoder(&self) -> Decoder {
+        let value = |index: usize| self.messages[index].value.clone().map(|range| &self.data[range]);
+        self.layout.decoder.for_messages(self.partition.unsigned_abs().into(), self.messages.len(), value)
+    }
+
     /// Returns the records and the message of each. A blank message may have no record.
-    pub(super) fn decode(self) -> (RecordBatch, Vec<Fingerprint>) {
-        let Layout { topic, decoder, extras, keeps_tombstones } = &*self.layout;
-        let mut decoder = decoder.clone();
+    pub(super) fn decode(self, mut decoder: Decoder) -> (RecordBatch, Vec<Fingerprint>) {
+        let Layout { topic, extras, keeps_tombstones, .. } = &*self.layout;
         let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.len());
         let mut messages = Vec::with_capacity(self.messages.len());
         for (index, entry) in self.messages.iter().enumerate() {

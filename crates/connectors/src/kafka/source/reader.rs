@@ -188,9 +188,10 @@ impl Reader<'_> {
         (position.offset, position.last) = (last.offset + 1, Some(last));
         let position = position.clone();
         self.monitor.shared.tombstones.add(chunk.skipped_tombstones());
+        let decoder = chunk.decoder();
         // This fails only when the task stops, which the main loop notices.
         self.jobs.submit(chunk.bytes(), move || {
-            let (batch, messages) = chunk.decode();
+            let (batch, messages) = chunk.decode(decoder);
             (number, Event::Records(batch, messages, position))
         });
     }

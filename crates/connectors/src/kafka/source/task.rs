@@ -346,6 +346,7 @@ impl Source for KafkaSource {
             }
         }
         running.report_state(out);
+        self.layout.decoder.input_warnings().iter().for_each(|warning| running.shared.logger.warn(warning));
         if !sampled && running.records >= SAMPLE_RECORDS {
             running.warn_of_absent_fields(&self.layout);
         }

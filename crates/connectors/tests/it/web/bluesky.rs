@@ -78,4 +78,5 @@ fn an_expired_position_is_an_error_unless_loss_is_allowed() {
     job.start();
     receive(&job, [0, 1, 2, 3, 8, 9]);
     assert!(job.log().contains("may be lost"), "{}", job.log());
+    job.wait_until("the gap to be counted", |job| job.metric("source.lost") == Some(1));
 }

@@ -31,3 +31,38 @@ fn events_are_filtered_and_a_new_connection_continues_after_the_last_complete_on
     // A slow machine can only make the wait longer.
     assert!(requests[1].0 - requests[0].0 >= Duration::from_secs(1));
 }
+
+#[test]
+fn a_gap_in_consecutive_ids_follows_on_loss() {
+    let server = StreamServer::start();
+    let mut job = server.job("sse", "topic");
+    job.spec.durable = true;
+    server.publish(&job, &id_lines(0..4));
+    job.start();
+    receive(&job, 0..4);
+    job.stop();
+
+    server.publish(&job, &id_lines(4..10));
+    server.expire(&job, 8);
+    job.spec.source["on_loss"] = "fail".into();
+    let error = job.run().unwrap_err();
+    assert!(error.contains("event 9 after event 4") && error.contains("on_loss"), "{error}");
+    receive(&job, 0..4);
+
+    job.spec.source.as_object_mut().unwrap().remove("on_loss");
+    job.start();
+    receive(&job, [0, 1, 2, 3, 8, 9]);
+    job.wait_until("the loss to be counted", |job| job.metric("source.lost") == Some(4));
+    assert!(job.log().contains("events between them are lost"), "{}", job.log());
+}
+
+#[test]
+fn a_field_that_disappears_from_the_events_causes_a_warning() {
+    let server = StreamServer::start();
+    let mut job = server.job("sse", "topic");
+    server.publish(&job, &id_lines(0..10).replace('}', ",\"text\":\"a\"}"));
+    job.start();
+    receive(&job, 0..10);
+    server.publish(&job, &id_lines(10..20));
+    job.wait_until("the warning", |job| job.log().contains("`text` has disappeared from the messages"));
+}
