@@ -141,7 +141,9 @@ impl World {
         let Some(from) = moved.from.as_ref().filter(|from| moved.to.as_ref() != Some(*from)) else { return };
         let lately = |at: Option<&Duration>| at.is_some_and(|at| now.saturating_sub(*at) < EXCUSED);
         let asked = matches!(moved.reason, Reason::Evenly | Reason::Drained(_) | Reason::Joins | Reason::Ended);
-        if !asked && !lately(self.excuses.get(&from.worker)) && !lately(self.slot_excuses.get(from)) {
+        // With checkpoints, a reachable slot counts as lost once its daemon is cut off.
+        let is_stranded = self.audit.is_some() && matches!(moved.reason, Reason::SlotLost(_));
+        if !asked && !is_stranded && !lately(self.excuses.get(&from.worker)) && !lately(self.slot_excuses.get(from)) {
             self.oracle
                 .violated(format!("{} runs on {from}, which can be reached, and is moved: {moved}", moved.executor));
         }
