@@ -16,7 +16,7 @@ use super::producer::{self, DEFAULT_MAX_BYTES, Producer, QUEUE_FULL_DELAY, SMALL
 use super::transaction::{CommitError, REQUEST_TIMEOUT, Refused, Transactor, transaction_timeout};
 use super::watchdog::{Step, Watchdog};
 use crate::marker::{Marker, StagedRows};
-use crate::outage::{Fault, report_open};
+use crate::outage::{Fault, SLOW, report_open};
 
 /// A message that timed out may still have been written, so a producer without transactions retries without a limit.
 /// The next batch waits, which is the back-pressure.
@@ -93,9 +93,13 @@ impl KafkaSink {
         thread
             .map_err(|error| SinkError::retry(format!("cannot start a thread for the Kafka transaction: {error}")))?;
 
-        // A broker that enforces a quota stays connected, and can be silent until the transaction times out.
-        let limit = transaction_timeout(&self.options).max(REQUEST_TIMEOUT) + RECOVERY_TIMEOUT;
-        let is_stuck = |idle| idle >= if watchdog.link.has_failed() { RECOVERY_TIMEOUT } else { limit };
+        let delivery_timeout = transaction_timeout(&self.options);
+        let is_stuck = |idle| match watchdog.step() {
+            _ if watchdog.link.has_failed() => idle >= RECOVERY_TIMEOUT,
+            // A broker that enforces a quota stays connected, and can be silent until the messages expire.
+            Step::Deliver => idle >= delivery_timeout + SLOW,
+            _ => idle >= REQUEST_TIMEOUT + SLOW,
+        };
         let (transactor, refused) = match watchdog.watch(self.health.as_ref(), is_stuck, result).await {
             Some(Ok(result)) => result?,
             Some(Err(_)) => return Err(SinkError::fatal("the Kafka transaction has panicked; see the log").into()),

@@ -1,7 +1,7 @@
 //! Reports and ends the calls of a producer that make no progress.
 //!
-//! librdkafka's own time limits do not cover every state that a client can reach when its brokers restart, so the sink
-//! does not rely on them.
+//! The sink cannot rely on librdkafka's own time limits. In version 2.16, `send_offsets_to_transaction` may never return
+//! if the only broker is killed during the call, whatever its timeout.
 
 use std::pin::pin;
 use std::sync::Mutex;
@@ -43,6 +43,10 @@ impl Watchdog {
         *current = (step, current.1 + 1);
     }
 
+    pub(super) fn step(&self) -> Step {
+        lock(&self.step).0
+    }
+
     /// Returns a number that grows with each step and each delivery report.
     fn progress(&self) -> u64 {
         let steps = lock(&self.step).1;
@@ -54,7 +58,7 @@ impl Watchdog {
         if self.link.has_failed() {
             return self.link.unreachable().message;
         }
-        let (brokers, step) = (&self.brokers, lock(&self.step).0);
+        let (brokers, step) = (&self.brokers, self.step());
         let unanswered = |request: &str, suspects: &str| {
             format!("Kafka at {brokers} has not answered {request}; check the brokers{suspects} and the network")
         };
