@@ -132,6 +132,7 @@ impl Shared {
 }
 
 /// A report from the reader about a partition.
+#[allow(clippy::large_enum_variant, reason = "nearly all events are records")]
 pub(super) enum Event {
     /// Records, the message of each, and the position after them.
     Records(RecordBatch, Vec<Fingerprint>, Position),
