@@ -33,6 +33,9 @@ pub(super) struct KafkaSink {
     uses_transactions: bool,
     /// The transactor of the last commit, and its writer's name. After a restore, a task also commits for others.
     transactor: Option<(String, Transactor)>,
+    /// The last commit that had rows. A broker that is killed just after it has acknowledged a commit can leave the
+    /// transaction open in its partitions, where the abort of the next one then removes its rows and its marker.
+    acknowledged: Option<(Marker, Arc<[Value]>)>,
     /// The values of the rows written since the last `stage`.
     rows: Vec<Value>,
 }
@@ -46,6 +49,7 @@ impl KafkaSink {
             producer: None,
             uses_transactions: false,
             transactor: None,
+            acknowledged: None,
             rows: Vec::new(),
         }
     }
@@ -58,8 +62,9 @@ impl KafkaSink {
 
     /// Commits rows in transactions. A commit without rows only reads the marker, and only the first time.
     async fn transact(&mut self, marker: Marker, values: &[Value], rejects: &mut Rejects) -> Result<(), SinkError> {
+        let shared = Arc::<[Value]>::from(values);
         let refused = loop {
-            match self.try_transact(marker.clone(), values.to_vec()).await {
+            match self.try_transact(marker.clone(), shared.clone()).await {
                 Ok(refused) => break refused,
                 Err(CommitError::BatchTooLarge) if producer::shrink_batches(Arc::make_mut(&mut self.options)) => {}
                 Err(CommitError::BatchTooLarge) => {
@@ -68,20 +73,34 @@ impl KafkaSink {
                 Err(CommitError::Failed(error)) => return Err(error),
             }
         };
+        if !values.is_empty() {
+            self.acknowledged = Some((marker, shared));
+        }
         let width = self.layout.input.len();
         refused.into_iter().for_each(|(index, reason)| rejects.push(&values[index * width..][..width], reason));
         Ok(())
     }
 
     /// Runs one attempt on a thread that is left behind if it is stuck. The next attempt fences its producer.
-    async fn try_transact(&mut self, marker: Marker, values: Vec<Value>) -> Result<Refused, CommitError> {
+    async fn try_transact(&mut self, marker: Marker, values: Arc<[Value]>) -> Result<Refused, CommitError> {
         // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
         let last = self.transactor.take().filter(|(writer, _)| *writer == marker.writer).map(|(_, it)| it);
         let new_watchdog = || Arc::new(Watchdog::new(&self.options.client.brokers));
         let watchdog = last.as_ref().map_or_else(new_watchdog, Transactor::watchdog);
         let (options, layout, watched) = (self.options.clone(), self.layout.clone(), watchdog.clone());
+        let acknowledged = self.acknowledged.clone().filter(|(earlier, _)| earlier.writer == marker.writer);
         let commit = move || {
             let mut transactor = last.map_or_else(|| Transactor::open(&options, &marker.writer, watched), Ok)?;
+            if let Some((earlier, values)) = acknowledged.filter(|(earlier, _)| transactor.is_behind(earlier)) {
+                tracing::warn!(
+                    "Kafka has lost the acknowledged commit of checkpoint {} from `{}`; writing its rows again, which \
+                     can repeat some of them",
+                    earlier.checkpoint,
+                    earlier.writer
+                );
+                // The first commit has already rejected the rows that Kafka refuses.
+                transactor.commit(&earlier, &layout, &values)?;
+            }
             let refused = transactor.commit(&marker, &layout, &values)?;
             Ok::<_, CommitError>(((marker.writer, transactor), refused))
         };

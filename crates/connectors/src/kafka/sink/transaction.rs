@@ -137,6 +137,11 @@ impl Transactor {
         self.client.watchdog.clone()
     }
 
+    /// Returns `true` if the marker is from before the end of this commit. A marker that has expired shows nothing.
+    pub(super) fn is_behind(&self, marker: &Marker) -> bool {
+        self.committed.is_some_and(|it| it.encode().0 < marker.checkpoint)
+    }
+
     /// Writes the rows that the marker does not cover, and returns the rows that Kafka refuses.
     ///
     /// After an error, the transactor must be dropped.
