@@ -87,6 +87,8 @@ codes! {
     FRAME_NEWER = Code::new(2502);
     /// A tuple can't be sent to another slot.
     TUPLE_UNSENDABLE = Code::new(2503);
+    /// A component has dropped late rows.
+    LATE_ROWS_DROPPED = Code::new(2504);
     /// A checkpoint or savepoint is damaged, incomplete or of a newer format.
     CHECKPOINT_DAMAGED = Code::new(2941);
     /// The checkpoint store has no room.

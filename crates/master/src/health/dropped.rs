@@ -59,11 +59,14 @@ fn drops(topology: &Checked, replays: bool, progress: &VersionProgress) -> Vec<(
                 ),
             ));
         }
-        // A component that raises issues describes its late rows itself.
-        if let Some(count) = recent(late).filter(|_| it.is_spout && it.issues.is_empty() && is_lost("late")) {
+        // A component's own report is more precise, but it ends at a rollback and takes a view for a reader. A bolt
+        // sends late rows to `rejected` if only that has a reader.
+        let is_reported = it.issues.iter().any(|issue| issue.code == u32::from(codes::LATE_ROWS_DROPPED.number()));
+        let loses_late = is_lost("late") && (it.is_spout || !reaches_sink(topology, index, "rejected"));
+        if let Some(count) = recent(late).filter(|_| loses_late && !is_reported) {
             drops.push((
                 format!("{id} has dropped {count} late row(s) that reach no sink"),
-                "raise its max_delay, or send its stream `late` to a sink".to_owned(),
+                "raise the source's max_delay, or send its stream `late` to a sink".to_owned(),
             ));
         }
         if let Some(count) = recent(abandoned).filter(|_| it.is_spout) {
@@ -146,6 +149,9 @@ mod tests {
         let late = || ComponentProgress { late: SEVEN, ..none() };
         assert_eq!(causes(&plain, true, "in", late()), ["in has dropped 7 late row(s) that reach no sink"]);
         assert_eq!(causes(&topology("late", &["archive"]), true, "in", late()), [""; 0]);
+        assert_eq!(causes(&plain, true, "out", late()), ["out has dropped 7 late row(s) that reach no sink"]);
+        let issues = vec![v1::ComponentIssue { code: 2504, ..Default::default() }];
+        assert_eq!(causes(&plain, true, "out", ComponentProgress { issues, ..late() }), [""; 0]);
         let abandoned = causes(&plain, true, "in", ComponentProgress { abandoned: SEVEN, ..none() });
         assert_eq!(abandoned, ["spout in has abandoned 7 failed tuple(s), which are not replayed"]);
         let failed = |replays| causes(&plain, replays, "out", ComponentProgress { failed: SEVEN, ..none() }).len();

@@ -109,7 +109,7 @@ pub(super) fn lag(topology: &Deployed, progress: &VersionProgress) -> Vec<v1::Co
     let concern = |(spout, it): (&String, &ComponentProgress)| {
         let growth = it.lag_growth.filter(|_| topology.lifecycle() == Lifecycle::Active)?;
         let (spout, from, to) = (printable(spout), growth.from, growth.to);
-        let cause = format!("spout {spout} is falling behind: its lag has grown from {from} to {to} in about a minute");
+        let cause = format!("spout {spout} is falling behind: its lag has grown from {from} to {to}");
         let next_step =
             format!("squall top {name} shows the bottleneck; give it more executors, or speed up its target");
         Some(amber(format!("topology {name}"), codes::LAG_GROWS, cause, next_step))
@@ -254,7 +254,7 @@ mod tests {
         let view = View { progress: [(("words".to_owned(), 1), progress)].into(), ..View::default() };
         let causes: Vec<_> =
             [tuples(&history.state, &view, None), lag].concat().into_iter().map(|it| it.cause).collect();
-        let behind = "spout words is falling behind: its lag has grown from 100 to 6100 in about a minute";
+        let behind = "spout words is falling behind: its lag has grown from 100 to 6100";
         assert_eq!(causes, ["words has skipped all of its last 300 records", behind]);
     }
 

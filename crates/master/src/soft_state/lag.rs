@@ -10,8 +10,8 @@ use tokio::time::Instant;
 const PERIOD: Duration = Duration::from_secs(15);
 /// The lag is growing if each of this many periods has a higher minimum than the one before.
 const PERIODS: usize = 4;
-/// A lag that the source reads in a third of a period is noise.
-const NOISE_PER_PERIOD: u64 = 3;
+/// A lag that the source reads in this many seconds is noise.
+const NOISE_SECONDS: u64 = 5;
 
 /// The rise of a source's lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,18 +25,21 @@ pub(crate) struct Growth {
 pub(super) struct LagHistory {
     /// The minima of the latest complete periods.
     minima: VecDeque<u64>,
-    /// The records read in the latest complete period.
-    read: u64,
+    /// The records read per second in the latest complete period.
+    rate: u64,
     /// The start of the current period, the records read before it, and its minimum so far.
     current: (Instant, u64, u64),
     /// The acked rows, and the rows that were pending when that count last rose. Pending rows pile up between two
     /// checkpoints, and only those that a commit leaves behind are a sign of falling behind.
     committed: (u64, u64),
+    /// The unread input at the start of the current period. A source measures it only when it is polled, which
+    /// back-pressure can make rare, so a period lasts until the value has changed.
+    unread: u64,
 }
 
 impl LagHistory {
     pub(super) fn new(now: Instant) -> Self {
-        Self { minima: VecDeque::new(), read: 0, current: (now, 0, u64::MAX), committed: (0, 0) }
+        Self { minima: VecDeque::new(), rate: 0, current: (now, 0, u64::MAX), committed: (0, 0), unread: 0 }
     }
 
     /// Adds a sample.
@@ -47,22 +50,23 @@ impl LagHistory {
         }
         let (began, read_before, minimum) = &mut self.current;
         *minimum = unread.saturating_add(self.committed.1).min(*minimum);
-        if now.duration_since(*began) >= PERIOD {
+        let elapsed = now.duration_since(*began);
+        if elapsed >= PERIOD && (unread == 0 || unread != self.unread) {
             if self.minima.len() == PERIODS {
                 self.minima.pop_front();
             }
             self.minima.push_back(*minimum);
             let records = stats.counters.get("records").copied().unwrap_or(stats.emitted);
-            self.read = records.saturating_sub(*read_before);
-            self.current = (now, records, u64::MAX);
+            self.rate = records.saturating_sub(*read_before) / elapsed.as_secs();
+            (self.current, self.unread) = ((now, records, u64::MAX), unread);
         }
     }
 
-    /// Returns the growth if the lag has been rising for a minute and still is. `stats` is the latest sample.
+    /// Returns the growth if the lag has been rising for at least a minute and still is. `stats` is the latest sample.
     pub(super) fn growth(&self, stats: &v1::ComponentStats) -> Option<Growth> {
         let (from, last) = (*self.minima.front()?, *self.minima.back()?);
         let is_rising = self.minima.len() == PERIODS && self.minima.iter().is_sorted_by(|one, next| one < next);
-        let is_significant = last > self.read / NOISE_PER_PERIOD;
+        let is_significant = last > self.rate.saturating_mul(NOISE_SECONDS);
         (is_rising && is_significant && self.current.2 >= last).then_some(Growth { from, to: stats.lag()? })
     }
 }
@@ -90,6 +94,7 @@ mod tests {
     fn lag_that_rises_for_a_minute_is_growing_until_it_falls() {
         assert_eq!(growing(|at| (at * 50, at, 0)), Vec::from_iter(60..300));
         assert_eq!(growing(|at| (0, at, at * 50)), Vec::from_iter(60..300), "commits fall behind");
+        assert_eq!(growing(|at| (at / 50 * 5_000, at, 0)), Vec::from_iter(200..300), "it is measured rarely");
         assert_eq!(growing(|at| (if at < 100 { at * 50 } else { 0 }, at, 0)), Vec::from_iter(60..100));
     }
 
