@@ -14,6 +14,8 @@ pub enum Step {
     Checkpoints,
     /// Kills, quotas and a truncated log of a Kafka broker under the Kafka connector.
     Kafka,
+    /// A million files in a followed folder.
+    Files,
     /// Fresh seeds of both simulations.
     Seeds,
     /// Injected bugs, which the simulations must detect.
@@ -30,9 +32,9 @@ fn checkpoints() -> Result<(), Error> {
     tests.args(["--run-ignored=all", "--no-capture", "pipelines::soak::"]).run()
 }
 
-fn kafka() -> Result<(), Error> {
+fn connector(filter: &str) -> Result<(), Error> {
     let tests = tools::nextest()?.args(["--package=squall-connectors", SHARED_FEATURES, "--test=it", "--profile=soak"]);
-    tests.args(["--no-capture", "kafka::soak::"]).run()
+    tests.args(["--no-capture", filter]).run()
 }
 
 /// Runs the given steps, or all if none is given.
@@ -54,7 +56,10 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         }
     }
     if wanted(Step::Kafka) {
-        steps.run("kafka", kafka);
+        steps.run("kafka", || connector("kafka::soak::"));
+    }
+    if wanted(Step::Files) {
+        steps.run("files", || connector("file::many::soak::"));
     }
     if wanted(Step::Seeds) {
         steps.run("fresh seeds", sim::run_fresh_seeds);

@@ -128,6 +128,12 @@ impl S3 {
         block_on(client.put(&key, content)).expect("write an object");
     }
 
+    /// Deletes an object.
+    pub fn delete(&self, key: &str) {
+        let (client, key) = (self.client(), parse_key(key));
+        block_on(client.delete(&key)).expect("delete an object");
+    }
+
     /// Returns the keys below `prefix`, without it and in order.
     pub fn keys(&self, prefix: &str) -> Vec<String> {
         let (client, prefix) = (self.client(), parse_key(prefix));

@@ -1,5 +1,7 @@
 //! Recognizes a file across renames and restarts, and tells it from a truncated or newer one.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -103,9 +105,29 @@ pub(super) fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Finds a file that was at `path`, there or under another name in the same folder.
-pub(super) fn locate(path: &Path, wanted: Inode) -> Option<PathBuf> {
-    let is_wanted = |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.is_file() && inode(&it) == wanted);
-    let sibling = || fs::read_dir(parent(path)).ok()?.flatten().map(|entry| entry.path()).find(is_wanted);
-    Some(path.to_owned()).filter(is_wanted).or_else(sibling)
+/// Finds renamed files. It reads each folder once, because many files of a large folder may be deleted together.
+#[derive(Default)]
+pub(super) struct Locator(RefCell<HashMap<PathBuf, HashMap<Inode, PathBuf>>>);
+
+impl Locator {
+    /// Finds a file that was at `path`, there or under another name in the same folder.
+    ///
+    /// The file must be older than this locator's first search, or it may be missed.
+    pub fn locate(&self, path: &Path, wanted: Inode) -> Option<PathBuf> {
+        let identify = |path: &Path| fs::metadata(path).ok().filter(Metadata::is_file).map(|it| inode(&it));
+        if identify(path) == Some(wanted) {
+            return Some(path.to_owned());
+        }
+        let read_folder = || {
+            let paths = fs::read_dir(parent(path)).into_iter().flatten().flatten().map(|entry| entry.path());
+            paths.filter_map(|path| Some((identify(&path)?, path))).collect()
+        };
+        let mut folders = self.0.borrow_mut();
+        let files = folders.entry(parent(path).to_owned()).or_insert_with(read_folder);
+        if identify(files.get(&wanted)?) != Some(wanted) {
+            // The file has been renamed or deleted since the folder was read.
+            *files = read_folder();
+        }
+        files.get(&wanted).cloned()
+    }
 }

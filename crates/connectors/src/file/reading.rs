@@ -6,7 +6,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use squall::{HealthReporter, RecordBatch, SplitHandle, SpoutWaker};
 
 use super::feed::{Event, Sender};
-use super::identity::Position;
+use super::identity::{Locator, Position};
 use super::listing;
 use super::pool::Listing;
 use super::rotation::Watcher;
@@ -61,7 +61,7 @@ impl Reading {
     fn serve(&mut self) -> Result<std::convert::Infallible, Stop> {
         let mut splits = Vec::new();
         let (mut listing_problem, mut relist) = self.list_and_plan()?;
-        let (mut reported, mut wait) = (None, Duration::ZERO);
+        let (mut reported, mut wait, mut recheck) = (None, Duration::ZERO, Instant::now());
         loop {
             self.receive(&mut splits, wait)?;
             // Checking many files takes time, so they are checked less often.
@@ -69,8 +69,13 @@ impl Reading {
             if self.shared.follow && Instant::now() >= relist + slack {
                 (listing_problem, relist) = self.list_and_plan()?;
             }
-            let mut busy = false;
+            self.shared.locator = Locator::default();
+            // A busy file must not wait for a check of all idle ones after each chunk.
+            let (mut busy, checks_idle) = (false, Instant::now() >= recheck);
             for index in 0..splits.len() {
+                if splits[index].caught_up && !splits[index].is_released && !checks_idle {
+                    continue;
+                }
                 busy |= self.step(&mut splits, index)?;
                 // A bounded read stays with the first file that is not paused. Followed files take turns.
                 if busy && !self.shared.follow {
@@ -78,7 +83,10 @@ impl Reading {
                 }
             }
             splits.retain(|split| !split.finished);
-            wait = if busy { Duration::ZERO } else { POLL + slack };
+            if checks_idle {
+                recheck = Instant::now() + POLL + slack;
+            }
+            wait = if busy { Duration::ZERO } else { recheck.saturating_duration_since(Instant::now()) };
             let problem = splits.iter().find_map(|it| Some(&it.failure.as_ref()?.0)).or(listing_problem.as_ref());
             if problem != reported.as_ref() {
                 match problem {

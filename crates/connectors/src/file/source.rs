@@ -13,7 +13,7 @@ use squall::{
 use squall_formats::{DecodeOptions, Decoder, Pushdown};
 
 use super::feed::Feed;
-use super::identity::Position;
+use super::identity::{Locator, Position};
 use super::losses::{FileLosses, LossOption};
 use super::pool::{FileSet, Listing, Pool, PoolSettings};
 use super::reading::{Command, Reading};
@@ -200,6 +200,7 @@ impl Source for FileSource {
                 logger,
                 follow: self.follow,
                 losses: FileLosses::new(self.on_loss, context),
+                locator: Locator::default(),
                 drained: VecDeque::new(),
             },
             watcher: self.follow.then(Watcher::start).transpose()?,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use squall::Logger;
 use squall_formats::{Chunk, Decoder, ReadError, Reader, Step};
 
-use super::identity::{Inode, Position, inode, locate};
+use super::identity::{Inode, Locator, Position, inode};
 use super::losses::{FileLosses, Loss};
 use super::rotation::{Backlog, Waiting};
 
@@ -29,6 +29,8 @@ pub(super) struct Shared {
     pub logger: Logger,
     pub follow: bool,
     pub losses: FileLosses,
+    /// Replaced for each round over the paths.
+    pub locator: Locator,
     /// The ends of rotated files. A pattern may match them again under their new names.
     pub drained: VecDeque<Position>,
 }
@@ -160,7 +162,7 @@ impl Tail {
 
     /// Opens the file of the saved position, which may have been renamed, or replaced by a copy.
     fn reopen(&mut self, shared: &Shared) -> io::Result<Outcome> {
-        if let Some(found) = self.position.inode.and_then(|inode| locate(Path::new(&self.path), inode)) {
+        if let Some(found) = self.position.inode.and_then(|inode| shared.locator.locate(Path::new(&self.path), inode)) {
             let file = File::open(&found)?;
             if self.position.verify(&file, &file.metadata()?)? {
                 return self.begin(Arc::new(file), self.position, shared);
@@ -207,7 +209,7 @@ impl Tail {
                 if let Some(file) = file {
                     return self.enter(file, shared);
                 }
-                if let Some(found) = locate(Path::new(&self.path), inode) {
+                if let Some(found) = Locator::default().locate(Path::new(&self.path), inode) {
                     return self.enter(Arc::new(File::open(found)?), shared);
                 }
                 let cause = format!("a rotated file of {} was removed before it could be read", self.path);

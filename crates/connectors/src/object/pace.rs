@@ -15,14 +15,16 @@ const MARGIN: u32 = 3;
 pub(super) struct Pace {
     /// The end of the last write or commit.
     idle_since: Option<Instant>,
-    /// The longest pause before a write of the current batch, and the same for the previous batch.
+    /// The longest pause before a write of the current batch, and that of earlier batches, which halves with each.
     longest: Duration,
     previous: Duration,
 }
 
 impl Pace {
+    /// Returns the time since the last write or commit. A pause that is longer than any batch counts as none, because
+    /// waiting is then unlikely to gain a row.
     fn pause(&self, now: Instant) -> Duration {
-        self.idle_since.map_or(Duration::ZERO, |since| now - since)
+        self.idle_since.map(|since| now - since).filter(|pause| *pause < MAX_AGE).unwrap_or_default()
     }
 
     pub(super) fn wrote(&mut self, now: Instant) {
@@ -30,14 +32,12 @@ impl Pace {
     }
 
     pub(super) fn committed(&mut self, now: Instant) {
-        (self.previous, self.idle_since) = (std::mem::take(&mut self.longest), Some(now));
+        (self.previous, self.idle_since) = (std::mem::take(&mut self.longest).max(self.previous / 2), Some(now));
     }
 
     /// Returns the pause that ends the batch which begins `now`.
     pub(super) fn linger(&self, now: Instant) -> Duration {
-        // After a longer pause, waiting is unlikely to gain a row.
-        let pauses = [self.previous, self.pause(now)].into_iter().filter(|pause| *pause < MAX_AGE);
-        pauses.max().unwrap_or_default() * MARGIN
+        self.previous.max(self.pause(now)) * MARGIN
     }
 }
 
@@ -55,8 +55,10 @@ mod tests {
         assert_eq!(pace.linger(at(201)), Duration::from_millis(300));
 
         // The source now sends as soon as it has an ack.
-        pace.wrote(at(201));
-        pace.committed(at(600));
-        assert_eq!([601, 60_000].map(|millis| pace.linger(at(millis))), [Duration::from_millis(3); 2]);
+        for millis in 201..212 {
+            pace.wrote(at(millis));
+            pace.committed(at(millis));
+        }
+        assert_eq!([212, 60_000].map(|millis| pace.linger(at(millis))), [Duration::from_millis(3); 2]);
     }
 }

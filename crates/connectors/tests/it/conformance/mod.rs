@@ -6,6 +6,7 @@
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
 mod brokers;
 mod checkpoints;
+mod deleted;
 #[cfg(any(feature = "kafka", feature = "redis"))]
 pub mod idleness;
 #[cfg(any(feature = "kafka", feature = "nats", feature = "redis"))]

@@ -116,6 +116,7 @@ impl Subject for Sink<'_> {
 #[test]
 fn source_and_sink() {
     let service = Service(RefCell::new(S3::start()));
+    super::deleted::check(&Source(&service, Cell::new(0)), |_| service.0.borrow().delete("deleted_input/0000.jsonl"));
     check(Some(&service), &[&Source(&service, Cell::new(0)), &Sink(Some(&service))]);
 }
 

@@ -34,6 +34,11 @@ fn files() {
     check(None, &[&Files]);
 }
 
+#[test]
+fn deleted_file() {
+    super::deleted::check(&Files, |job| std::fs::remove_file(job.path("in.json")).unwrap());
+}
+
 #[cfg(feature = "kafka")]
 mod kafka {
     use std::cell::RefCell;
