@@ -43,7 +43,7 @@ impl Watermarks {
     pub fn advance_all(&mut self, senders: impl IntoIterator<Item = usize>, mark: Mark) -> Option<Mark> {
         match mark {
             Mark::Floor(floor) => self.set_floor(senders, floor),
-            Mark::Rewind(to) => Some(self.rewind(senders, to)),
+            Mark::Rewind(to) => self.rewind(senders, to),
             _ => self.raise(senders, mark),
         }
     }
@@ -58,14 +58,16 @@ impl Watermarks {
     }
 
     /// A rewind is always forwarded, because later receivers may have passed this one while it was idle.
-    fn rewind(&mut self, senders: impl IntoIterator<Item = usize>, to: Timestamp) -> Mark {
+    fn rewind(&mut self, senders: impl IntoIterator<Item = usize>, to: Timestamp) -> Option<Mark> {
+        let mut senders = senders.into_iter().peekable();
+        senders.peek()?;
         for sender in senders {
             self.senders.get_mut(sender).into_iter().flatten().for_each(|known| *known = known.rewound(to));
         }
         let known = self.senders.iter().flatten().filter_map(|mark| mark.watermark());
         self.highest = known.filter(|at| (Timestamp::MIN < *at) && *at < Timestamp::MAX).max();
         self.forwarded = self.forwarded.map(|mark| mark.rewound(to));
-        Mark::Rewind(to)
+        Some(Mark::Rewind(to))
     }
 
     fn raise(&mut self, senders: impl IntoIterator<Item = usize>, mark: Mark) -> Option<Mark> {

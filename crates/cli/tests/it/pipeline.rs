@@ -188,7 +188,7 @@ fn the_live_examples_print_results_and_report_open_windows_on_ctrl_c() {
 fn the_summary_names_an_open_problem_before_the_error_that_it_caused() {
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let sink = format!("type = 'http'\ninput = 'numbers'\nurl = 'http://{}/'", server.local_addr().unwrap());
-    let file = format!("name = 't'\n[spout.numbers]\ntype = 'file'\npath = 'in.jsonl'\nfields = {{ n = 'int' }}\n");
+    let file = "name = 't'\n[spout.numbers]\ntype = 'file'\npath = 'in.jsonl'\nfields = { n = 'int' }\n";
     let folder = Folder::with(&[("t.toml", &format!("{file}[sink.out]\n{sink}")), ("in.jsonl", &numbers(1..=3))]);
     let mut command = folder.command("run t.toml --drain-timeout 100ms");
     let mut running = Running(command.stderr(Stdio::piped()).spawn().unwrap());

@@ -10,7 +10,7 @@ const CONFIRMATIONS: usize = 3;
 /// The newest event time of a split, without the rows that are far ahead of their neighbours.
 ///
 /// A row *jumps* if it is more than `max_delay` ahead, so that it would make the rows before it late. Each later row
-/// that is on time and does not jump cancels one jump.
+/// that is on time and does not jump, or jumps less far, cancels one jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitClock {
     high: Timestamp,
@@ -61,6 +61,8 @@ impl SplitClock {
     }
 
     fn jump(&mut self, at: Timestamp, max_delay: Duration) {
+        // In sparse data every row jumps, so a stray time must also be cancelled by a shorter jump.
+        self.count -= usize::from(self.jumps().last().is_some_and(|last| *last > at + max_delay));
         self.add_jump(at);
         while self.count == CONFIRMATIONS || self.count > 0 && self.jumps[0] <= self.high + max_delay {
             self.raise(self.jumps[0]);
@@ -101,6 +103,11 @@ mod tests {
     #[test]
     fn a_sparse_stream_advances_two_rows_behind() {
         assert_eq!(read([100, 200, 300, 400, 150]), (200, vec![150]));
+    }
+
+    #[test]
+    fn stray_times_do_not_add_up_in_a_sparse_stream() {
+        assert_eq!(read([100, 9_000, 200, 9_100, 300, 9_200, 400, 500]).1, [0; 0]);
     }
 
     #[test]

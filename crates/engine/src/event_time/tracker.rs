@@ -21,6 +21,9 @@ const MAX_LEAD_NS: u64 = 500_000_000;
 const STALE_NS: u64 = 2_000_000_000;
 /// The task's watermark follows an unconfirmed jump once its split has been caught up for this long.
 const UNCONFIRMED_NS: u64 = 1_000_000_000;
+/// After a rewind, the watermark stands still for this long. The rewind can reach a bolt by several paths, and a later
+/// watermark on the fastest must not overtake it on the others.
+const SETTLE_NS: u64 = 500_000_000;
 /// The share of a split's rows that are behind is taken over about this many records.
 const RECENT_RECORDS: usize = 2_000;
 
@@ -56,6 +59,8 @@ struct SplitTime {
     /// The number of recent records, and of those that were behind the split's watermark.
     recent: (usize, usize),
     status: Status,
+    /// The split's newest time at its last rewind, and the time for which that still holds the watermark.
+    settling: Option<(Timestamp, u64)>,
     /// The time for which the source was polled without news of this split.
     quiet_ns: u64,
     /// Whether there was news since the last update.
@@ -103,7 +108,16 @@ impl Tracker {
     /// Adds the next split, with its clock from an earlier run.
     pub fn add(&mut self, clock: SplitClock) {
         let (lead, status) = ((Timestamp::MIN, 0), Status::Behind);
-        self.splits.push(SplitTime { clock, recent: (0, 0), status, quiet_ns: 0, touched: true, lead, paused: false });
+        self.splits.push(SplitTime {
+            clock,
+            recent: (0, 0),
+            status,
+            settling: None,
+            quiet_ns: 0,
+            touched: true,
+            lead,
+            paused: false,
+        });
         self.idle = false;
         self.floor = self.floor.min(self.split_watermark(self.splits.len() - 1));
     }
@@ -129,6 +143,9 @@ impl Tracker {
         let own = self.split_watermark(split);
         if !self.rules?.rewinds || !self.may_be_passed && own >= self.watermark {
             return None;
+        }
+        if self.idle || self.watermark > Timestamp::MIN {
+            self.splits[split].settling = Some((self.splits[split].clock.high(), SETTLE_NS));
         }
         self.set_status(split, Status::Reading);
         (self.watermark, self.may_be_passed) = (self.watermark.min(own), false);
@@ -170,6 +187,11 @@ impl Tracker {
         self.rules.is_some() && self.watermark == Timestamp::MAX
     }
 
+    /// Returns `true` while a recent rewind holds the watermark.
+    pub fn is_settling(&self) -> bool {
+        self.splits.iter().any(|split| split.settling.is_some())
+    }
+
     /// Returns the number of splits that have not finished.
     pub fn unfinished(&self) -> usize {
         self.splits.len() - self.finished
@@ -179,6 +201,7 @@ impl Tracker {
     pub fn update(&mut self, now_ns: u64, polled: bool) {
         let Some(Rules { max_delay, idle_after, advance_when_idle, .. }) = self.rules else { return };
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));
+        let passed_ns = elapsed_ns.min(MAX_QUIET_STEP_NS);
         let elapsed_ns = if polled { elapsed_ns.min(MAX_QUIET_STEP_NS) } else { 0 };
         let (mut lowest, mut highest, mut all_quiet) = (None::<Timestamp>, Timestamp::MIN, true);
         let mut floor = None::<Timestamp>;
@@ -186,7 +209,10 @@ impl Tracker {
             let touched = std::mem::take(&mut split.touched);
             split.quiet_ns = if touched { 0 } else { split.quiet_ns + elapsed_ns };
             let at_end = matches!(split.status, Status::CaughtUp | Status::Finished);
-            let quiet = at_end && !touched && Duration::from_nanos(split.quiet_ns) >= idle_after;
+            split.settling = split.settling.and_then(|(high, left_ns)| Some((high, left_ns.checked_sub(passed_ns)?)));
+            lowest = lowest.into_iter().chain(split.settling.map(|(high, _)| high)).min();
+            let quiet =
+                split.settling.is_none() && at_end && !touched && Duration::from_nanos(split.quiet_ns) >= idle_after;
             let follows_jumps = quiet || at_end && split.quiet_ns >= UNCONFIRMED_NS;
             let high = if follows_jumps { split.clock.newest() } else { split.clock.high() };
             if split.status != Status::Finished {
@@ -299,6 +325,11 @@ mod tests {
         assert_eq!((tracker.watermark, tracker.floor), (at(105), at(95)));
         assert_eq!([tracker.rewind_for(0), tracker.rewind_for(0)], [Some(at(95)), None]);
         assert!(!tracker.idle);
+        read(&mut tracker, 0, at(200));
+        run(&mut tracker, 5);
+        assert_eq!((tracker.watermark, tracker.is_settling()), (at(95), true));
+        run(&mut tracker, 1);
+        assert_eq!((tracker.watermark, tracker.is_settling()), (at(195), false));
     }
 
     #[test]

@@ -26,8 +26,14 @@ pub(super) fn concerns(topology: &Deployed, progress: &VersionProgress) -> Vec<v
 
 /// Returns the value of [`DROPPED_KEY`] for a topology that is about to finish.
 pub(crate) fn save(topology: &Deployed, view: &View) -> Vec<u8> {
-    let concerns = view.progress_of(topology).map(|progress| concerns(topology, progress)).unwrap_or_default();
-    let pairs: Vec<_> = concerns.into_iter().map(|it| (it.cause, it.next_step)).collect();
+    let mut pairs = Vec::new();
+    if let Some(progress) = view.progress_of(topology) {
+        pairs.extend(concerns(topology, progress).into_iter().map(|it| (it.cause, it.next_step)));
+        // The components' own issues, such as late rows, would end with their slots.
+        for (id, component) in &progress.components {
+            pairs.extend(component.issues.iter().map(|it| (format!("{id}: {}", it.cause), it.next_step.clone())));
+        }
+    }
     serde_json::json!(pairs).to_string().into_bytes()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use squall_types::{Behind, Code, Timestamp, Value, duration};
+use squall_types::{Behind, Timestamp, Value, codes, duration};
 
 use super::reject::{FIELDS, row_json};
 use super::{BoltContext, Collector, Declarer, HealthReporter, OnError, Result, Severity, StreamHandle, TaskInfo};
@@ -16,8 +16,6 @@ pub const LATE: &str = "late";
 /// The setting that makes a component `"report"` its late rows even if they have a reader, or `"fail"` on the first.
 pub const LATE_SETTING: &str = "squall.on_late";
 
-/// Late rows were dropped.
-const DROPPED: Code = Code::new(2504);
 /// Shares are taken over about this many recent rows.
 const RECENT_ROWS: u64 = 10_000;
 /// Fewer recent late rows than this are never most of the input.
@@ -106,12 +104,13 @@ impl LateTally {
         let Some(severity) = self.unreported.take() else { return };
         let mut cause = format!("dropped {} late row(s)", self.count.get());
         if let millis @ 1.. = self.lateness.get().unsigned_abs() {
-            cause += &format!(", up to {} behind the watermark", duration::format(Duration::from_millis(millis)));
+            let rounded = Duration::from_millis(if millis > 1_000 { millis.next_multiple_of(1_000) } else { millis });
+            cause += &format!(", up to {} behind the watermark", duration::format(rounded));
         }
         if severity == Severity::Red {
             cause += "; most rows of a file or partition are late";
         }
-        self.health.raise(severity, DROPPED, &cause, &self.advice());
+        self.health.raise(severity, codes::LATE_ROWS_DROPPED, &cause, &self.advice());
     }
 }
 

@@ -30,8 +30,9 @@ impl Task {
         self.tracker.update(now_ns, std::mem::take(&mut self.polled));
         self.aligner.unmarked = 0;
         // Without a bolt to follow, the source's splits follow the slowest of them in this slot.
-        if self.settings.rewind != Rewind::Never && !(self.may_wait() && self.shared.consumers().is_some()) {
+        if self.settings.rewind != Rewind::Never {
             let slowest = self.shared.alignment().report(self.index, self.tracker.slowest(), now_ns);
+            let slowest = slowest.filter(|_| !(self.may_wait() && self.shared.consumers().is_some()));
             self.tracker.align(slowest, |split, paused| {
                 self.source.pause(SplitHandle(split), paused);
                 wake_ns = if paused { wake_ns } else { now_ns };

@@ -318,7 +318,11 @@ impl Task {
     }
 
     pub fn is_finished(&self) -> bool {
-        self.has_no_more_splits() && !self.has_input() && !self.halted && self.window.is_empty()
+        self.has_no_more_splits()
+            && !self.has_input()
+            && !self.halted
+            && self.window.is_empty()
+            && !self.tracker.is_settling()
     }
 
     fn is_drained(&self) -> bool {

@@ -84,7 +84,8 @@ impl<'a> Summary<'a> {
         let (mut warnings, issues) = (Vec::new(), self.issues());
         for (ComponentOutline { name, loses_late, .. }, counts) in &self.counts {
             // A component that reports its late rows itself gives more precise advice.
-            let is_reported = issues.iter().any(|(of, issue)| of == name && issue.cause.contains("late"));
+            let is_reported =
+                issues.iter().any(|(of, issue)| of == name && issue.code == squall_types::codes::LATE_ROWS_DROPPED);
             if counts.late > 0 && *loses_late && !is_reported {
                 warnings.push(format!(
                     "`{name}` dropped {} late row(s); raise its max_delay, or add a sink with input = \"{name}.late\"",
