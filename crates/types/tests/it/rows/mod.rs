@@ -4,6 +4,7 @@ mod batch;
 mod derive;
 mod errors;
 mod into_row;
+mod marks;
 mod tuple;
 
 use std::sync::Arc;
