@@ -1,7 +1,7 @@
 //! Reads and writes local files.
 //!
 //! The source has one reading thread for each task. It cuts files into chunks, which the decoding pool turns into batches.
-//! Each path is a split, until there are so many that they share the splits of a [`pool`].
+//! Each path is a split, until there are so many that they share the splits of a `pool`.
 
 mod done;
 pub(crate) mod feed;
