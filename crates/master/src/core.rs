@@ -10,16 +10,16 @@ use squall_raft::{ProposeError, Raft, ReadError};
 use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, Role, UnixMillis, UserName};
 use tokio::sync::{Semaphore, watch};
 
-use crate::blobs::BlobStore;
-use crate::certificate_health::CertificateHealth;
-use crate::checkpoint_files;
-use crate::denials::Denials;
+use crate::api::denials::Denials;
+use crate::api::fault::{Answer, Fault};
+use crate::api::request_context::RequestContext;
 use crate::env::Env;
-use crate::fault::{Answer, Fault};
-use crate::leader_handle::LeaderHandle;
+use crate::health::certificates::CertificateHealth;
+use crate::leader::handle::LeaderHandle;
 use crate::metrics::Metrics;
-use crate::request_context::RequestContext;
-use crate::shared::{Reading, Shared};
+use crate::stores::blobs::BlobStore;
+use crate::stores::checkpoint_files;
+use crate::stores::shared::{Reading, Shared};
 use squall_daemon::{Peers, Prober};
 
 /// This master's identity.

@@ -9,7 +9,7 @@ pub use squall_daemon::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, 
 use squall_raft::{Contents, Disk, Keeping, RedbDisk, StorageError, Writer};
 use squall_types::cluster::MasterName;
 
-use crate::blobs::{BlobDisk, FileDisk};
+use crate::stores::blobs::{BlobDisk, FileDisk};
 
 /// Where a master keeps its log and its packages.
 pub trait Disks: Send + Sync + 'static {

@@ -34,7 +34,7 @@ pub enum NodeError {
     },
     /// Its packages can't be reached.
     #[error("cannot open this master's package store")]
-    Packages(#[source] Arc<crate::blobs::BlobError>),
+    Packages(#[source] Arc<crate::stores::blobs::BlobError>),
     /// Its disk is none of its cluster.
     #[error("the data directory belongs to cluster {ours}, but the listed masters belong to cluster {theirs}")]
     Stray {

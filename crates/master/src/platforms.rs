@@ -7,7 +7,7 @@ use squall_control::{Line, State, Submit};
 use squall_types::cluster::Platform;
 use squall_types::codes;
 
-use crate::fault::{Answer, Fault};
+use crate::api::fault::{Answer, Fault};
 
 /// Prefixes the registration tag that stores a worker's own platform. The API does not show that tag.
 const HOST_PREFIX: &str = "squall-host:";

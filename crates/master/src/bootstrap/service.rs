@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::LocalMaster;
 use super::search::Offer;
 use crate::core::{Core, Leader};
-use crate::pending_reports::PendingReports;
+use crate::leader::pending_reports::PendingReports;
 
 /// Answers other masters before there is a cluster, and afterwards.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ impl Formation for FormationService {
             member_there: member_there.unwrap_or_default(),
             undecided,
             now_ms: core.map_or(0, |core| core.env.clock.now().get()),
-            certificate_issues: core.map(|core| crate::certificate_health::own(core)).unwrap_or_default(),
+            certificate_issues: core.map(|core| crate::health::certificates::own(core)).unwrap_or_default(),
             epoch: core.map_or(0, |core| core.read().epoch().get()),
         }))
     }

@@ -8,7 +8,7 @@ use squall_proto::v1;
 use squall_types::{Code, codes};
 
 use super::checkpoints::{LATE, ROLLED_BACK, WAITING};
-use crate::health_issues::topology_of;
+use crate::health::issues::topology_of;
 
 /// The issues of a topology that can explain others, or be explained. An issue can only follow from an earlier one.
 /// Losses of data are not listed, so that they are never folded away.
@@ -83,7 +83,7 @@ pub(crate) fn order(state: Option<&State>, concerns: Vec<v1::Concern>) -> Vec<v1
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health_issues::{amber, red};
+    use crate::health::issues::{amber, red};
     use crate::testing::{History, slot};
 
     fn ordered(concerns: Vec<v1::Concern>) -> Vec<String> {

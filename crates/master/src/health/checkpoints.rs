@@ -6,7 +6,7 @@ use squall_types::Code;
 use squall_types::cluster::TopologyName;
 
 use super::components::printable;
-use crate::health_issues::{amber, red};
+use crate::health::issues::{amber, red};
 use crate::soft_state::View;
 
 /// A checkpoint is overdue.

@@ -8,7 +8,7 @@ use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::topology::{Checked, Kind};
 use squall_types::{Mark, Timestamp, codes};
 
-use crate::health_issues::{amber, red};
+use crate::health::issues::{amber, red};
 use crate::soft_state::{ComponentReport, View};
 
 /// A task counts as advancing for this long after its watermark last rose.

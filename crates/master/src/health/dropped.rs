@@ -11,7 +11,7 @@ use squall_types::topology::Checked;
 
 use super::progress::{ack_deadline, after_colon};
 use crate::cells::DROPPED_KEY;
-use crate::health_issues::amber;
+use crate::health::issues::amber;
 use crate::soft_state::{ComponentProgress, Count, VersionProgress, View};
 
 /// Dropped rows are reported for this long after the last one.

@@ -1,9 +1,11 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
 pub(crate) mod causes;
+pub(crate) mod certificates;
 pub(crate) mod checkpoints;
 pub(crate) mod components;
 pub(crate) mod dropped;
+pub(crate) mod issues;
 pub(crate) mod progress;
 mod silence;
 pub(crate) mod uncommitted;
@@ -17,9 +19,9 @@ use squall_raft::{Health as HostHealth, Role, Status};
 use squall_types::cluster::{RaftId, Revision, SlotId, TopologyName, TopologyVersion, UnixMillis, WorkerName};
 use squall_types::codes;
 
-use crate::convert::{self, count};
+use crate::api::convert::{self, count};
 use crate::core::Me;
-use crate::health_issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
+use crate::health::issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
 use crate::platforms;
 use crate::soft_state::{View, WorkerView};
 

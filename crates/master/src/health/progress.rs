@@ -11,7 +11,7 @@ use squall_types::codes;
 use squall_types::topology::Delivery;
 
 use super::components::printable;
-use crate::health_issues::{amber, failing_tuples, red};
+use crate::health::issues::{amber, failing_tuples, red};
 use crate::soft_state::{ComponentProgress, Count, Outcomes, Trend, VersionProgress, View};
 
 /// A component is failing once it has had failures and no success for this long.

@@ -8,8 +8,8 @@ use squall_types::cluster::SlotId;
 use squall_types::codes;
 
 use super::components::printable;
-use crate::convert;
-use crate::health_issues::{amber, is_failing};
+use crate::api::convert;
+use crate::health::issues::{amber, is_failing};
 use crate::soft_state::View;
 
 /// Returns an issue if a slot that should run the topology has no recent metrics.

@@ -8,7 +8,7 @@ use squall_raft::Standing as Vote;
 use squall_types::cluster::{ClusterId, Revision};
 
 use super::*;
-use crate::health_issues::{losses, undone};
+use crate::health::issues::{losses, undone};
 use crate::soft_state::{Roots, SlotReports, VersionProgress};
 use crate::testing::{History, blob, id, leading, slot, topology, voters, worker};
 

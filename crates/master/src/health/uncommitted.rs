@@ -8,8 +8,8 @@ use squall_types::cluster::checkpoint_files::LOCATION_KEY;
 use squall_types::topology::Kind;
 
 use super::components::printable;
-use crate::fault::Fault;
-use crate::health_issues::{is_down, red};
+use crate::api::fault::Fault;
+use crate::health::issues::{is_down, red};
 use crate::soft_state::View;
 
 /// A kill would lose output.

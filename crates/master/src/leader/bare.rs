@@ -21,8 +21,8 @@ use super::settings::Settings;
 use super::slot_tracker::SlotTracker;
 use super::upgrades::Upgrades;
 use super::{migrations, upgrades};
-use crate::fault::Fault;
-use crate::services::upgrade::place;
+use crate::api::fault::Fault;
+use crate::api::services::upgrade::place;
 use crate::soft_state::{View, WorkerView};
 
 /// Whether somebody is there, who is asked by the leader or on its behalf.

@@ -7,8 +7,8 @@ use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, SlotId, Step, TopologyName, WorkerName};
 
 use super::fenced::FencedIncarnations;
-use crate::convert;
-use crate::health_issues::is_down;
+use crate::api::convert;
+use crate::health::issues::is_down;
 use crate::soft_state::SlotReports;
 
 /// All that a worker has to run, as the state decides, with what is known of the other slots.

@@ -13,11 +13,11 @@ use squall_types::topology::{Delivery, Kind};
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use super::wait::until;
+use crate::api::services::live;
 use crate::cells;
 use crate::core::Core;
 use crate::health::{dropped, uncommitted};
-use crate::leader_handle::LeaderHandle;
-use crate::services::live;
+use crate::leader::handle::LeaderHandle;
 use crate::soft_state::View;
 
 /// The interval at which slot reports are checked.

@@ -9,9 +9,9 @@ use tokio::time::MissedTickBehavior;
 
 use super::wait::until;
 use crate::core::Core;
+use crate::health::issues::is_down;
 use crate::health::uncommitted::delays_removal;
-use crate::health_issues::is_down;
-use crate::leader_handle::LeaderHandle;
+use crate::leader::handle::LeaderHandle;
 
 /// How often slots are looked at, while a killed topology waits.
 const ROUND: Duration = Duration::from_millis(100);

@@ -13,7 +13,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::bootstrap::{self, Identity};
 use crate::core::{Core, Me, ProposalMeta};
-use crate::pending_reports::{MOST_LOST, PendingReports};
+use crate::leader::pending_reports::{MOST_LOST, PendingReports};
 
 /// How often all are asked.
 const ROUND: Duration = Duration::from_secs(1);

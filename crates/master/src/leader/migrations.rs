@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::losses;
 use super::wait::until;
 use crate::core::Core;
-use crate::leader_handle::LeaderHandle;
+use crate::leader::handle::LeaderHandle;
 use crate::soft_state::{View, is_gone};
 
 /// How often steps are looked at, while there are changes.

@@ -5,11 +5,14 @@
 mod backoff;
 #[cfg(feature = "simulation")]
 mod bare;
+pub(crate) mod clocks;
 mod decisions;
 mod desired;
 mod fenced;
 mod finishing;
+pub(crate) mod handle;
 mod kills;
+pub(crate) mod leadership;
 pub(crate) mod losses;
 mod maintenance;
 mod member_poll;
@@ -17,6 +20,7 @@ mod migrations;
 mod monitor;
 mod monitored;
 mod ordering;
+pub(crate) mod pending_reports;
 mod planner;
 mod recorder;
 mod rules;

@@ -21,9 +21,9 @@ use super::planner::as_decided;
 use super::settings::{Settings, TICK};
 use super::slot_tracker::SlotTracker;
 use super::stats::Stats;
-use crate::convert::message;
+use crate::api::convert::message;
 use crate::core::Core;
-use crate::leader_handle::{Attached, LeaderMessage, Link, PlannerStatus};
+use crate::leader::handle::{Attached, LeaderMessage, Link, PlannerStatus};
 use crate::soft_state::{AppliedRevisions, SlotMetrics, View, WorkerView};
 
 /// How long decisions are gathered before workers are told of them.
@@ -342,7 +342,7 @@ impl WorkerMonitor {
         let components = self.stats.components(Instant::now());
         let (progress, applied) = (self.stats.progress(Instant::now()), self.applied.snapshot(Instant::now()));
         let clocks = self.core.clock_issues();
-        let certificates = crate::certificate_health::all(&self.core);
+        let certificates = crate::health::certificates::all(&self.core);
         View {
             workers,
             reported,

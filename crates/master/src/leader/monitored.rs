@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::losses;
 use super::settings::{Settings, TICK};
-use crate::leader_handle::Witnessed;
+use crate::leader::handle::Witnessed;
 use crate::soft_state::{SlotReports, WorkerView};
 
 /// Something to be probed.

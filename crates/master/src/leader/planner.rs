@@ -15,9 +15,9 @@ use super::backoff::MigrationBackoff;
 use super::decisions::Decisions;
 use super::ordering::in_turn;
 use super::rules::{allow, fits_alone, held_to_rules};
+use crate::api::fault::Answer;
 use crate::core::Core;
-use crate::fault::Answer;
-use crate::leader_handle::PlannerStatus;
+use crate::leader::handle::PlannerStatus;
 use crate::metrics::Kind;
 use crate::soft_state::{WorkerView, is_gone};
 

@@ -9,7 +9,7 @@ use squall_types::cluster::TopologyName;
 use squall_types::{Retry, codes};
 
 use super::decisions::Decisions;
-use crate::fault::{Answer, Fault};
+use crate::api::fault::{Answer, Fault};
 
 /// Assignments by topology.
 pub(super) type Assignments = BTreeMap<TopologyName, Assignment>;

@@ -7,7 +7,7 @@ use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use tokio::time::Instant;
 
-use crate::convert;
+use crate::api::convert;
 use crate::soft_state::{
     CheckpointReport, ComponentReport, Mark, Roots, SlotHistory, SlotMetrics, SlotReports, VersionProgress,
 };

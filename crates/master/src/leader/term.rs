@@ -10,7 +10,7 @@ use super::monitor::WorkerMonitor;
 use super::settings::Settings;
 use super::{planner, recorder};
 use crate::core::Core;
-use crate::leader_handle::{LeaderHandle, PlannerStatus};
+use crate::leader::handle::{LeaderHandle, PlannerStatus};
 
 /// The tasks of one leadership term.
 pub(crate) struct Term {

@@ -13,8 +13,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::wait::until;
 use crate::core::Core;
-use crate::health_issues::{is_down, is_failing};
-use crate::leader_handle::LeaderHandle;
+use crate::health::issues::{is_down, is_failing};
+use crate::leader::handle::LeaderHandle;
 use crate::soft_state::{View, is_gone};
 use crate::trial::{self, Verdict};
 

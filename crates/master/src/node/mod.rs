@@ -19,6 +19,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 
+use crate::api::middleware::{Limits, Middleware, Security};
 use crate::bootstrap::{FormationService, LocalMaster};
 use crate::certs::{Client, DaemonCertificate, Server};
 use crate::config::MasterConfig;
@@ -28,7 +29,6 @@ use crate::error::{NodeError, chain};
 use crate::http::Readiness;
 use crate::leader::Settings;
 use crate::metrics::{Kind, Metrics};
-use crate::middleware::{Limits, Middleware, Security};
 use lifecycle::Lifecycle;
 pub(crate) use lifecycle::blobs as packages_of;
 pub use run::run;

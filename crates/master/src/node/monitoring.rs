@@ -10,13 +10,13 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::api::middleware::{DashboardGateway, Middleware};
 use crate::certs::{Peer, Server};
 use crate::config::MasterConfig;
 use crate::core::Core;
 use crate::error::NodeError;
 use crate::http::{self, Monitoring, Readiness};
 use crate::metrics::{Kind, Metrics};
-use crate::middleware::{DashboardGateway, Middleware};
 use crate::tokens::{Caller, Denied};
 
 /// What is to be monitored.

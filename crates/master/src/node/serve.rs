@@ -9,12 +9,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server as Grpc;
 use tonic_health::pb::health_server::{Health, HealthServer};
 
+use crate::api::middleware::{Middleware, MiddlewareLayer};
 use crate::bootstrap::FormationService;
 use crate::certs::Server;
 use crate::env::Incoming;
 use crate::error::NodeError;
 use crate::metrics::{Kind, Metrics};
-use crate::middleware::{Middleware, MiddlewareLayer};
 
 /// After what silence a client is asked whether it lives, and how long it may take to say so.
 const KEEPALIVE: Duration = Duration::from_secs(10);

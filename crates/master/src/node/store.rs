@@ -12,7 +12,7 @@ use crate::bootstrap::{Founder, LocalMaster};
 use crate::config::MasterConfig;
 use crate::env::Env;
 use crate::error::NodeError;
-use crate::machine::Machine;
+use crate::stores::machine::Machine;
 use squall_daemon::Peers;
 
 /// A master's log.

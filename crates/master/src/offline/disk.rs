@@ -10,8 +10,8 @@ use squall_raft::{Contents, Disk, Replayed, replay};
 use squall_types::cluster::BlobId;
 
 use super::{Offline, OfflineError};
-use crate::machine::{self, Machine};
 use crate::node::packages_of;
+use crate::stores::machine::{self, Machine};
 
 /// A disk that is held, so that no master starts on it meanwhile.
 pub(super) struct OfflineDisk {

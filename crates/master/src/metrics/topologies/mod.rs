@@ -107,7 +107,7 @@ impl Topologies {
         self.issues.clear();
         for issue in issues {
             *self.issues.entry((issue.code.clone(), issue.health())).or_default() += 1;
-            if let Some(health) = crate::health_issues::topology_of(issue).and_then(|name| self.health.get_mut(name)) {
+            if let Some(health) = crate::health::issues::topology_of(issue).and_then(|name| self.health.get_mut(name)) {
                 *health = issue.health().max(*health);
             }
         }

@@ -1,0 +1,338 @@
+//! Converts domain types to protobuf messages.
+
+mod settings;
+
+use std::collections::BTreeSet;
+
+use squall_control::{
+    Audit, Deployed, Event, EventKind, Lifecycle, Options, Outcome, Reply, Stage, StandbyVersion, State, Unplaced,
+    Version,
+};
+use squall_daemon::redact::Redaction;
+use squall_proto::v1;
+use squall_types::cluster::{ExecutorId, Role, SlotId, TopologyName, UnixMillis};
+use squall_types::codes;
+
+use crate::health::issues::{failing, is_failing, runs_nowhere, topology_of, without_program};
+use crate::soft_state::SlotReports;
+
+/// A number that is small by nature, in the width that the protos have for it.
+pub(crate) fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// Wraps a message to a worker.
+pub(crate) fn message(kind: v1::master_message::Kind) -> v1::MasterMessage {
+    v1::MasterMessage { kind: Some(kind) }
+}
+
+pub(crate) fn millis(at: Option<UnixMillis>) -> u64 {
+    at.map_or(0, UnixMillis::get)
+}
+
+pub(crate) fn applied(outcome: &Outcome) -> v1::Applied {
+    v1::Applied { revision: outcome.revision.get(), repeated: outcome.repeated }
+}
+
+/// The version that a submit or a rollback made.
+pub(crate) fn version(outcome: &Outcome) -> u64 {
+    match outcome.reply {
+        Ok(Reply::Version(version)) => version.get(),
+        Ok(Reply::Done | Reply::StopsAt(_) | Reply::Epoch(_)) | Err(_) => 0,
+    }
+}
+
+pub(crate) fn slot(slot: &SlotId) -> v1::Slot {
+    v1::Slot { worker: slot.worker.to_string(), number: slot.number.into() }
+}
+
+/// Why an executor has no place, as a concern about its topology.
+pub(crate) fn unplaced(topology: &Deployed, executor: ExecutorId, reason: &Unplaced) -> v1::Concern {
+    let text = reason.to_string();
+    let (cause, next_step) = text.split_once("; ").unwrap_or((&text, ""));
+    v1::Concern {
+        health: v1::Health::Amber.into(),
+        subject: format!("executor {}/{}{executor}", topology.name(), component(topology, executor)),
+        code: codes::UNPLACED.to_string(),
+        cause: cause.to_owned(),
+        next_step: next_step.to_owned(),
+        consequence: false,
+    }
+}
+
+/// The component that an executor belongs to; empty for one that the topology doesn't have any more.
+pub(crate) fn component(topology: &Deployed, executor: ExecutorId) -> String {
+    let shape = topology.shape();
+    shape.executors().get(&executor).map_or_else(String::new, |index| shape.checked().component(*index).id.to_string())
+}
+
+/// All executors of a topology, each with its place, or with why it has none.
+pub(crate) fn executors(topology: &Deployed) -> Vec<v1::Executor> {
+    topology.shape().executors().keys().map(|id| executor(topology, *id)).collect()
+}
+
+pub(crate) fn executor(topology: &Deployed, id: ExecutorId) -> v1::Executor {
+    let assignment = topology.assignment();
+    v1::Executor {
+        component: component(topology, id),
+        first_task: id.first.get().into(),
+        last_task: id.last.get().into(),
+        slot: assignment.and_then(|it| it.places.get(&id)).map(slot),
+        reason: assignment.and_then(|it| it.unplaced.get(&id)).map(|reason| unplaced(topology, id, reason)),
+    }
+}
+
+/// The executors that are still without a place.
+pub(crate) fn without_place(topology: &Deployed) -> Vec<v1::Executor> {
+    executors(topology).into_iter().filter(|executor| executor.slot.is_none() && !topology.is_finished()).collect()
+}
+
+/// A topology at a glance. Without reports it is judged by its places alone.
+pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::TopologySummary {
+    let state = match lifecycle(topology.lifecycle()).0 {
+        v1::TopologyState::Active | v1::TopologyState::Inactive if topology.is_finished() => {
+            v1::TopologyState::Finished
+        }
+        state => state,
+    };
+    let current = topology.current();
+    let workers: BTreeSet<_> = topology.slots().map(|slot| &slot.worker).collect();
+    let shape = topology.shape();
+    let placed = topology.assignment().map_or(0, |it| it.places.len());
+    v1::TopologySummary {
+        name: topology.name().to_string(),
+        state: state.into(),
+        version: current.version.get(),
+        revision: topology.revision().get(),
+        components: count(shape.checked().components().len()),
+        executors: count(shape.executors().len()),
+        tasks: shape.checked().task_count().into(),
+        placed: count(placed),
+        workers: count(workers.len()),
+        health: health(topology, reported).into(),
+        submitted_at_ms: current.submitted_at.get(),
+        submitted_by: current.submitted_by.as_ref().map_or_else(String::new, ToString::to_string),
+    }
+}
+
+/// Lowers a topology's health to that of its worst issue.
+pub(crate) fn judged(mut summary: v1::TopologySummary, concerns: &[v1::Concern]) -> v1::TopologySummary {
+    let own = concerns.iter().filter(|concern| topology_of(concern) == Some(&summary.name)).map(v1::Concern::health);
+    summary.health = own.chain([summary.health()]).max().unwrap_or_default().into();
+    summary
+}
+
+fn health(topology: &Deployed, reported: &SlotReports) -> v1::Health {
+    let placed = topology.assignment().map_or(0, |it| it.places.len());
+    let slots: BTreeSet<_> = topology.slots().collect();
+    let reports: Vec<_> = slots.into_iter().filter_map(|slot| reported.of_version(slot, topology)).collect();
+    let runs = |report: &&v1::SlotReport| report.state() == v1::SlotState::Running;
+    let is_well = reports.iter().all(|report| runs(report) && !is_failing(report));
+    match placed {
+        0 if topology.is_finished() => v1::Health::Green,
+        0 => v1::Health::Red,
+        _ if runs_nowhere(topology, reported) || without_program(topology).is_some() => v1::Health::Red,
+        all if all >= topology.shape().executors().len() && is_well => v1::Health::Green,
+        _ => v1::Health::Amber,
+    }
+}
+
+/// The processes of a topology, as far as they were heard of.
+pub(crate) fn slots(topology: &Deployed, reported: &SlotReports) -> Vec<v1::SlotStatus> {
+    let places: BTreeSet<_> = topology.slots().collect();
+    places.into_iter().map(|slot| status(slot, reported.of_version(slot, topology))).collect()
+}
+
+/// What the process of a slot does, in words.
+pub(crate) fn process(report: &v1::SlotReport) -> String {
+    let state = match report.state() {
+        v1::SlotState::Running => "its process is running",
+        v1::SlotState::Starting => "its process is starting",
+        v1::SlotState::Stopping => "its process is stopping",
+        v1::SlotState::Waiting | v1::SlotState::Exited => "its process is not running",
+        v1::SlotState::Kept => "a process from an earlier cluster epoch occupies the slot",
+        v1::SlotState::Unspecified => "its process is in a state unknown to this release",
+    };
+    if report.text.is_empty() { state.to_owned() } else { format!("{state}: {}", report.text.replace('\n', " | ")) }
+}
+
+fn status(slot: &SlotId, report: Option<&v1::SlotReport>) -> v1::SlotStatus {
+    let slot = Some(self::slot(slot));
+    let Some(report) = report else { return v1::SlotStatus { slot, ..v1::SlotStatus::default() } };
+    v1::SlotStatus {
+        slot,
+        state: report.state,
+        address: report.address.clone(),
+        incarnation: report.incarnation,
+        pid: report.pid,
+        failures: report.failures.max(report.failed_generations),
+        assignment_version: report.assignment_version,
+        text: report.text.clone(),
+    }
+}
+
+pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: Redaction) -> v1::Topology {
+    let current = topology.current();
+    let (_, stops_at) = lifecycle(topology.lifecycle());
+    let executors = executors(topology);
+    let places: BTreeSet<_> = topology.slots().collect();
+    v1::Topology {
+        summary: Some(summary(topology, reported)),
+        description: settings::description(current, redaction),
+        package: package(current),
+        config: settings::overrides(current, redaction),
+        assignment_version: topology.assignment().map_or(0, |it| it.version.get()),
+        concerns: without_program(topology)
+            .into_iter()
+            .chain(places.into_iter().filter_map(|slot| failing(slot, topology, reported)))
+            .chain(executors.iter().filter_map(|executor| executor.reason.clone()))
+            .collect(),
+        executors,
+        stops_at_ms: millis(stops_at),
+        options: Some(options(topology.options(), topology.lifecycle())),
+        parallelism: topology.parallelism().iter().map(|(id, spread)| (id.to_string(), spread.executors)).collect(),
+        slots: slots(topology, reported),
+        stale: false,
+        beside: None,
+        moving: false,
+        unapplied: Vec::new(),
+        guarantees: settings::guarantees(topology),
+    }
+}
+
+/// Whether executors are on their way to where they are to be, or have yet to be sent there.
+pub(crate) fn is_moving(state: &State, name: &TopologyName) -> bool {
+    let is_to = |it: &Deployed| !it.is_assigned_as_it_is() || it.evenly_since().is_some();
+    state.change(name).is_some() || state.topology(name).is_some_and(is_to)
+}
+
+/// The version that stands beside a topology.
+pub(crate) fn beside(beside: &StandbyVersion, reported: &SlotReports) -> v1::Beside {
+    use v1::beside::Stage as Shown;
+    let stage = match beside.stage() {
+        Stage::Prepare => Shown::Prepare,
+        Stage::Drain => Shown::Drain,
+        Stage::Hand => Shown::Hand,
+        Stage::Wait => Shown::Wait,
+        Stage::Return => Shown::Return,
+    };
+    let ends_at = (beside.stage() == Stage::Wait).then(|| beside.since_at().plus(beside.keeps()));
+    v1::Beside {
+        version: beside.other().current().version.get(),
+        stage: stage.into(),
+        since_ms: beside.since_at().get(),
+        ends_at_ms: millis(ends_at),
+        executors: executors(beside.other()),
+        slots: slots(beside.other(), reported),
+        on_trial: false,
+    }
+}
+
+fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOptions {
+    v1::SubmitOptions {
+        inactive: lifecycle == Lifecycle::Inactive,
+        update: false,
+        max_slots: options.max_slots.unwrap_or(0),
+        anti_affinity: options.anti_affinity.iter().map(ToString::to_string).collect(),
+        hard_memory: options.hard_memory,
+        hard_cpu: options.hard_cpu,
+        in_place: false,
+        keep_old_ms: None,
+        reset_parallelism: false,
+    }
+}
+
+fn package(version: &Version) -> String {
+    version.package.map_or_else(String::new, |id| id.to_string())
+}
+
+fn lifecycle(lifecycle: Lifecycle) -> (v1::TopologyState, Option<UnixMillis>) {
+    match lifecycle {
+        Lifecycle::Active => (v1::TopologyState::Active, None),
+        Lifecycle::Inactive => (v1::TopologyState::Inactive, None),
+        Lifecycle::Killed { stops_at } => (v1::TopologyState::Killed, Some(stops_at)),
+    }
+}
+
+pub(crate) fn versions(topology: &Deployed) -> v1::VersionsResponse {
+    let current = topology.current().version;
+    let version = |it: &Version| v1::TopologyVersion {
+        version: it.version.get(),
+        revision: it.revision.get(),
+        package: package(it),
+        submitted_at_ms: it.submitted_at.get(),
+        submitted_by: it.submitted_by.as_ref().map_or_else(String::new, ToString::to_string),
+        current: it.version == current,
+    };
+    v1::VersionsResponse { versions: topology.versions().map(version).collect(), stale: false }
+}
+
+pub(crate) fn event(state: &State, event: &Event) -> v1::Event {
+    let text = match &event.what {
+        // Of the disk's life alone nobody could tell who that is.
+        EventKind::Audited(Audit::LeadershipTransferred { to }) => {
+            let name = state.members().get(to).map(|member| &member.seat.name);
+            name.map_or_else(|| event.text(), |name| format!("leadership was transferred to {name}"))
+        }
+        _ => event.text(),
+    };
+    v1::Event {
+        revision: event.revision.get(),
+        at_ms: event.at.get(),
+        kind: event.kind().to_owned(),
+        subject: event.subject().to_string(),
+        text,
+        actor: event.actor.as_ref().map_or_else(String::new, ToString::to_string),
+        origin: event.origin.as_ref().map_or_else(String::new, ToString::to_string),
+        request_id: event.request.map_or_else(String::new, |id| id.to_string()),
+    }
+}
+
+pub(crate) fn role(role: Role) -> v1::TokenRole {
+    match role {
+        Role::Read => v1::TokenRole::Read,
+        Role::Operate => v1::TokenRole::Operate,
+        Role::Admin => v1::TokenRole::Admin,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{History, blob, slot, topology, worker};
+
+    #[test]
+    fn a_topology_is_well_only_if_its_processes_are() {
+        let mut history = History::new(1);
+        (1..=2).for_each(|number| history.registers(&format!("w{number}"), 1, "w:7500"));
+        history.stores(blob(1), &[1]);
+        history.submits("words", Some(blob(1)));
+        history.assigns("words", &[slot("w1", 0), slot("w2", 0)]);
+        let words = history.state.topology(&topology("words")).unwrap();
+        let seen = |first: (v1::SlotState, u32), second: (v1::SlotState, u32)| {
+            let mut reported = SlotReports::default();
+            for (name, (state, failures)) in [("w1", first), ("w2", second)] {
+                let (topology, state) = ("words".to_owned(), state.into());
+                let text = "exit code 2".to_owned();
+                let report = v1::SlotReport {
+                    topology,
+                    topology_version: 1,
+                    state,
+                    failures,
+                    text,
+                    ..v1::SlotReport::default()
+                };
+                reported.take(&worker(name), &[report]);
+            }
+            let concerns = super::topology(words, &reported, Redaction::LikelySecrets).concerns;
+            (health(words, &reported), concerns.into_iter().map(|it| it.cause).collect::<Vec<_>>())
+        };
+        use v1::SlotState::{Running, Starting, Waiting};
+        assert_eq!(health(words, &SlotReports::default()), v1::Health::Green, "nothing is known against it");
+        assert_eq!(seen((Running, 0), (Running, 1)), (v1::Health::Green, vec![]));
+        assert_eq!(seen((Running, 0), (Starting, 0)), (v1::Health::Amber, vec![]));
+        let (loops, cause) = ((Waiting, 3), |name| format!("slot {name}/0: exit code 2"));
+        assert_eq!(seen((Running, 0), loops), (v1::Health::Amber, vec![cause("w2")]));
+        assert_eq!(seen(loops, loops), (v1::Health::Red, vec![cause("w1"), cause("w2")]));
+    }
+}

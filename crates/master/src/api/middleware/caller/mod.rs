@@ -1,0 +1,123 @@
+//! Authenticates a caller and checks its permission for the call.
+
+use std::net::{IpAddr, SocketAddr};
+
+use squall_control::{Line, State};
+use squall_types::cluster::{Role, UnixMillis, UserName};
+
+use super::table::{Access, Call};
+use crate::api::fault::Fault;
+use crate::certs::Shown;
+use crate::tokens::{Caller, Denied};
+
+/// A call and the credentials presented with it.
+pub(crate) struct AccessRequest<'a> {
+    pub call: &'a Call,
+    /// The value of the `authorization` header.
+    pub authorization: Option<&'a str>,
+    /// Who is at the other end of the connection by its certificate.
+    pub identity: &'a Shown,
+    /// Whom a master forwards the call for, as it says.
+    pub on_behalf_of: Option<&'a str>,
+    /// Whose stream a master carries, as it says.
+    pub of_worker: Option<&'a str>,
+    pub security: Security,
+}
+
+/// What has to be shown before calls are let in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Security {
+    /// Whether connections are encrypted: then daemons have certificates.
+    pub tls: bool,
+    /// Whether people have to show a token or a certificate.
+    pub tokens: bool,
+}
+
+/// The authenticated caller and the user it acts for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Principal {
+    pub caller: Caller,
+    /// Who stands in the events for what the call does.
+    pub actor: Option<UserName>,
+}
+
+/// A denied call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rejection {
+    pub denied: Denied,
+    /// Who called, if that is known.
+    pub actor: Option<UserName>,
+}
+
+/// Lets a call in, or not. Before there is a cluster there is no state, and no token is good.
+pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixMillis) -> Result<Principal, Rejection> {
+    let is_daemons = matches!(asked.call.access, Access::Open | Access::Master | Access::Worker);
+    // Without encryption there are no certificates: daemons are trusted as far as the network is.
+    let required =
+        if is_daemons { asked.security.tls && asked.call.access != Access::Open } else { asked.security.tokens };
+    let lookup = |hash: &_| state.and_then(|state| state.token(hash, now)).map(|(_, token)| token.clone());
+    // What is open to anyone is open to who shows too little as well.
+    let shown = if asked.call.access == Access::Open { &Ok(None) } else { asked.identity };
+    let caller = Caller::identify(asked.authorization, shown, lookup, now, required)
+        .map_err(|denied| Rejection { denied, actor: None })?;
+    // To who takes its stream it is that worker, whichever master it came by.
+    let carried =
+        asked.of_worker.filter(|_| asked.call.access == Access::Worker && matches!(caller, Caller::Master(_)));
+    let caller = carried.and_then(|name| name.parse().ok()).map_or(caller, Caller::Worker);
+    let allowed = match asked.call.access {
+        Access::Open => Ok(()),
+        Access::Master => caller.may_be_master(),
+        // Which worker it says it is comes with its first word.
+        Access::Worker if matches!(caller, Caller::User { .. }) => {
+            Err(Denied::NotA { who: caller.to_string(), needs: "worker".to_owned() })
+        }
+        Access::Worker => Ok(()),
+        Access::Package if matches!(caller, Caller::Worker(_)) => Ok(()),
+        Access::Package => caller.may(Role::Read),
+        Access::Role(role) => caller.may(role),
+    };
+    allowed.map_err(|denied| Rejection { denied, actor: caller.actor() })?;
+    // A master lets nobody forward who may not, so its word is taken for whose wish it is.
+    let forwarded = asked.on_behalf_of.filter(|_| matches!(caller, Caller::Master(_)));
+    let actor = forwarded.and_then(|name| name.parse().ok()).or_else(|| caller.actor());
+    Ok(Principal { caller, actor })
+}
+
+/// Returns the caller whose permissions a service applies, given the `role` header of an admitted call.
+///
+/// A forwarded call arrives with a master's certificate, but has only its user's role. A master of an earlier release
+/// sends no role, so the user gets the lowest one that allows the call.
+pub(super) fn effective(asked: &AccessRequest<'_>, principal: &Principal, role: Option<&str>) -> Caller {
+    let worker = || asked.of_worker.and_then(|name| name.parse().ok());
+    match (&principal.caller, &principal.actor, asked.call.access) {
+        (Caller::Master(_), Some(name), Access::Role(needed)) => {
+            Caller::User { name: name.clone(), role: role.and_then(|it| it.parse().ok()).unwrap_or(needed) }
+        }
+        // Without TLS, workers fetch attachments with a `read` token, and their names are taken on trust everywhere.
+        (caller @ Caller::User { .. }, _, Access::Package) if !asked.security.tls => {
+            worker().map_or_else(|| caller.clone(), Caller::Worker)
+        }
+        (caller, ..) => caller.clone(),
+    }
+}
+
+impl From<Denied> for Fault {
+    fn from(denied: Denied) -> Self {
+        let grpc =
+            if denied.is_unknown_caller() { tonic::Code::Unauthenticated } else { tonic::Code::PermissionDenied };
+        Self::new(grpc, denied.code(), crate::error::chain(&denied), denied.next_step())
+    }
+}
+
+/// The machine in where a call came from.
+pub(super) fn address(origin: &Line) -> Option<IpAddr> {
+    origin.as_str().parse::<SocketAddr>().ok().map(|address| address.ip())
+}
+
+/// Where a call came from, in a line.
+pub(crate) fn origin(text: Option<String>) -> Line {
+    text.map_or_else(|| Line::lossy("unknown"), |text| Line::lossy(&text))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,278 @@
+//! Request middleware: authentication, authorisation, concurrency limits and forwarding to the leader.
+
+pub(crate) mod caller;
+mod count;
+mod credential;
+mod error_details;
+mod forward;
+mod gateway;
+mod layer;
+mod limiter;
+mod request;
+pub(crate) mod table;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::{Request, Response};
+use squall_control::Line;
+use squall_types::cluster::UnixMillis;
+use squall_types::codes;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::service::Routes;
+
+use crate::api::denials::{Denial, Denials};
+use crate::api::fault::{Answer, Fault};
+use crate::api::request_context::RequestContext;
+use crate::certs::{Identity, Peer};
+use crate::core::Core;
+use crate::http::Readiness;
+use crate::metrics::Metrics;
+pub(crate) use caller::Security;
+use caller::{AccessRequest, Rejection, admit, origin};
+use credential::Credential;
+pub(crate) use gateway::DashboardGateway;
+pub(crate) use layer::MiddlewareLayer;
+use limiter::{LimitExceeded, Limiter};
+pub(crate) use request::FORWARDED;
+use request::{OF_WORKER, ON_BEHALF_OF, ROLE, dispatch, read_body};
+use table::{Access, Call, Place, Sends};
+
+/// How long a call may take whose caller doesn't say.
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// Checks and routes every request to a master.
+pub(crate) struct Middleware {
+    /// There once the master has a cluster.
+    formed: OnceLock<(Arc<Core>, Routes)>,
+    /// What it waits for until then.
+    readiness: watch::Receiver<Readiness>,
+    security: Security,
+    limiter: Arc<Limiter>,
+    metrics: Metrics,
+    longest_message: usize,
+    denials: Arc<Denials>,
+}
+
+/// What one client may ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Limits {
+    /// Requests under way at once, of all clients; one can have half of them.
+    pub in_flight: usize,
+    /// Bytes in a message.
+    pub message: usize,
+}
+
+impl Middleware {
+    pub(crate) fn new(
+        readiness: watch::Receiver<Readiness>,
+        security: Security,
+        limits: Limits,
+        metrics: Metrics,
+    ) -> Self {
+        let limiter = Limiter::new(limits.in_flight);
+        let denials = Arc::default();
+        Self {
+            formed: OnceLock::new(),
+            readiness,
+            security,
+            limiter,
+            metrics,
+            longest_message: limits.message,
+            denials,
+        }
+    }
+
+    /// Calls that were turned away, and aren't on record yet.
+    pub(crate) fn denials(&self) -> Arc<Denials> {
+        self.denials.clone()
+    }
+
+    /// From now on there is a cluster, and these services.
+    pub(crate) fn open(&self, core: Arc<Core>, routes: Routes) {
+        // Opened twice it stays as it was: a master has one cluster.
+        let _ = self.formed.set((core, routes));
+    }
+
+    /// Brings a call to who answers it, and counts it.
+    pub(crate) async fn pass(&self, request: Request<Body>, forming: Routes) -> Response<Body> {
+        let path = request.uri().path().to_owned();
+        let call = table::call(&path);
+        let counted = count::CallTimer::new(&self.metrics, call);
+        let answer = match call {
+            Some(call) => self.bring(call, request, forming).await,
+            None => dispatch(&mut forming.clone(), request).await,
+        };
+        let response = answer.unwrap_or_else(|fault| Status::from(fault).into_http());
+        let response = error_details::add(&path, response);
+        counted.answered(&response);
+        response
+    }
+
+    async fn bring(&self, call: &Call, mut request: Request<Body>, mut forming: Routes) -> Answer<Response<Body>> {
+        let formed = self.formed.get();
+        if call.place == Place::Always {
+            self.admit(call, &request, formed.map(|(core, _)| &**core))?;
+            return dispatch(&mut forming, request).await;
+        }
+        let (core, routes) = formed.ok_or_else(|| self.no_cluster())?;
+        let context = self.admit(call, &request, Some(core))?;
+        // Masters among themselves are few, and must be heard above all else.
+        let of_client = (call.access != Access::Master).then(|| self.limiter.take(caller::address(&context.origin)));
+        let _share = of_client.transpose().map_err(too_many)?;
+        request.extensions_mut().insert(context);
+        let Some(credential) = Credential::of(&request) else { return self.route(call, request, core, routes).await };
+        credential.check(core)?;
+        let routed = self.route(call, request, core, routes);
+        let response = match call.sends {
+            // An admin who revokes their own token must still get the response.
+            Sends::One if call.path == table::REVOKE_TOKEN => return routed.await,
+            Sends::One => routed.await?,
+            Sends::Many => tokio::select! {
+                biased;
+                fault = credential.ended(core.clone()) => return Err(fault),
+                response = routed => response?,
+            },
+        };
+        Ok(credential.guard(core.clone(), response))
+    }
+
+    /// Serves an admitted call here, or forwards it to the leader.
+    async fn route(
+        &self,
+        call: &Call,
+        request: Request<Body>,
+        core: &Arc<Core>,
+        routes: &Routes,
+    ) -> Answer<Response<Body>> {
+        let mut routes = routes.clone();
+        let until = Instant::now() + deadline(&request);
+        match (call.place, call.sends) {
+            (Place::Always | Place::Here, Sends::Many) => dispatch(&mut routes, request).await,
+            (Place::Always | Place::Here, Sends::One) => {
+                let (head, body) = request.into_parts();
+                let body = read_body(body, self.longest_message, until).await?;
+                dispatch(&mut routes, Request::from_parts(head, Body::new(axum::body::Body::from(body)))).await
+            }
+            (Place::Leader | Place::LeaderOrStale, _) => {
+                forward::Forwarding { core, call, until, routes, longest_message: self.longest_message }
+                    .run(request)
+                    .await
+            }
+        }
+    }
+
+    fn admit(&self, call: &Call, request: &Request<Body>, core: Option<&Core>) -> Answer<RequestContext> {
+        let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
+        let peer = request.extensions().get::<Peer>();
+        let identity = peer.map_or(&Ok(None), |peer| &peer.identity);
+        let asked = AccessRequest {
+            call,
+            authorization: header(http::header::AUTHORIZATION.as_str()),
+            identity,
+            on_behalf_of: header(ON_BEHALF_OF),
+            of_worker: header(OF_WORKER),
+            security: self.security,
+        };
+        // Only a master is believed where a call came from first.
+        let believed = !self.security.tls || matches!(identity, Ok(Some(Identity::Master(_))));
+        let first = header(FORWARDED).filter(|_| believed).map(str::to_owned);
+        let address = peer.and_then(|peer| peer.address).map(|address| address.to_string());
+        let origin = origin(first.or(address));
+        let admitted = match core {
+            Some(core) => admit(&asked, Some(&core.read()), core.env.clock.now()),
+            None => admit(&asked, None, UnixMillis::ZERO),
+        };
+        let principal = admitted.map_err(|turned| self.turned_away(call, turned, &origin, core))?;
+        let (caller, actor) = (caller::effective(&asked, &principal, header(ROLE)), principal.actor);
+        Ok(RequestContext { caller, actor, origin, stale: false, request: None })
+    }
+
+    /// Has it put on record that a call was turned away, once there is a cluster to do so.
+    fn turned_away(&self, call: &Call, turned: Rejection, origin: &Line, core: Option<&Core>) -> Fault {
+        let Rejection { denied, actor } = turned;
+        if let Some(core) = core {
+            let path = call.path.trim_start_matches("/squall.").trim_start_matches("v1.");
+            let call = Line::lossy(&format!("{path} ({})", denied.code()));
+            let now = core.cluster_time();
+            let denial = Denial { request: core.own_request(now), call, actor, origin: origin.clone() };
+            self.denials.take(now, denial);
+        }
+        denied.into()
+    }
+
+    fn no_cluster(&self) -> Fault {
+        let reason = match &*self.readiness.borrow() {
+            Readiness::NotReady { reason } | Readiness::Failed { reason } => reason.clone(),
+            Readiness::Ready => "it has only just joined its cluster".to_owned(),
+        };
+        let next_step = "resolve the cause given; the master's log has details";
+        Fault::new(
+            tonic::Code::Unavailable,
+            codes::NO_CLUSTER,
+            format!("this master is not ready: {reason}"),
+            next_step,
+        )
+    }
+}
+
+fn too_many(why: LimitExceeded) -> Fault {
+    let next_step = "try again later, or connect to another master";
+    Fault::new(tonic::Code::ResourceExhausted, codes::TOO_MANY_REQUESTS, why, next_step)
+}
+
+/// How long the caller waits, as it says by gRPC's header.
+fn deadline(request: &Request<Body>) -> Duration {
+    let text = request.headers().get("grpc-timeout").and_then(|value| value.to_str().ok());
+    text.and_then(timeout).unwrap_or(DEADLINE)
+}
+
+/// A `grpc-timeout`: at most eight digits and a unit.
+fn timeout(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let number =
+        Some(digits).filter(|it| it.len() <= 8 && it.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()?;
+    match unit {
+        "H" => Some(Duration::from_secs(number * 3_600)),
+        "M" => Some(Duration::from_secs(number * 60)),
+        "S" => Some(Duration::from_secs(number)),
+        "m" => Some(Duration::from_millis(number)),
+        "u" => Some(Duration::from_micros(number)),
+        "n" => Some(Duration::from_nanos(number)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_s_deadline_is_read_in_each_unit_and_nonsense_is_none() {
+        for (text, wanted) in [
+            ("2H", Some(Duration::from_secs(7_200))),
+            ("3M", Some(Duration::from_secs(180))),
+            ("4S", Some(Duration::from_secs(4))),
+            ("500m", Some(Duration::from_millis(500))),
+            ("7u", Some(Duration::from_micros(7))),
+            ("99999999n", Some(Duration::from_nanos(99_999_999))),
+            ("", None),
+            ("S", None),
+            ("-1S", None),
+            ("999999999S", None),
+            ("5é", None),
+        ] {
+            assert_eq!(timeout(text), wanted, "{text}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_deadline_panics_its_reader(text in "\\PC{0,10}|[0-9]{0,9}[HMSmun]") {
+            let _ = timeout(&text);
+        }
+    }
+}

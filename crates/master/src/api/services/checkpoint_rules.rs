@@ -1,0 +1,162 @@
+//! Refuses new topology versions that would lose the state in checkpoints.
+//!
+//! The leader checks before it proposes. `apply` cannot, because masters of an older release would decide differently.
+
+use squall_control::{Deployed, State, Supported, Target};
+use squall_types::Code;
+use squall_types::cluster::TopologyName;
+use squall_types::topology::Checked;
+
+use super::read;
+use super::upgrade::UpgradeOptions;
+use crate::api::fault::{Answer, Fault};
+
+/// An update would not find the topology's checkpoints.
+pub(super) const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
+
+/// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.
+pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: UpgradeOptions) -> Answer<()> {
+    let old = state.topology(name).filter(|_| how.update);
+    let description = match (to, old) {
+        (Target::Submitted(submit), _) => &submit.description,
+        (Target::Earlier(version), Some(old)) => &old.earlier_version(*version)?.description,
+        (Target::Earlier(_), None) => return Ok(()),
+    };
+    let old = old.filter(|old| old.has_checkpoints());
+    let new = read::checked(read::topology(description)?)?;
+    if new.topology().checkpoints.is_some() {
+        state.require_level(Supported::CHECKPOINTS)?;
+    }
+    if let Some(problem) = new.checkpoint_problem() {
+        return Err(Fault::field("description", problem));
+    }
+    let Some(old) = old else { return Ok(()) };
+    keeps_store(name, old, &new, how)?;
+    // A rollback in place is the way out of a version that never wrote a checkpoint. Slots check what they restore.
+    if new.topology().checkpoints.is_some() && matches!(to, Target::Submitted(_)) {
+        squall_control::takes_over(name, old.shape().checked(), &new)?;
+    }
+    Ok(())
+}
+
+/// Returns `true` if a new version restores the current version's checkpoints.
+pub(crate) fn continues(state: &State, name: &TopologyName, to: &Target) -> bool {
+    state.topology(name).is_some_and(|old| old.has_checkpoints() && has_checkpoints(old, to))
+}
+
+/// Returns `true` if the version that replaces `old` takes checkpoints.
+pub(super) fn has_checkpoints(old: &Deployed, to: &Target) -> bool {
+    let description = match to {
+        Target::Submitted(submit) => Some(&submit.description),
+        Target::Earlier(version) => old.earlier_version(*version).ok().map(|version| &version.description),
+    };
+    description.is_some_and(|it| read::topology(it).is_ok_and(|new| new.checkpoints.is_some()))
+}
+
+fn keeps_store(name: &TopologyName, old: &Deployed, new: &Checked, how: UpgradeOptions) -> Answer<()> {
+    let (cause, next_step) = match (location(old.shape().checked()), location(new)) {
+        (_, None) if !how.in_place => (
+            format!("topology {name} has checkpoints and the new version does not, so it cannot take over the state"),
+            "turn checkpoints on, or use --in-place to start with empty state and the source positions from before \
+             checkpoints were turned on"
+                .to_owned(),
+        ),
+        (Some(old), Some(new)) if old != new => (
+            format!("the new version of {name} uses another checkpoint store, so it would start with empty state"),
+            format!(
+                "keep the store; to change it, run squall deactivate {name} and squall savepoint {name}, kill the \
+                 topology and submit it with --from"
+            ),
+        ),
+        _ => return Ok(()),
+    };
+    Err(Fault::new(tonic::Code::FailedPrecondition, CHECKPOINTS_LEFT_BEHIND, cause, next_step))
+}
+
+/// Identifies the place of a topology's checkpoints, if it takes any. Credentials and endpoints may change.
+fn location(topology: &Checked) -> Option<&str> {
+    Some(topology.topology().checkpoints.as_ref()?.store.url().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use squall_control::{Command, Options, Submit};
+    use squall_types::codes;
+
+    use super::*;
+    use crate::leader::losses;
+    use crate::soft_state::SlotReports;
+    use crate::testing::{History, slot, topology};
+
+    /// Returns an update of `words` with these checkpoint settings and this value type in its table.
+    fn version(checkpoints: Value, value: &str) -> Submit {
+        let mut history = History::new(1);
+        history.submits_keeping("words", None, &["counts"]);
+        let current = history.state.topology(&topology("words")).unwrap().current();
+        let mut description: Value = serde_json::from_str(&current.description).unwrap();
+        description["checkpoints"] = checkpoints;
+        description["components"][1]["keeps"]["counts"]["value"] = value.into();
+        Submit {
+            name: topology("words"),
+            description: description.to_string().into(),
+            package: None,
+            config: [].into(),
+            options: Options::default(),
+            inactive: false,
+            update: true,
+        }
+    }
+
+    fn running(checkpoints: Value) -> History {
+        let mut history = History::new(1);
+        history.done(Command::Submit(Box::new(version(checkpoints, "i64"))));
+        history
+    }
+
+    fn refusal(history: &History, submit: Submit, in_place: bool) -> Option<Code> {
+        let how = UpgradeOptions::back(in_place);
+        admit(&history.state, &topology("words"), &Target::Submitted(submit), how).err().map(|fault| fault.code())
+    }
+
+    fn masters() -> Value {
+        json!({ "interval": "1s" })
+    }
+
+    fn s3(url: &str, region: &str) -> Value {
+        json!({ "interval": "1s", "store": { "s3": { "url": url, "region": region } } })
+    }
+
+    #[test]
+    fn checkpoints_need_their_feature_level() {
+        let old = History::at_level(1, Supported::CELLS);
+        assert_eq!(refusal(&old, version(Value::Null, "i64"), false), None);
+        assert_eq!(refusal(&old, version(masters(), "i64"), false), Some(codes::LEVEL_OUT_OF_REACH));
+        assert_eq!(refusal(&History::new(1), version(masters(), "i64"), false), None);
+    }
+
+    #[test]
+    fn checkpoints_can_be_turned_on_but_turned_off_only_in_place() {
+        assert_eq!(refusal(&running(Value::Null), version(masters(), "i64"), false), None);
+        let off = |in_place| refusal(&running(masters()), version(Value::Null, "i64"), in_place);
+        assert_eq!((off(false), off(true)), (Some(CHECKPOINTS_LEFT_BEHIND), None));
+    }
+
+    #[test]
+    fn an_update_keeps_the_store_and_the_state_types() {
+        let history = running(s3("s3://bucket/a", "east"));
+        let refusal = |checkpoints, value| refusal(&history, version(checkpoints, value), true);
+        assert_eq!(refusal(s3("s3://bucket/a/", "west"), "i64"), None);
+        assert_eq!(refusal(s3("s3://bucket/b", "east"), "i64"), Some(CHECKPOINTS_LEFT_BEHIND));
+        assert_eq!(refusal(masters(), "i64"), Some(CHECKPOINTS_LEFT_BEHIND));
+        assert_eq!(refusal(s3("s3://bucket/a", "east"), "str"), Some(Code::new(5031)));
+    }
+
+    #[test]
+    fn a_lost_slot_loses_no_state_that_is_in_checkpoints() {
+        let mut history = running(masters());
+        history.registers("w", 1, "w:7500");
+        history.assigns("words", &[slot("w", 0)]);
+        assert_eq!(losses::of_slot(&history.state, &slot("w", 0), &topology("words"), &SlotReports::default()), None);
+    }
+}

@@ -1,0 +1,330 @@
+//! Previews a change by applying it to a copy of the state and running the planner on the copy.
+
+use std::sync::Arc;
+
+use squall_control::plan::{self, Move};
+use squall_control::{Command, Deployed, Envelope, Refusal, State, Submit, Target, Upgrade};
+use squall_proto::v1::{self, plan_request::What};
+use squall_types::cluster::{Platform, RequestId, TopologyName, UnixMillis};
+use squall_types::codes;
+
+use super::rollback::{self, Undo};
+use super::upgrade::{self, Placed, UpgradeOptions};
+use super::{checkpoint_rules, costs, enabling, read, rebalance, state_moves};
+use crate::api::convert;
+use crate::api::fault::{Answer, Fault};
+use crate::core::Core;
+use crate::health::uncommitted::Uncommitted;
+use crate::leader::{planner_input, sound};
+use crate::soft_state::View;
+
+/// What would happen.
+pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanResponse> {
+    let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
+    let view = core.leading()?.view().await?;
+    let (at, requests) = (core.cluster_time(), [core.own().request, core.own().request]);
+    let state = core.read().clone();
+    core.env.aside(move || planned(&state, &view, what, at, requests)).await
+}
+
+fn planned(
+    state: &State,
+    view: &View,
+    what: What,
+    at: UnixMillis,
+    [first, second]: [RequestId; 2],
+) -> Answer<v1::PlanResponse> {
+    if let What::Rollback(request) = &what
+        && let Some(undone) = undone(state, request)?
+    {
+        return match rollback::undo(state, view, &read::earlier(request)?.0, request, at) {
+            Undo::Resume(warning) => Ok(v1::PlanResponse { costs: Vec::from_iter(warning), ..undone }),
+            Undo::HandBack(it) => {
+                Ok(v1::PlanResponse { revision: undone.revision, ..upgraded(&it.after, view, &it.upgrade, at)? })
+            }
+        };
+    }
+    let (mut in_place, mut costs) = (Vec::new(), Vec::new());
+    let version = version_of(state, &what)?;
+    version.iter().try_for_each(|it| checkpoint_rules::admit(state, &it.name, &it.to, it.how))?;
+    if let Some(it) = version.as_ref().filter(|it| it.how.update)
+        && let Some(old) = enabling::predecessor(state, &it.name, &it.to)
+    {
+        // Only a refusal matters here, because the plan lists lost state itself.
+        enabling::plan(state, &view.reported, old, false)?;
+    }
+    let command = match version {
+        Some(it) if upgrade::is_beside(state, &it.name, it.has_program, it.how) => {
+            return upgraded(state, view, &it.how.to(it.name, it.to), at);
+        }
+        Some(it) => {
+            let old = state.topology(&it.name).filter(|old| old.slots().next().is_some());
+            if checkpoint_rules::continues(state, &it.name, &it.to) {
+                costs.extend(old.map(costs::from_checkpoint));
+            } else {
+                in_place = lost_in_place(state, &it);
+                costs.extend(old.map(costs::in_place));
+            }
+            it.in_place()
+        }
+        None => command(what)?,
+    };
+    let (mut ends, mut uncommitted) = (Vec::new(), None);
+    let mut changed = state.clone();
+    apply(&mut changed, command.clone(), first, at)?;
+    if let Command::Kill { name, .. } = command {
+        if let Some(topology) = state.topology(&name) {
+            (ends, costs) = (ended(topology, "its topology is killed"), vec![costs::kill(topology)]);
+            uncommitted = Uncommitted::of(state, view, topology).map(|it| it.concern(topology));
+        }
+        // Its end, which is what a plan of it is to show.
+        apply(&mut changed, Command::FinishKill(name), second, at)?;
+    }
+    let input = planner_input(&changed, &view.workers, at);
+    let plan = sound(&input, plan::plan(&input))?;
+    let mut response = response(state.revision().get(), &changed, &plan);
+    for it in response.moves.iter_mut().filter(|it| it.component.is_empty()) {
+        // It is no more in what is planned.
+        let was = it.topology.parse().ok().and_then(|name: TopologyName| state.topology(&name));
+        it.component = was.map_or_else(String::new, |was| component_of(was, it));
+    }
+    response.moves.extend(ends);
+    response.concerns.extend(uncommitted);
+    response.states.extend(in_place);
+    for (name, goal) in &plan.assignments {
+        response.states.extend(state_moves::moved(state, &changed, name, goal));
+        costs.extend(costs::places(state, &changed, name, goal));
+    }
+    costs.dedup();
+    Ok(v1::PlanResponse { costs, ..response })
+}
+
+fn apply(state: &mut State, command: Command, request: RequestId, at: UnixMillis) -> Answer<()> {
+    let envelope = Envelope { request, at, actor: None, origin: None, expected: None, command };
+    state.apply(state.revision().next(), &envelope).reply.map(|_| ()).map_err(Fault::from)
+}
+
+/// A version that a change would make.
+struct Versioned {
+    name: TopologyName,
+    to: Target,
+    has_program: bool,
+    how: UpgradeOptions,
+}
+
+impl Versioned {
+    fn submitted(submit: Submit, has_program: bool, how: UpgradeOptions) -> Self {
+        Self { name: submit.name.clone(), to: Target::Submitted(submit), has_program, how }
+    }
+
+    /// Where the version before it is, which ends.
+    fn in_place(self) -> Command {
+        match self.to {
+            Target::Submitted(submit) => Command::Submit(Box::new(submit)),
+            Target::Earlier(to) => Command::Rollback { name: self.name, to },
+        }
+    }
+}
+
+/// The version that a submit or a rollback would make, or a rebalance to more executors than there are tasks.
+fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
+    match what {
+        What::Submit(header) => {
+            let how = UpgradeOptions::of(header.options.as_ref());
+            let has_program = !header.package.is_empty();
+            let (mut submit, _) = read::submit(header.clone())?;
+            read::attachments(state, &submit.description)?;
+            upgrade::prepare(state, &mut submit, how)?;
+            // The package and attachments are not uploaded for a plan, so leave them out.
+            let mut description = read::checked(read::topology(&submit.description)?)?.describe();
+            Platform::of(&submit.description).into_iter().flatten().for_each(|it| it.add_to(&mut description));
+            let description = description.to_string().into();
+            Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, how)))
+        }
+        What::Rebalance(request) => {
+            let how = rebalance::how(request.in_place);
+            let grown = rebalance::grown(state, &read::rebalance(request.clone())?)?;
+            Ok(grown.map(|submit| Versioned::submitted(submit, true, how)))
+        }
+        What::Rollback(request) => {
+            let (name, to) = read::earlier(request)?;
+            let has_program = upgrade::has_package(state, &name, to);
+            let (to, _) = rollback::target(state, &name, to, request.reset_parallelism)?;
+            Ok(Some(Versioned { name, to, has_program, how: UpgradeOptions::back(request.in_place) }))
+        }
+        What::Kill(_) | What::Drain(_) => Ok(None),
+    }
+}
+
+/// What a new version in place would lose.
+fn lost_in_place(state: &State, version: &Versioned) -> Vec<v1::StateMove> {
+    let topology = state.topology(&version.name).filter(|_| version.how.update);
+    topology
+        .map_or_else(Vec::new, |it| state_moves::lost(it, "the old processes stop first, so the state starts empty"))
+}
+
+/// What a rollback would do that undoes an upgrade: the new version ends, and with it what it has counted.
+fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::PlanResponse>> {
+    let (name, to) = read::earlier(request)?;
+    let Some((_, old)) = upgrade::to_undo(state, &name, to, false)? else { return Ok(None) };
+    let (Some(topology), Some(beside)) = (state.topology(&name), state.beside(&name)) else { return Ok(None) };
+    let new = if beside.is_new() { beside.other() } else { topology };
+    let runs = |version| format!("version {} stops, and version {version} continues", new.current().version);
+    // Until the switch nothing has been counted in the new version.
+    let since = format!("version {old} resumes from its state at the switchover");
+    let is_kept = beside.is_new() || beside.other().has_checkpoints();
+    let states = if is_kept { Vec::new() } else { state_moves::lost(new, &since) };
+    let (revision, moves) = (state.revision().get(), ended(new, &runs(old)));
+    Ok(Some(v1::PlanResponse { revision, moves, states, ..v1::PlanResponse::default() }))
+}
+
+/// What an upgrade would do: where its version goes, and what it takes over.
+fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> Answer<v1::PlanResponse> {
+    let Placed { candidate, assignment, plan } = upgrade::place(state, view, upgrade, at)?;
+    if !assignment.unplaced.is_empty() {
+        let unplaced = convert::count(assignment.unplaced.len());
+        return Err(Refusal::NoRoomBeside { name: upgrade.name.clone(), unplaced }.into());
+    }
+    let old = state.topology(&upgrade.name);
+    let from = old.map_or(0, |it| it.current().version.get());
+    let again = match &upgrade.to {
+        Target::Earlier(to) => old.and_then(|it| it.earlier_version(*to).ok()),
+        Target::Submitted(_) => None,
+    };
+    let again = again.map_or_else(String::new, |it| format!(", a copy of version {},", it.version));
+    let to = format!("{}{again}", candidate.current().version);
+    let moved = assignment.places.iter().map(|(executor, slot)| v1::Move {
+        topology: upgrade.name.to_string(),
+        component: convert::component(&candidate, *executor),
+        first_task: executor.first.get().into(),
+        last_task: executor.last.get().into(),
+        from: None,
+        to: Some(convert::slot(slot)),
+        reason: format!("version {to} starts alongside version {from}, which stops once the new version is healthy"),
+    });
+    let mut others = plan;
+    others.assignments.retain(|name, _| !name.is_beside());
+    others.moves.retain(|it| !it.topology.is_beside());
+    let mut response = response(state.revision().get(), state, &others);
+    response.moves.splice(0..0, moved);
+    if let Some(old) = old {
+        response.states = state_moves::inherited(old, &candidate);
+        response.costs = vec![costs::beside(old, &assignment, upgrade.keeps)];
+    }
+    Ok(response)
+}
+
+fn command(what: What) -> Answer<Command> {
+    Ok(match what {
+        What::Submit(header) => Command::Submit(Box::new(read::submit(header)?.0)),
+        What::Kill(name) => Command::Kill { name: read::parsed("kill", &name)?, wait: Some(std::time::Duration::ZERO) },
+        What::Rebalance(request) => Command::Rebalance(read::rebalance(request)?),
+        What::Drain(worker) => Command::Drain(read::parsed("drain", &worker)?),
+        What::Rollback(request) => {
+            let (name, to) = read::earlier(&request)?;
+            Command::Rollback { name, to }
+        }
+    })
+}
+
+/// What a version gives up that ends.
+fn ended(topology: &Deployed, reason: &str) -> Vec<v1::Move> {
+    let executors = convert::executors(topology).into_iter().filter(|executor| executor.slot.is_some());
+    let end = |executor: v1::Executor| v1::Move {
+        topology: topology.name().to_string(),
+        component: executor.component,
+        first_task: executor.first_task,
+        last_task: executor.last_task,
+        from: executor.slot,
+        to: None,
+        reason: reason.to_owned(),
+    };
+    executors.map(end).collect()
+}
+
+fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse {
+    let mut unplaced = Vec::new();
+    for (name, assignment) in &plan.assignments {
+        let Some(topology) = state.topology(name) else { continue };
+        unplaced.extend(assignment.unplaced.iter().map(|(id, reason)| v1::Executor {
+            slot: None,
+            reason: Some(convert::unplaced(topology, *id, reason)),
+            ..convert::executor(topology, *id)
+        }));
+    }
+    let concern = |stuck: &plan::Stuck| {
+        let why = stuck.why.to_string();
+        let (cause, next_step) = why.split_once("; ").unwrap_or((&why, ""));
+        let (executor, name) = (stuck.executor, &stuck.topology);
+        let component = state.topology(name).map(|it| convert::component(it, executor)).unwrap_or_default();
+        v1::Concern {
+            health: v1::Health::Amber.into(),
+            subject: format!("worker {}", stuck.slot.worker),
+            code: codes::UNPLACED.to_string(),
+            cause: format!("executor {component}{executor} of {name} would stay on the worker: {cause}"),
+            next_step: next_step.to_owned(),
+            consequence: false,
+        }
+    };
+    v1::PlanResponse {
+        revision,
+        moves: plan.moves.iter().map(shown).collect(),
+        unplaced,
+        concerns: plan.stuck.iter().map(concern).collect(),
+        ..v1::PlanResponse::default()
+    }
+}
+
+/// The component of an executor that a topology has.
+fn component_of(topology: &Deployed, it: &v1::Move) -> String {
+    let executors = convert::executors(topology).into_iter();
+    let same = |executor: &v1::Executor| (executor.first_task, executor.last_task) == (it.first_task, it.last_task);
+    executors.into_iter().find(same).map_or_else(String::new, |executor| executor.component)
+}
+
+fn shown(change: &Move) -> v1::Move {
+    v1::Move {
+        topology: change.topology.to_string(),
+        component: change.component.as_ref().map_or_else(String::new, ToString::to_string),
+        first_task: change.executor.first.get().into(),
+        last_task: change.executor.last.get().into(),
+        from: change.from.as_ref().map(convert::slot),
+        to: change.to.as_ref().map(convert::slot),
+        reason: change.reason.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::{RollbackReason, UpgradeStep};
+
+    use super::*;
+    use crate::testing::{History, blob, slot};
+
+    #[test]
+    fn going_back_from_an_upgrade_ends_the_new_version_and_what_it_has_counted() {
+        let mut history = History::new(1);
+        history.registers("w", 1, "w:7500");
+        history.stores(blob(1), &[1]);
+        history.submits("words", Some(blob(1)));
+        history.assigns("words", &[slot("w", 0)]);
+        let request = v1::RollbackRequest { name: "words".to_owned(), ..v1::RollbackRequest::default() };
+        let undone = |history: &History| undone(&history.state, &request);
+        assert_eq!(undone(&history).unwrap(), None, "there is none");
+        history.upgrades("words", &[slot("w", 1)]);
+        let planned = undone(&history).unwrap().unwrap();
+        assert!(!planned.moves.is_empty() && planned.states.is_empty(), "{planned:?}");
+        for ended in planned.moves {
+            assert_eq!((ended.from.map(|slot| slot.number), ended.to), (Some(1), None));
+            assert_eq!(ended.reason, "version 2 stops, and version 1 continues");
+        }
+        [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch]
+            .into_iter()
+            .for_each(|stride| history.steps("words", stride));
+        let planned = undone(&history).unwrap().unwrap();
+        assert_eq!(planned.moves[0].reason, "version 2 stops, and version 1 continues");
+        assert_eq!(planned.states[0].text, "version 1 resumes from its state at the switchover");
+        history.steps("words", UpgradeStep::Undo(RollbackReason::ByHand));
+        assert!(undone(&history).is_err(), "it is being undone");
+    }
+}

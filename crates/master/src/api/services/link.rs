@@ -1,0 +1,294 @@
+//! The `WorkerLink` gRPC service: one stream between each worker and the leader.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt};
+use squall_control::plan::WorkerStatus;
+use squall_control::{Capacity, Command, Line, Refusal, Registration};
+use squall_proto::v1::worker_message::Kind;
+use squall_proto::v1::{self, worker_link_server::WorkerLink};
+use squall_types::cluster::{ClusterId, Fingerprint, Platform, Revision, WorkerIncarnation, WorkerName};
+use squall_types::codes;
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::read;
+use crate::api::convert::message;
+use crate::api::fault::{Answer, Fault};
+use crate::api::request_context::RequestContext;
+use crate::core::Core;
+use crate::leader::clocks::MAX_SKEW;
+use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, Witnessed};
+use crate::platforms;
+use crate::tokens::{Caller, Denied};
+
+/// How long a worker may take to say who it is.
+const HELLO: Duration = Duration::from_secs(5);
+/// Messages down that wait for a slow worker. One that takes none for so long is cut off by its own heartbeats.
+const DOWN: usize = 64;
+/// The most slots, and reports of them.
+const MOST_SLOTS: usize = 1_024;
+/// The most workers that one speaks of.
+const MOST_WITNESSED: usize = 4_096;
+
+/// The largest message from a worker. It fits the reports of [`MOST_SLOTS`] slots, whatever `limits.message` is.
+pub(crate) const MAX_MESSAGE: usize = 32 << 20;
+/// The most tags that a registration can hold.
+const MAX_TAGS: usize = 64;
+
+/// The most concerns of a worker that are shown.
+const MOST_CONCERNS: usize = 64;
+
+/// Keeps the streams of workers.
+#[derive(Clone)]
+pub(crate) struct LinkService(pub Arc<Core>);
+
+/// What goes down to a worker.
+type Down = Pin<Box<dyn Stream<Item = Result<v1::MasterMessage, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl WorkerLink for LinkService {
+    type LinkStream = Down;
+
+    async fn link(&self, request: Request<Streaming<v1::WorkerMessage>>) -> Result<Response<Down>, Status> {
+        let leading = self.0.leading()?;
+        let (down, downward) = mpsc::channel(DOWN);
+        let context = read::context(&request)?;
+        let serving = Serving { core: self.0.clone(), leading, context, up: request.into_inner(), down };
+        // Dropped with the stream: a worker that goes away takes this with it.
+        let served = futures_util::stream::once(serving.run())
+            .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
+        let messages = tokio_stream::wrappers::ReceiverStream::new(downward).map(Ok);
+        Ok(Response::new(Box::pin(futures_util::stream::select(messages, served))))
+    }
+}
+
+/// Checks that a caller with a worker's certificate uses that worker's name. A master may act for any worker.
+pub(super) fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
+    match caller {
+        Caller::Worker(name) if name != worker => {
+            Err(Denied::NotA { who: caller.to_string(), needs: format!("worker {worker}") }.into())
+        }
+        Caller::Worker(_) | Caller::Master(_) | Caller::Anyone | Caller::User { .. } => Ok(()),
+    }
+}
+
+/// One worker's stream.
+struct Serving {
+    core: Arc<Core>,
+    leading: Arc<LeaderHandle>,
+    context: RequestContext,
+    up: Streaming<v1::WorkerMessage>,
+    down: mpsc::Sender<v1::MasterMessage>,
+}
+
+impl Serving {
+    async fn run(mut self) -> Answer<()> {
+        let hello = self.hello().await?;
+        let worker: WorkerName = read::parsed("hello.name", &hello.name)?;
+        may_be(&self.context.caller, &worker)?;
+        let registration = registration(&hello)?;
+        let (reports, witnessed) = (reports(&hello.reports)?, witnessed(&hello.witnessed)?);
+        self.belongs(&hello)?;
+        if let Some(next_incarnation) = self.next_incarnation(&worker, &hello).await? {
+            let welcome = v1::Welcome { next_incarnation, ..v1::Welcome::default() };
+            let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
+            // The worker hangs up once it has read that.
+            let _ = tokio::time::timeout(HELLO, self.up.message()).await;
+            return Ok(());
+        }
+        self.register(&worker, &registration).await?;
+        let ticket = self.core.env.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        self.welcome(ticket.clone()).await;
+        let (incarnation, down) = (registration.incarnation, self.down.clone());
+        let applied = Revision::new(hello.revision);
+        let attached = Attached { worker, incarnation, reports, witnessed, applied, down, ticket };
+        let (link, replaced) = self.leading.attach(attached).await?;
+        let ended = tokio::select! {
+            ended = self.listen(&link) => ended,
+            () = replaced.cancelled() => Err(replaced_by_another()),
+        };
+        // A leader that is none any more needs not be told.
+        let _ = self.leading.send(LeaderMessage::Closed(link)).await;
+        ended
+    }
+
+    async fn hello(&mut self) -> Answer<v1::Hello> {
+        let first = tokio::time::timeout(HELLO, self.up.message())
+            .await
+            .map_err(|_| out_of_turn("the worker did not send a hello message"))?;
+        match first.ok().flatten().and_then(|message| message.kind) {
+            Some(Kind::Hello(hello)) => Ok(hello),
+            Some(_) | None => Err(out_of_turn("the worker's first message was not a hello")),
+        }
+    }
+
+    fn belongs(&self, hello: &v1::Hello) -> Answer<()> {
+        let cluster = self.core.me.cluster;
+        let belongs = hello.cluster_id.is_empty() || hello.cluster_id == cluster.to_string();
+        if belongs { Ok(()) } else { Err(stranger(&hello.cluster_id, cluster)) }
+    }
+
+    /// Returns the incarnation that a daemon must take if it only looks older than the registered one.
+    ///
+    /// Incarnations start at the wall clock. A daemon with an empty disk is therefore refused if its own clock was
+    /// behind at its start, or its predecessor's was ahead.
+    async fn next_incarnation(&self, worker: &WorkerName, hello: &v1::Hello) -> Answer<Option<u64>> {
+        let known = self.core.read().worker(worker).map_or(0, |it| it.registration.incarnation.get());
+        if known <= hello.incarnation || hello.started_ms == 0 {
+            return Ok(None);
+        }
+        let was_wrong = known < hello.started_ms || known > self.core.wall_time().plus(MAX_SKEW).get();
+        let view = self.leading.view().await?;
+        let status = view.workers.get(worker).map(|it| it.standing);
+        let is_gone = matches!(status, Some(WorkerStatus::CutOff | WorkerStatus::Left | WorkerStatus::Dead));
+        Ok((was_wrong && is_gone).then(|| known.saturating_add(1)))
+    }
+
+    async fn register(&self, worker: &WorkerName, registration: &Registration) -> Answer<()> {
+        let known = self.core.read().worker(worker).map(|it| it.registration.clone());
+        if known.as_ref() == Some(registration) {
+            return Ok(());
+        }
+        let (name, given) = (worker.clone(), registration.incarnation);
+        let decided = match known.map(|it| it.incarnation).filter(|known| *known > given) {
+            // It tries again and again: the log needs none of that.
+            Some(known) => Err(Refusal::StaleWorker { name, known, given }.into()),
+            None => {
+                let command = Command::RegisterWorker { name, registration: registration.clone() };
+                self.core.decide(self.core.on_behalf_of(self.context.clone()), command).await
+            }
+        };
+        if let Err(fault) = &decided
+            && fault.code() == codes::STALE_WORKER
+        {
+            self.leading.send(LeaderMessage::TurnedAway(worker.clone(), fault.failure().cause.clone())).await?;
+        }
+        decided.map(|_| ())
+    }
+
+    async fn welcome(&self, ticket: String) {
+        let welcome = {
+            let state = self.core.read();
+            v1::Welcome {
+                cluster_id: self.core.me.cluster.to_string(),
+                epoch: state.epoch().get(),
+                heartbeat_ms: self.leading.heartbeat_millis(),
+                masters: state.members().values().map(|member| member.seat.address.to_string()).collect(),
+                ticket,
+                next_incarnation: 0,
+            }
+        };
+        // One that can't be told is gone, which listening finds out.
+        let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
+    }
+
+    async fn listen(&mut self, link: &Link) -> Answer<()> {
+        loop {
+            let next = tokio::select! {
+                next = self.up.message() => next,
+                () = self.leading.over() => return Err(self.core.leading().err().unwrap_or_else(|| out_of_turn("another leader has taken over"))),
+            };
+            let Ok(Some(message)) = next else { return Ok(()) };
+            let said = match message.kind.ok_or_else(|| out_of_turn("the worker sent an empty message"))? {
+                Kind::Hello(_) => return Err(out_of_turn("the worker sent a second hello")),
+                Kind::Heartbeat(beat) => {
+                    let settled = beat.leaving && self.leading.is_settled(&self.core.read(), &link.worker);
+                    let answer = v1::MasterHeartbeat { number: beat.number, settled, next_bytes: 0 };
+                    // A worker that takes no answers is deaf; its own clock tells it so.
+                    let _ = self.down.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
+                    let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
+                    let concerns = beat.concerns.into_iter().take(MOST_CONCERNS).collect();
+                    self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
+                    let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
+                    LeaderMessage::Beat { link: link.clone(), reports, concerns, witnessed, applied, leaving }
+                }
+                Kind::Stats(stats) => LeaderMessage::Stats { link: link.clone(), stats },
+                Kind::ProbeResult(result) => LeaderMessage::Probed { id: result.id, answered: result.answered },
+                Kind::Goodbye(_) => LeaderMessage::Goodbye(link.clone()),
+            };
+            self.leading.send(said).await?;
+        }
+    }
+}
+
+pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
+    let capacity = hello.capacity.unwrap_or_default();
+    let slots = u16::try_from(hello.slots).ok().filter(|slots| usize::from(*slots) <= MOST_SLOTS);
+    let tags = hello.tags.iter().map(|tag| Line::new(tag).map_err(|error| Fault::field("hello.tags", error)));
+    let platform = hello.platform.parse::<Platform>().ok().filter(|_| hello.tags.len() < MAX_TAGS);
+    let tags = tags.chain(platform.map(|platform| Ok(platforms::host_tag(&platform))));
+    Ok(Registration {
+        incarnation: WorkerIncarnation::new(hello.incarnation),
+        address: read::parsed("hello.address", &hello.address)?,
+        zone: read::parsed("hello.zone", &hello.zone)?,
+        tags: tags.collect::<Answer<_>>()?,
+        slots: slots.ok_or_else(|| Fault::field("hello.slots", format!("the limit per worker is {MOST_SLOTS}")))?,
+        capacity: Capacity { cpu_percent: capacity.cpu_percent, memory_mib: capacity.memory_mib },
+    })
+}
+
+/// Slots as reported, checked.
+pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<v1::SlotReport>> {
+    if reports.len() > MOST_SLOTS {
+        return Err(Fault::field("reports", format!("a worker may have at most {MOST_SLOTS} slots")));
+    }
+    for report in reports {
+        Line::new(&report.address).map_err(|error| Fault::field("reports.address", error))?;
+        if !report.certificate.is_empty() && Fingerprint::read(&report.certificate).is_none() {
+            return Err(Fault::field("reports.certificate", "not a SHA-256 fingerprint"));
+        }
+    }
+    Ok(reports.to_vec())
+}
+
+/// What a worker says of others, checked.
+pub(super) fn witnessed(said: &[v1::Witnessed]) -> Answer<Vec<Witnessed>> {
+    if said.len() > MOST_WITNESSED {
+        return Err(Fault::field("witnessed", format!("at most {MOST_WITNESSED} workers may be listed")));
+    }
+    let one = |it: &v1::Witnessed| -> Answer<Witnessed> {
+        let worker = read::parsed("witnessed.worker", &it.worker)?;
+        Ok(Witnessed { worker, silent: Duration::from_millis(it.silent_ms) })
+    };
+    said.iter().map(one).collect()
+}
+
+fn out_of_turn(cause: &str) -> Fault {
+    Fault::new(
+        tonic::Code::InvalidArgument,
+        codes::LINK_OUT_OF_TURN,
+        cause,
+        "run compatible releases on workers and masters",
+    )
+}
+
+/// One that a worker gave up may arrive after the one that it keeps: it has to call again, for this one isn't listened to any more.
+fn replaced_by_another() -> Fault {
+    let cause = "a newer stream from this worker replaced this one";
+    let next_step = "wait for the worker to reconnect";
+    Fault::new(tonic::Code::Aborted, codes::LINK_OUT_OF_TURN, cause, next_step)
+}
+
+fn stranger(theirs: &str, ours: ClusterId) -> Fault {
+    let cause = format!("the worker belongs to cluster {}, not {ours}", Line::lossy(theirs));
+    let next_step = "configure the worker with its own cluster's masters; or, to move it to this cluster, start it on an \
+         empty data directory";
+    Fault::new(tonic::Code::FailedPrecondition, codes::LINK_OUT_OF_TURN, cause, next_step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_is_who_its_certificate_says_and_no_other() {
+        let named = |name: &str| -> WorkerName { name.parse().unwrap() };
+        let caller = Caller::Worker(named("w1"));
+        assert!(may_be(&caller, &named("w1")).is_ok());
+        assert!(may_be(&caller, &named("w2")).is_err());
+        assert!(may_be(&Caller::Master("m1".parse().unwrap()), &named("w2")).is_ok());
+    }
+}

@@ -1,0 +1,321 @@
+//! Streams a topology's logs from its workers to the caller, buffering only while the caller is slow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt as _};
+use squall_control::{Deployed, StandbyVersion};
+use squall_proto::internal::slot_logs_client::SlotLogsClient;
+use squall_proto::internal::{FindLogs, ReadLogs};
+use squall_proto::{Failure, slot, v1};
+use squall_types::cluster::{SlotId, TopologyName};
+use squall_types::{ComponentId, codes};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use super::read;
+use crate::api::convert;
+use crate::api::fault::{Answer, Fault};
+use crate::core::Core;
+
+/// Messages that wait for a slow caller.
+const WAITING: usize = 16;
+/// How often is looked whether the topology has other slots, while they are followed.
+const LOOK: Duration = Duration::from_secs(1);
+/// The most slots that are read at once.
+const MOST_SLOTS: usize = 512;
+/// The most components that can be named.
+const MOST_COMPONENTS: usize = 256;
+
+/// A stream of lines.
+pub(crate) type Lines = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Status>> + Send>>;
+
+/// What slots wrote, as asked for.
+pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<Lines> {
+    let name: TopologyName = read::parsed("name", &request.name)?;
+    if request.components.len() > MOST_COMPONENTS {
+        return Err(Fault::field("components", format!("at most {MOST_COMPONENTS} components may be listed")));
+    }
+    core.barrier().await?;
+    {
+        let state = core.read();
+        let topology = state.topology(&name).ok_or_else(|| Fault::from(state.unknown_topology(&name)))?;
+        let checked = topology.shape().checked();
+        for component in &request.components {
+            if !checked.components().iter().any(|it| it.id.as_str() == component) {
+                let cause = format!("components: {name} has no component {component}");
+                let next_step = format!("squall describe {name} lists the components");
+                return Err(Fault::new(tonic::Code::InvalidArgument, codes::BAD_REQUEST, cause, next_step));
+            }
+        }
+    }
+    let (lines, receiver) = mpsc::channel(WAITING);
+    let reading = Reading { core: core.clone(), name, request, lines };
+    // Dropped with the stream: who goes away takes it along.
+    let read = futures_util::stream::once(reading.run())
+        .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
+    let receiver = tokio_stream::wrappers::ReceiverStream::new(receiver);
+    Ok(Box::pin(futures_util::stream::select(receiver, read)))
+}
+
+struct Reading {
+    core: Arc<Core>,
+    name: TopologyName,
+    request: v1::LogsRequest,
+    lines: mpsc::Sender<Result<v1::LogsResponse, Status>>,
+}
+
+impl Reading {
+    async fn run(self) -> Answer<()> {
+        let mut under_way = JoinSet::new();
+        // Slots that are read, and how far those were that were read before: what they had is not told twice.
+        let (mut open, mut had) = (BTreeSet::new(), had(&self.request));
+        let mut left = self.left().await?;
+        loop {
+            let is_gone = self.core.read().topology(&self.name).is_none();
+            let slots = self.slots().await?.into_iter().map(|it| (it, self.request.follow));
+            for ((slot, way), goes_on) in slots.chain(std::mem::take(&mut left).into_iter().map(|it| (it, false))) {
+                if open.len() < MOST_SLOTS && open.insert(slot.clone()) {
+                    let asked = ReadLogs { follow: goes_on, ..asked(&self.request, &slot, had.get(&slot)) };
+                    let (core, lines) = (self.core.clone(), self.lines.clone());
+                    under_way.spawn(async move {
+                        let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
+                        let notice = follow(&core, &slot, way, asked, &mut marks, &lines).await.err();
+                        if let Some(notice) = notice {
+                            let slot = Some(convert::slot(&slot));
+                            let _ = lines.send(Ok(v1::LogsResponse { slot, notice, ..Default::default() })).await;
+                        }
+                        (slot, marks)
+                    });
+                }
+            }
+            if !self.request.follow {
+                while under_way.join_next().await.is_some() {}
+                return Ok(());
+            }
+            let until = tokio::time::sleep(LOOK);
+            tokio::pin!(until);
+            loop {
+                tokio::select! {
+                    // Its processes have had a moment for their last words.
+                    () = &mut until => if is_gone { return Ok(()) } else { break },
+                    () = self.lines.closed() => return Ok(()),
+                    Some(ended) = under_way.join_next() => {
+                        if let Ok((slot, marks)) = ended {
+                            open.remove(&slot);
+                            had.insert(slot, marks);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns all slots that still have logs of the topology, such as those of a version that was rolled back.
+    ///
+    /// Their components are unknown, so a request for some components skips them, unless no other logs are left.
+    async fn left(&self) -> Answer<Vec<(SlotId, WorkerEndpoint)>> {
+        if !self.request.components.is_empty()
+            && !self.core.read().topology(&self.name).is_some_and(Deployed::is_finished)
+        {
+            return Ok(Vec::new());
+        }
+        let tickets = self.core.leading()?.view().await?.tickets;
+        let mut asked = JoinSet::new();
+        for (worker, ticket) in tickets {
+            let Some(it) = self.core.read().worker(&worker).map(|it| it.registration.address.to_string()) else {
+                continue;
+            };
+            let way = WorkerEndpoint { address: it, ticket: Some(ticket) };
+            let (core, topology) = (self.core.clone(), self.name.to_string());
+            asked.spawn(async move {
+                let found = tokio::time::timeout(LOOK, find(&core, &way, topology)).await;
+                let slot = |number| {
+                    Some((SlotId { worker: worker.clone(), number: u16::try_from(number).ok()? }, way.clone()))
+                };
+                found.ok().flatten().unwrap_or_default().into_iter().filter_map(slot).collect::<Vec<_>>()
+            });
+        }
+        Ok(asked.join_all().await.concat())
+    }
+
+    /// The topology's slots that are wanted, each with the way to its worker.
+    async fn slots(&self) -> Answer<BTreeMap<SlotId, WorkerEndpoint>> {
+        let tickets = self.core.leading()?.view().await?.tickets;
+        let state = self.core.read();
+        // One that was killed while it was followed has none.
+        let Some(topology) = state.topology(&self.name) else { return Ok(BTreeMap::new()) };
+        let way = |slot: &SlotId| WorkerEndpoint {
+            address: state.worker(&slot.worker).map_or_else(String::new, |it| it.registration.address.to_string()),
+            ticket: tickets.get(&slot.worker).cloned(),
+        };
+        // A new version has most to say while it doesn't run yet.
+        let beside = state.beside(&self.name).map(StandbyVersion::other);
+        let wanted = [topology].into_iter().chain(beside).flat_map(|it| wanted(it, &self.request.components));
+        Ok(wanted.map(|slot| (slot.clone(), way(slot))).collect())
+    }
+}
+
+/// Slots that run one of these components; all, if none is named.
+fn wanted<'a>(topology: &'a Deployed, components: &[String]) -> BTreeSet<&'a SlotId> {
+    let checked = topology.shape().checked();
+    let named = |id: &ComponentId| components.is_empty() || components.iter().any(|it| it == id.as_str());
+    let places = topology.assignment().into_iter().flat_map(|assignment| &assignment.places);
+    places
+        .filter(|(executor, _)| {
+            checked.component_of(executor.first).is_some_and(|index| named(&checked.component(index).id))
+        })
+        .map(|(_, slot)| slot)
+        .collect()
+}
+
+/// Connection details of a worker's daemon.
+#[derive(Clone)]
+struct WorkerEndpoint {
+    address: String,
+    ticket: Option<String>,
+}
+
+/// How far the two files of a slot were read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Marks {
+    stdout: Option<v1::LogMark>,
+    stderr: Option<v1::LogMark>,
+}
+
+impl Marks {
+    fn of(&mut self, source: v1::LogSource) -> &mut Option<v1::LogMark> {
+        if source == v1::LogSource::Stderr { &mut self.stderr } else { &mut self.stdout }
+    }
+}
+
+/// How far slots were read by an earlier stream of the caller's.
+fn had(request: &v1::LogsRequest) -> BTreeMap<SlotId, Marks> {
+    let mut had = BTreeMap::<_, Marks>::new();
+    for place in &request.after {
+        let slot = place
+            .slot
+            .as_ref()
+            .and_then(|it| Some(SlotId { worker: it.worker.parse().ok()?, number: u16::try_from(it.number).ok()? }));
+        if let Some(slot) = slot {
+            *had.entry(slot).or_default().of(place.source()) = place.mark;
+        }
+    }
+    had
+}
+
+fn asked(request: &v1::LogsRequest, slot: &SlotId, had: Option<&Marks>) -> ReadLogs {
+    ReadLogs {
+        stdout_after: had.and_then(|marks| marks.stdout),
+        stderr_after: had.and_then(|marks| marks.stderr),
+        number: slot.number.into(),
+        topology: request.name.clone(),
+        follow: request.follow,
+        grep: request.grep.clone(),
+        since_ms: request.since_ms,
+        // It counts for a file without a mark: nothing of that has been told.
+        tail: request.tail,
+    }
+}
+
+/// What a worker is asked, with the ticket that it wants to see; none, if there is none.
+fn with_ticket<T>(way: &WorkerEndpoint, asked: T) -> Option<tonic::Request<T>> {
+    let mut request = tonic::Request::new(asked);
+    request.metadata_mut().insert(slot::TICKET, way.ticket.as_deref()?.parse().ok()?);
+    Some(request)
+}
+
+/// The slots of a worker where a topology's files are.
+async fn find(core: &Core, way: &WorkerEndpoint, topology: String) -> Option<Vec<u32>> {
+    let request = with_ticket(way, FindLogs { topology })?;
+    let found = SlotLogsClient::new(core.workers.channel(&way.address)).find(request).await;
+    Some(found.ok()?.into_inner().numbers)
+}
+
+/// Hands on what a slot's worker tells. Says why it doesn't, if it doesn't.
+async fn follow(
+    core: &Core,
+    slot: &SlotId,
+    way: WorkerEndpoint,
+    asked: ReadLogs,
+    marks: &mut Marks,
+    lines: &mpsc::Sender<Result<v1::LogsResponse, Status>>,
+) -> Result<(), String> {
+    let Some(request) = with_ticket(&way, asked) else {
+        return Err(format!("worker {} is not connected to the leader", slot.worker));
+    };
+    let mut client = SlotLogsClient::new(core.workers.channel(&way.address));
+    let lost = |status: Status| match Failure::from_status(&status) {
+        Some(failure) if failure.code == codes::NO_PATTERN => Some(Err(failure.into())),
+        _ => None,
+    };
+    let mut chunks = match client.read(request).await {
+        Ok(answer) => answer.into_inner(),
+        Err(status) => match lost(status.clone()) {
+            Some(refused) => {
+                // It is the same everywhere.
+                let _ = lines.send(refused).await;
+                return Ok(());
+            }
+            None => return Err(format!("cannot query worker {}: {}", slot.worker, status.message())),
+        },
+    };
+    loop {
+        match chunks.message().await {
+            Ok(Some(chunk)) => {
+                let source = if chunk.stderr { v1::LogSource::Stderr } else { v1::LogSource::Stdout };
+                let (slot, mark) = (Some(convert::slot(slot)), chunk.mark);
+                *marks.of(source) = mark.or(*marks.of(source));
+                let notice = String::new();
+                let some = v1::LogsResponse { slot, source: source.into(), lines: chunk.lines, notice, mark };
+                if lines.send(Ok(some)).await.is_err() {
+                    return Ok(());
+                }
+            }
+            Ok(None) => return Ok(()),
+            Err(_) => return Err(format!("worker {} has stopped or is unreachable", slot.worker)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{History, slot, topology};
+
+    #[test]
+    fn slots_are_those_that_run_what_is_named() {
+        let mut history = History::new(1);
+        (1..=2).for_each(|number| history.registers(&format!("w{number}"), 1, &format!("w{number}:7500")));
+        history.submits("words", None);
+        history.assigns("words", &[slot("w1", 0), slot("w2", 0)]);
+        let words = history.state.topology(&topology("words")).unwrap();
+        let of = |names: &[&str]| {
+            let names: Vec<_> = names.iter().map(|&it| it.to_owned()).collect();
+            wanted(words, &names).into_iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(of(&[]), ["w1/0", "w2/0"]);
+        assert_eq!(of(&["words"]).len(), 1);
+        assert_eq!(of(&["words", "count"]), ["w1/0", "w2/0"]);
+    }
+
+    #[test]
+    fn a_slot_that_was_read_before_is_read_on_from_there() {
+        let mut request = v1::LogsRequest { name: "t".to_owned(), follow: true, tail: Some(5), ..Default::default() };
+        assert_eq!(asked(&request, &slot("w1", 3), None).tail, Some(5));
+        let mark = v1::LogMark { file: 7, offset: 8 };
+        let at = |source: v1::LogSource| v1::LogPlace {
+            slot: Some(convert::slot(&slot("w1", 3))),
+            source: source.into(),
+            mark: Some(mark),
+        };
+        request.after = vec![at(v1::LogSource::Stderr)];
+        let had = had(&request);
+        let again = asked(&request, &slot("w1", 3), had.get(&slot("w1", 3)));
+        assert_eq!((again.number, again.tail, again.stdout_after, again.stderr_after), (3, Some(5), None, Some(mark)));
+        assert_eq!(asked(&request, &slot("w1", 4), had.get(&slot("w1", 4))).tail, Some(5));
+    }
+}

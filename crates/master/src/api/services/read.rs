@@ -1,0 +1,178 @@
+//! Validates request fields and converts them to domain types.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde_json::Value;
+use squall_control::{Options, Rebalance, State, Submit, Supported};
+use squall_proto::v1;
+use squall_types::ComponentId;
+use squall_types::cluster::{Attachments, BlobId, Revision, Role, TopologyName, TopologyVersion};
+use squall_types::codes;
+use squall_types::topology::{Checked, Topology};
+
+use crate::api::fault::{Answer, Fault};
+use crate::api::request_context::RequestContext;
+use crate::core::ProposalMeta;
+
+/// The most entries of a map or a list in a request.
+const MOST_ENTRIES: usize = 10_000;
+
+/// The extensions of a request that has passed the gate.
+pub(crate) fn context<T>(request: &tonic::Request<T>) -> Answer<RequestContext> {
+    request
+        .extensions()
+        .get::<RequestContext>()
+        .cloned()
+        .ok_or_else(|| Fault::field("call", "the request bypassed authentication"))
+}
+
+/// A text that has a type of its own.
+pub(crate) fn parsed<T: FromStr<Err: Display>>(field: &str, text: &str) -> Answer<T> {
+    text.parse().map_err(|error| Fault::field(field, error))
+}
+
+/// Reads a call's optional metadata. Without a request id, the call uses the one that a master generated.
+pub(crate) fn meta(mutation: Option<v1::Mutation>, context: RequestContext) -> Answer<ProposalMeta> {
+    let mutation = mutation.unwrap_or_default();
+    let generated = context.request.filter(|_| mutation.request_id.is_empty());
+    let request = generated.map_or_else(|| parsed("mutation.request_id", &mutation.request_id), Ok)?;
+    Ok(ProposalMeta {
+        request,
+        at: None,
+        expected: mutation.expected_revision.map(Revision::new),
+        actor: context.actor,
+        origin: Some(context.origin),
+    })
+}
+
+fn few(field: &str, count: usize) -> Answer<()> {
+    if count <= MOST_ENTRIES {
+        Ok(())
+    } else {
+        Err(Fault::field(field, format!("{count} entries exceed the limit of {MOST_ENTRIES}")))
+    }
+}
+
+/// A topology to be run, and its package's length.
+pub(crate) fn submit(header: v1::SubmitHeader) -> Answer<(Submit, u64)> {
+    few("config", header.config.len())?;
+    let v1::SubmitHeader { description, package, package_size, config, options, .. } = header;
+    let options = options.unwrap_or_default();
+    few("options.anti_affinity", options.anti_affinity.len())?;
+    let topology = topology(&description)?;
+    let package = if package.is_empty() { None } else { Some(parsed::<BlobId>("package", &package)?) };
+    let submit = Submit {
+        name: parsed("description.name", &topology.name)?,
+        description: description.into(),
+        package,
+        config: config.into_iter().collect(),
+        inactive: options.inactive,
+        update: options.update,
+        options: placement(options)?,
+    };
+    Ok((submit, package_size))
+}
+
+/// Checks that a description's attachments are valid, and that all masters would retain them.
+pub(crate) fn attachments(state: &State, description: &str) -> Answer<()> {
+    if !Attachments::of(description).map_err(|error| Fault::field("description", error))?.is_empty() {
+        state.require_level(Supported::ATTACHMENTS)?;
+    }
+    Ok(())
+}
+
+/// Checks that all masters can parse the durations in a description. Otherwise only some would apply the submission.
+pub(crate) fn durations(state: &State, description: &str) -> Answer<()> {
+    if state.level() < Supported::COMPOUND_DURATIONS {
+        let written: Value = serde_json::from_str(description).unwrap_or_default();
+        if has_compound_duration(&written, &checked(topology(description)?)?.describe()) {
+            state.require_level(Supported::COMPOUND_DURATIONS)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `true` if `written` has a duration such as `1.5s`, `1m30s` or `1d`. Only durations are spelled differently
+/// in `canonical`, and never in these forms.
+fn has_compound_duration(written: &Value, canonical: &Value) -> bool {
+    match (written, canonical) {
+        (Value::Object(entries), _) => entries.iter().any(|(key, it)| has_compound_duration(it, &canonical[key])),
+        (Value::Array(items), Value::Array(all)) => items.iter().zip(all).any(|(a, b)| has_compound_duration(a, b)),
+        (Value::String(text), Value::String(other)) if text != other => {
+            let text = text.strip_prefix("stop after ").unwrap_or(text);
+            let unit = text.trim_start_matches(|it: char| it.is_ascii_digit());
+            squall_types::duration::parse(text).is_ok() && !["ns", "us", "ms", "s", "m", "h"].contains(&unit)
+        }
+        _ => false,
+    }
+}
+
+pub(crate) fn topology(description: &str) -> Answer<Topology> {
+    let topology: Topology = serde_json::from_str(description).map_err(|error| {
+        let cause = format!("invalid topology description at line {}, column {}", error.line(), error.column());
+        let next_step = "submit the output of running the topology's program with --describe";
+        Fault::new(tonic::Code::InvalidArgument, codes::UNREADABLE_TOPOLOGY, cause, next_step)
+    })?;
+    // Decided again where it is applied; here all its problems can be told.
+    checked(topology.clone())?;
+    Ok(topology)
+}
+
+/// A topology without problems, or all that it has.
+pub(crate) fn checked(topology: Topology) -> Answer<Checked> {
+    topology.validate().map_err(|invalid| {
+        let next_step = "fix the topology; `squall explain` describes each error code";
+        Fault::new(tonic::Code::InvalidArgument, codes::INVALID_TOPOLOGY, &invalid, next_step)
+    })
+}
+
+fn placement(options: v1::SubmitOptions) -> Answer<Options> {
+    let names = options.anti_affinity.iter().map(|name| parsed("options.anti_affinity", name));
+    Ok(Options {
+        max_slots: Some(options.max_slots).filter(|slots| *slots > 0),
+        anti_affinity: names.collect::<Answer<BTreeSet<TopologyName>>>()?,
+        hard_memory: options.hard_memory,
+        hard_cpu: options.hard_cpu,
+    })
+}
+
+/// Which topology is to go back, and to which version; none: the one before the current.
+pub(crate) fn earlier(request: &v1::RollbackRequest) -> Answer<(TopologyName, Option<TopologyVersion>)> {
+    let version = Some(request.version).filter(|version| *version > 0).map(TopologyVersion::new);
+    Ok((parsed("name", &request.name)?, version))
+}
+
+/// A change of how a topology is spread.
+pub(crate) fn rebalance(request: v1::RebalanceRequest) -> Answer<Rebalance> {
+    few("parallelism", request.parallelism.len())?;
+    let component = |(id, executors): (String, u32)| -> Answer<(ComponentId, u32)> {
+        // Components' names are as legal as topologies'.
+        TopologyName::new(&id)
+            .map_err(|_| Fault::field("parallelism", format!("{id:?} is not a valid component id")))?;
+        Ok((ComponentId::from(id.as_str()), executors))
+    };
+    Ok(Rebalance {
+        name: parsed("name", &request.name)?,
+        parallelism: request.parallelism.into_iter().map(component).collect::<Answer<BTreeMap<_, _>>>()?,
+        max_slots: request.max_slots,
+        evenly: request.evenly,
+    })
+}
+
+/// How long a killed topology may take.
+pub(crate) fn wait(millis: Option<u64>) -> Option<Duration> {
+    millis.map(Duration::from_millis)
+}
+
+/// What a token's holder may do.
+pub(crate) fn role(role: v1::TokenRole) -> Answer<Role> {
+    match role {
+        v1::TokenRole::Read => Ok(Role::Read),
+        v1::TokenRole::Operate => Ok(Role::Operate),
+        v1::TokenRole::Admin => Ok(Role::Admin),
+        v1::TokenRole::Unspecified => Err(Fault::field("role", "expected read, operate or admin")),
+    }
+}

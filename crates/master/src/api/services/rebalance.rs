@@ -1,0 +1,74 @@
+//! Turns a rebalance to more executors than tasks into a new topology version, since live migration cannot add tasks.
+
+use std::time::Duration;
+
+use squall_control::{Deployed, Rebalance, State, Submit};
+
+use super::upgrade::UpgradeOptions;
+use super::{overrides, read};
+use crate::api::fault::Answer;
+
+/// How a version with more tasks comes. Its program is the one that runs, so once it has the keyed state there is nothing to wait for.
+pub(crate) const fn how(in_place: bool) -> UpgradeOptions {
+    UpgradeOptions { update: true, in_place, keeps: Duration::ZERO, reset_parallelism: false }
+}
+
+/// The version of a topology that has the tasks for a rebalance; nothing, if those that it has are enough, or nothing of it can run.
+pub(crate) fn grown(state: &State, rebalance: &Rebalance) -> Answer<Option<Submit>> {
+    let topology = state.topology(&rebalance.name).filter(|it| it.current().package.is_some());
+    let too_few = |topology: &Deployed| {
+        let mut asked = rebalance.parallelism.iter();
+        asked.any(|(id, executors)| topology.tasks(id).is_some_and(|tasks| tasks < *executors))
+    };
+    let Some(topology) = topology.filter(|it| too_few(it)) else { return Ok(None) };
+    let current = topology.current();
+    let description = overrides::rebalanced(topology, rebalance)?;
+    read::topology(&description)?;
+    let mut options = topology.options().clone();
+    options.max_slots = rebalance.max_slots.or(options.max_slots).filter(|slots| *slots > 0);
+    Ok(Some(Submit {
+        name: rebalance.name.clone(),
+        description: description.into(),
+        package: current.package,
+        config: current.config.clone(),
+        options,
+        inactive: false,
+        update: true,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::Command;
+
+    use super::*;
+    use crate::testing::{History, blob, topology};
+
+    fn to(executors: u32) -> Rebalance {
+        let parallelism = [("count".into(), executors)].into();
+        Rebalance { name: topology("words"), parallelism, max_slots: None, evenly: false }
+    }
+
+    #[test]
+    fn only_more_executors_than_tasks_take_a_version_which_has_one_for_each() {
+        let mut history = History::new(1);
+        history.stores(blob(1), &[1]);
+        history.submits("words", Some(blob(1)));
+        let tasks = |history: &History| history.state.topology(&topology("words")).unwrap().tasks(&"count".into());
+        let grows = |history: &History, executors| grown(&history.state, &to(executors)).unwrap();
+        assert_eq!(grows(&history, 1), None);
+        let submit = grows(&history, 4).unwrap();
+        history.done(Command::Submit(Box::new(submit)));
+        assert_eq!(tasks(&history), Some(4));
+        history.done(Command::Rebalance(to(1)));
+        assert_eq!((tasks(&history), grows(&history, 4)), (Some(4), None), "tasks stay for a version's life");
+        assert!(grown(&history.state, &to(1_000)).is_err(), "there are 128 key groups");
+    }
+
+    #[test]
+    fn what_has_no_program_gets_its_tasks_at_once() {
+        let mut history = History::new(1);
+        history.submits("words", None);
+        assert!(grown(&history.state, &to(64)).unwrap().is_none());
+    }
+}

@@ -1,0 +1,384 @@
+//! The `Topologies` gRPC service: submits, inspects, changes and kills topologies.
+
+use std::sync::Arc;
+
+use squall_control::{Command, Deployed, Outcome, RollbackReason, Stage, State, Submit, Target, UpgradeStep};
+use squall_daemon::redact::Redaction;
+use squall_proto::v1::{self, topologies_server::Topologies};
+use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
+use squall_types::codes;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::enabling::{self, Enabling};
+use super::rollback::{self, HandBack, Undo};
+use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, state_moves, upgrade};
+use crate::api::convert;
+use crate::api::fault::{Answer, Fault};
+use crate::core::{Core, ProposalMeta};
+use crate::health::{self, causes, progress};
+use crate::soft_state::View;
+use crate::stores::packages;
+use crate::trial::{self, Verdict};
+
+/// Answers what operators ask about topologies.
+#[derive(Clone)]
+pub(crate) struct TopologiesService(pub Arc<Core>);
+
+impl TopologiesService {
+    async fn change<T>(
+        &self,
+        request: Request<T>,
+        command: impl FnOnce(T) -> Answer<(Option<v1::Mutation>, Command)>,
+    ) -> Result<Response<v1::Applied>, Status> {
+        let context = read::context(&request)?;
+        let (mutation, command) = command(request.into_inner())?;
+        let outcome = self.0.decide(read::meta(mutation, context)?, command).await?;
+        Ok(Response::new(convert::applied(&outcome)))
+    }
+
+    /// What this master knows of a topology, once that is the latest; or as it is, where no master leads.
+    async fn latest<T>(
+        &self,
+        name: &str,
+        stale: bool,
+        show: impl FnOnce(&State, &Deployed) -> T,
+    ) -> Result<Response<T>, Status> {
+        let name: TopologyName = read::parsed("name", name)?;
+        if !stale {
+            self.0.barrier().await?;
+        }
+        let state = self.0.read();
+        let unknown = || if stale { perhaps_unknown(&name) } else { state.unknown_topology(&name).into() };
+        let topology = state.topology(&name).ok_or_else(unknown)?;
+        Ok(Response::new(show(&state, topology)))
+    }
+
+    /// Submits a topology or a new version of it. Returns the outcome, and warnings about lost state.
+    async fn submit_as(
+        &self,
+        meta: ProposalMeta,
+        submit: Submit,
+        how: upgrade::UpgradeOptions,
+    ) -> Answer<(Outcome, Vec<String>)> {
+        let (name, has_package) = (submit.name.clone(), submit.package.is_some());
+        let to = Target::Submitted(submit);
+        self.admit(&meta, &name, &to, how)?;
+        let is_beside = upgrade::is_beside(&self.0.read(), &name, has_package, how);
+        self.deploy(meta, &name, to, how, is_beside).await
+    }
+
+    /// Starts a version alongside the current one or in its place. Returns the outcome, and warnings about lost state.
+    async fn deploy(
+        &self,
+        meta: ProposalMeta,
+        name: &TopologyName,
+        to: Target,
+        how: upgrade::UpgradeOptions,
+        is_beside: bool,
+    ) -> Answer<(Outcome, Vec<String>)> {
+        let Enabling { mark, losses, warnings } =
+            if how.update { self.enabling(&meta, name, &to, is_beside).await? } else { Enabling::default() };
+        if let Some(mark) = mark {
+            self.0.decide(self.0.own(), mark).await?;
+        }
+        let outcome = match to {
+            to if is_beside => upgrade::begin(&self.0, meta, how.to(name.clone(), to)).await?,
+            Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
+            Target::Submitted(submit) => self.0.decide(meta, Command::Submit(Box::new(submit))).await?,
+        };
+        for loss in losses {
+            // The version is deployed, so the call must succeed. Its warnings report the loss too.
+            if let Err(fault) = self.0.decide(self.0.own(), loss).await {
+                tracing::warn!(code = %fault.code(), "cannot record a loss of state: {}", fault.failure().cause);
+            }
+        }
+        Ok((outcome, warnings))
+    }
+
+    /// Plans the extra work of an update that turns checkpoints on, unless the request has already been answered.
+    async fn enabling(
+        &self,
+        meta: &ProposalMeta,
+        name: &TopologyName,
+        to: &Target,
+        is_beside: bool,
+    ) -> Answer<Enabling> {
+        if enabling::predecessor(&self.0.read(), name, to).is_none() {
+            return Ok(Enabling::default());
+        }
+        let view = self.0.leading()?.view().await?;
+        let now = self.0.cluster_time();
+        let state = self.0.read();
+        let is_repeated = matches!(state.answered(meta.request, now), Ok(Some(_)));
+        let old = enabling::predecessor(&state, name, to).filter(|_| !is_repeated);
+        old.map_or_else(|| Ok(Enabling::default()), |old| enabling::plan(&state, &view.reported, old, is_beside))
+    }
+
+    /// Applies the rules for checkpoints to a new version, unless the request has already been answered.
+    fn admit(&self, meta: &ProposalMeta, name: &TopologyName, to: &Target, how: upgrade::UpgradeOptions) -> Answer<()> {
+        let now = self.0.cluster_time();
+        let state = self.0.read();
+        if matches!(state.answered(meta.request, now), Ok(Some(_))) {
+            return Ok(());
+        }
+        checkpoint_rules::admit(&state, name, to, how)
+    }
+
+    /// The executors that a change left without a place, once the planner has looked at it.
+    async fn unplaced(&self, name: &TopologyName) -> Vec<v1::Executor> {
+        if let Ok(leading) = self.0.leading() {
+            leading.planned().await;
+        }
+        let state = self.0.read();
+        let mut unplaced = state.topology(name).map(convert::without_place).unwrap_or_default();
+        // Those that are on their way have a place.
+        unplaced.retain(|it| it.reason.is_some() || state.change(name).is_none());
+        unplaced
+    }
+
+    /// Rolls back the upgrade in progress, whose stage began at `since` and whose old version is `old`.
+    async fn undo(
+        &self,
+        meta: ProposalMeta,
+        name: &TopologyName,
+        request: v1::RollbackRequest,
+        (since, old): (Revision, TopologyVersion),
+    ) -> Answer<Response<v1::SubmitResponse>> {
+        let view = self.0.leading()?.view().await?;
+        let (now, wall_time) = (self.0.cluster_time(), self.0.wall_time());
+        let (state, topology) = (self.0.read().clone(), name.clone());
+        // A hand-back takes two commands, so it must not start for a request that the second would refuse or repeat.
+        let is_expected = meta.expected.is_none_or(|it| Some(it) == state.topology(name).map(Deployed::revision));
+        let warning = if is_expected && state.answered(meta.request, wall_time)?.is_none() {
+            match self.0.env.aside(move || rollback::undo(&state, &view, &topology, &request, now)).await {
+                Undo::Resume(warning) => warning,
+                Undo::HandBack(hand_back) => {
+                    let HandBack { finish, upgrade, warnings, .. } = *hand_back;
+                    self.0.decide(self.0.renewed(meta.clone()), finish).await?;
+                    let outcome = upgrade::begin(&self.0, meta, upgrade).await?;
+                    return Ok(self.submitted(&outcome, name, warnings).await);
+                }
+            }
+        } else {
+            None
+        };
+        let command = Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::ByHand) };
+        let outcome = self.0.decide(meta, command).await?;
+        if convert::version(&outcome) > 0 {
+            // This is a retry of the request that began the upgrade.
+            return Ok(self.submitted(&outcome, name, Vec::new()).await);
+        }
+        Ok(Response::new(v1::SubmitResponse {
+            applied: Some(convert::applied(&outcome)),
+            name: name.to_string(),
+            version: old.get(),
+            warnings: Vec::from_iter(warning),
+            ..v1::SubmitResponse::default()
+        }))
+    }
+
+    async fn submitted(
+        &self,
+        outcome: &Outcome,
+        name: &TopologyName,
+        mut warnings: Vec<String>,
+    ) -> Response<v1::SubmitResponse> {
+        warnings.extend(state_moves::warnings(&self.0.read(), name));
+        let beside = self.0.read().beside(name).is_some();
+        // What a rollback undid made no version: the one that was there goes on.
+        let current = || self.0.read().topology(name).map_or(0, |it| it.current().version.get());
+        Response::new(v1::SubmitResponse {
+            applied: Some(convert::applied(outcome)),
+            version: Some(convert::version(outcome)).filter(|version| *version > 0).unwrap_or_else(current),
+            unplaced: self.unplaced(name).await,
+            name: name.to_string(),
+            beside,
+            warnings,
+        })
+    }
+}
+
+/// Describes the standby version of a topology that is being upgraded.
+fn standby(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Option<v1::Beside> {
+    let standby = state.beside(name)?;
+    // Without a standby period, the upgrade ends in a moment and clients should wait for that.
+    let is_ending = standby.stage() == Stage::Wait && standby.keeps().is_zero();
+    let on_trial = is_ending || trial::judge(state, view, name, now) != Verdict::Passed;
+    Some(v1::Beside { on_trial, ..convert::beside(standby, &view.reported) })
+}
+
+/// This master doesn't know it, and nobody knows whether that is the latest.
+fn perhaps_unknown(name: &TopologyName) -> Fault {
+    let cause = format!("the masters have no leader, and topology {name} is not in this master's local state");
+    let next_step = "check `squall masters`: a majority of the masters must be running and connected";
+    Fault::new(tonic::Code::Unavailable, codes::NO_LEADER_IN_TIME, cause, next_step)
+}
+
+#[tonic::async_trait]
+impl Topologies for TopologiesService {
+    type LogsStream = logs::Lines;
+
+    async fn submit(
+        &self,
+        request: Request<Streaming<v1::SubmitRequest>>,
+    ) -> Result<Response<v1::SubmitResponse>, Status> {
+        let context = read::context(&request)?;
+        let mut parts = packages::Parts::new(request.into_inner());
+        let header = parts.header().await?;
+        let meta = read::meta(header.mutation.clone(), context)?;
+        let how = upgrade::UpgradeOptions::of(header.options.as_ref());
+        let (mut submit, size) = read::submit(header)?;
+        read::attachments(&self.0.read(), &submit.description)?;
+        let warnings = upgrade::prepare(&self.0.read(), &mut submit, how)?;
+        if let Some(id) = submit.package {
+            let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
+            packages::put_unless_there(&self.0, by, id, size, &mut parts).await?;
+        }
+        let name = submit.name.clone();
+        let (outcome, lost) = self.submit_as(meta, submit, how).await?;
+        Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
+    }
+
+    async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
+        self.0.barrier().await?;
+        let what = request.into_inner().what.ok_or_else(|| Fault::field("what", "a change to plan is required"))?;
+        Ok(Response::new(dry_run::plan(&self.0, what).await?))
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListTopologiesRequest>,
+    ) -> Result<Response<v1::ListTopologiesResponse>, Status> {
+        let stale = read::context(&request)?.stale;
+        let view = if stale {
+            View::default()
+        } else {
+            self.0.barrier().await?;
+            self.0.leading()?.view().await?
+        };
+        let now = self.0.cluster_time();
+        let state = self.0.read();
+        let issues = health::of_topologies(&state, &view, now, None);
+        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &view.reported), &issues);
+        let topologies = state.topologies().values().map(summary).collect();
+        Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
+    }
+
+    async fn get(&self, request: Request<v1::GetTopologyRequest>) -> Result<Response<v1::Topology>, Status> {
+        let context = read::context(&request)?;
+        let (stale, sees_values) = (context.stale, context.caller.may(self.0.settings_role).is_ok());
+        let redaction = if sees_values { Redaction::LikelySecrets } else { Redaction::AllValues };
+        let view = if stale { View::default() } else { self.0.leading()?.view().await? };
+        let (name, now) = (request.into_inner().name, self.0.cluster_time());
+        // Everything that `--wait` compares must come from the same state.
+        let read = |state: &State, topology: &Deployed| {
+            let name = topology.name();
+            let progress = v1::Topology {
+                moving: convert::is_moving(state, name),
+                beside: standby(state, &view, name, now),
+                unapplied: progress::unapplied(topology, &view),
+                ..v1::Topology::default()
+            };
+            (topology.clone(), progress, health::of_topologies(state, &view, now, Some(name)))
+        };
+        let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
+        // Redacting a large description takes long enough to delay heartbeats.
+        let show = move || {
+            let v1::Topology { moving, beside, unapplied, .. } = progress;
+            let mut shown = convert::topology(&topology, &view.reported, redaction);
+            shown.parallelism.extend(overrides::parallelism(&topology));
+            shown.summary = shown.summary.take().map(|summary| convert::judged(summary, &issues));
+            shown.concerns = causes::order(None, [shown.concerns, issues].concat());
+            v1::Topology { stale, moving, beside, unapplied, ..shown }
+        };
+        Ok(Response::new(self.0.env.aside(show).await))
+    }
+
+    async fn activate(&self, request: Request<v1::ActivateRequest>) -> Result<Response<v1::Applied>, Status> {
+        self.change(request, |it| Ok((it.mutation, Command::Activate(read::parsed("name", &it.name)?)))).await
+    }
+
+    async fn deactivate(&self, request: Request<v1::DeactivateRequest>) -> Result<Response<v1::Applied>, Status> {
+        self.change(request, |it| Ok((it.mutation, Command::Deactivate(read::parsed("name", &it.name)?)))).await
+    }
+
+    async fn rebalance(
+        &self,
+        request: Request<v1::RebalanceRequest>,
+    ) -> Result<Response<v1::RebalanceResponse>, Status> {
+        let context = read::context(&request)?;
+        let request = request.into_inner();
+        let meta = read::meta(request.mutation.clone(), context)?;
+        let how = rebalance::how(request.in_place);
+        let rebalance = read::rebalance(request)?;
+        let name = rebalance.name.clone();
+        let grown = rebalance::grown(&self.0.read(), &rebalance)?;
+        let outcome = match grown {
+            Some(submit) => self.submit_as(meta, submit, how).await?.0,
+            None => self.0.decide(meta, Command::Rebalance(rebalance)).await?,
+        };
+        Ok(Response::new(v1::RebalanceResponse {
+            applied: Some(convert::applied(&outcome)),
+            unplaced: self.unplaced(&name).await,
+            version: convert::version(&outcome),
+            beside: self.0.read().beside(&name).is_some(),
+        }))
+    }
+
+    async fn kill(&self, request: Request<v1::KillRequest>) -> Result<Response<v1::Applied>, Status> {
+        let context = read::context(&request)?;
+        let request = request.into_inner();
+        let name = read::parsed("name", &request.name)?;
+        let meta = read::meta(request.mutation, context)?;
+        let outcome = super::kill::kill(&self.0, meta, name, read::wait(request.wait_ms)).await?;
+        Ok(Response::new(convert::applied(&outcome)))
+    }
+
+    async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {
+        let stale = read::context(&request)?.stale;
+        let show = |_: &State, topology: &Deployed| v1::VersionsResponse { stale, ..convert::versions(topology) };
+        self.latest(&request.into_inner().name, stale, show).await
+    }
+
+    async fn rollback(&self, request: Request<v1::RollbackRequest>) -> Result<Response<v1::SubmitResponse>, Status> {
+        let context = read::context(&request)?;
+        let request = request.into_inner();
+        let (name, to) = read::earlier(&request)?;
+        let meta = read::meta(request.mutation.clone(), context)?;
+        self.0.repair_time(Some(meta.request.made_at())).await?;
+        let now = self.0.cluster_time();
+        let undone = {
+            let state = self.0.read();
+            let again = matches!(state.answered(meta.request, now), Ok(Some(_)));
+            upgrade::to_undo(&state, &name, to, again)?
+        };
+        if let Some(undone) = undone {
+            return Ok(self.undo(meta, &name, request, undone).await?);
+        }
+        let how = upgrade::UpgradeOptions::back(request.in_place);
+        self.admit(&meta, &name, &Target::Earlier(to), how)?;
+        let (beside, (target, warnings)) = {
+            let state = self.0.read();
+            let beside = upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how);
+            (beside, rollback::target(&state, &name, to, request.reset_parallelism)?)
+        };
+        let (outcome, lost) = self.deploy(meta, &name, target, how, beside).await?;
+        Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
+    }
+
+    async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<logs::Lines>, Status> {
+        Ok(Response::new(logs::lines(&self.0, request.into_inner()).await?))
+    }
+
+    async fn stats(&self, request: Request<v1::StatsRequest>) -> Result<Response<v1::StatsResponse>, Status> {
+        let name = request.into_inner().topology;
+        let topology = if name.is_empty() { None } else { Some(read::parsed::<TopologyName>("topology", &name)?) };
+        if let Some(name) = &topology {
+            self.0.barrier().await?;
+            let state = self.0.read();
+            state.topology(name).ok_or_else(|| Fault::from(state.unknown_topology(name)))?;
+        }
+        let counted = self.0.leading()?.counted(topology).await?;
+        Ok(Response::new(v1::StatsResponse { slots: counted.slots, silent: counted.silent }))
+    }
+}

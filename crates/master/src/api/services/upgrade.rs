@@ -1,0 +1,184 @@
+//! Starts an upgrade: places the new version alongside the running one and proposes the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall_control::plan::{self, Plan};
+use squall_control::{
+    Assignment, Command, Deployed, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade,
+};
+use squall_proto::v1;
+use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
+use squall_types::codes;
+
+use crate::api::fault::{Answer, Fault};
+use crate::core::{Core, ProposalMeta};
+use crate::leader::{fits_alone, planned_as_it_is, planner_input, sound, stand_beside};
+use crate::soft_state::View;
+
+/// How long the old version waits, unless it is asked otherwise.
+const KEEPS: Duration = Duration::from_secs(60);
+/// The longest that it may be asked to wait.
+const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+/// How often a new version is placed again, when what it was placed by has changed meanwhile.
+const TRIES: usize = 5;
+
+/// Options for deploying a new version.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UpgradeOptions {
+    pub update: bool,
+    /// Where the old one is, which ends first.
+    pub in_place: bool,
+    pub keeps: Duration,
+    /// Discards the values that rebalances have set.
+    pub reset_parallelism: bool,
+}
+
+impl Default for UpgradeOptions {
+    fn default() -> Self {
+        Self { update: false, in_place: false, keeps: KEEPS, reset_parallelism: false }
+    }
+}
+
+impl UpgradeOptions {
+    pub(crate) fn of(options: Option<&v1::SubmitOptions>) -> Self {
+        options.map_or_else(Self::default, |options| Self {
+            update: options.update,
+            in_place: options.in_place,
+            keeps: options.keep_old_ms.map_or(KEEPS, Duration::from_millis).min(LONGEST),
+            reset_parallelism: options.reset_parallelism,
+        })
+    }
+
+    /// How an earlier version comes back.
+    pub(crate) fn back(in_place: bool) -> Self {
+        Self { update: true, in_place, ..Self::default() }
+    }
+
+    pub(crate) fn to(self, name: TopologyName, to: Target) -> Upgrade {
+        Upgrade { name, to, assignment: None, keeps: self.keeps }
+    }
+}
+
+/// Checks a submission's durations and platform, and carries rebalances over to it. Returns warnings for the caller.
+pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -> Answer<Vec<String>> {
+    super::read::durations(state, &submit.description)?;
+    crate::platforms::check(state, submit)?;
+    let running = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism);
+    running.map_or(Ok(Vec::new()), |running| super::overrides::carry_over(running, submit))
+}
+
+/// Whether a new version is started beside the one that runs: it is to be, it can be, and there is one that runs.
+pub(crate) fn is_beside(state: &State, name: &TopologyName, has_package: bool, how: UpgradeOptions) -> bool {
+    let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
+    how.update && !how.in_place && has_package && runs && state.level() >= Supported::UPGRADES
+}
+
+/// Whether the version to go back to has a program.
+pub(crate) fn has_package(state: &State, name: &TopologyName, to: Option<TopologyVersion>) -> bool {
+    let topology = state.topology(name);
+    let earlier = topology.into_iter().flat_map(|it| it.versions().rev().skip(1));
+    let wanted = |version: TopologyVersion| to.is_none_or(|to| version == to);
+    earlier.into_iter().find(|it| wanted(it.version)).is_some_and(|it| it.package.is_some())
+}
+
+/// The upgrade that a rollback undoes, if there is one under way: where its step began, and the version that goes on. One that is being undone
+/// can't be undone again, unless this is the call that had it undone (`again`), which is answered as it was.
+pub(crate) fn to_undo(
+    state: &State,
+    name: &TopologyName,
+    to: Option<TopologyVersion>,
+    again: bool,
+) -> Answer<Option<(Revision, TopologyVersion)>> {
+    let (Some(beside), Some(topology)) = (state.beside(name), state.topology(name)) else { return Ok(None) };
+    let versions = (topology.current().version, beside.other().current().version);
+    let (old, new) = if beside.is_new() { versions } else { (versions.1, versions.0) };
+    if to.is_some_and(|to| to != old) || beside.stage() == Stage::Return && !again {
+        return Err(squall_control::Refusal::Upgrading { name: name.clone(), from: old, to: new }.into());
+    }
+    Ok(Some((StandbyVersion::since(beside), old)))
+}
+
+/// Where a new version would go beside the one that runs.
+pub(crate) struct Placed {
+    pub candidate: Deployed,
+    pub assignment: Assignment,
+    pub plan: Plan,
+}
+
+/// Places the version that an upgrade would start.
+pub(crate) fn place(state: &State, view: &View, upgrade: &Upgrade, now: UnixMillis) -> Answer<Placed> {
+    let candidate = state.candidate(upgrade)?.ok_or_else(|| Fault::from(state.unknown_topology(&upgrade.name)))?;
+    let mut input = planner_input(state, &view.workers, now);
+    stand_beside(&mut input.topologies, &upgrade.name, planned_as_it_is(&candidate));
+    crate::platforms::tag_workers(&mut input);
+    let plan = sound(&input, plan::plan(&input))?;
+    let beside = upgrade.name.beside();
+    if let Some(planned) = plan.assignments.get(&beside) {
+        fits_alone(&input, &beside, planned)?;
+    }
+    let planned = plan.assignments.get(&beside).cloned().unwrap_or_else(|| Assignment {
+        version: candidate.parent().next(),
+        parent: candidate.parent(),
+        topology: candidate.current().version,
+        places: std::collections::BTreeMap::new(),
+        unplaced: std::collections::BTreeMap::new(),
+    });
+    let parent = candidate.parent();
+    let assignment = Assignment { version: parent.next(), parent, ..planned };
+    Ok(Placed { candidate, assignment, plan })
+}
+
+/// Has an upgrade begun.
+pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upgrade) -> Answer<Outcome> {
+    let mut tries = 0;
+    loop {
+        let view = core.leading()?.view().await?;
+        let now = core.cluster_time();
+        let (state, asked) = (core.read().clone(), upgrade.clone());
+        let placed = core.env.aside(move || place(&state, &view, &asked, now)).await;
+        upgrade.assignment = match placed {
+            Ok(placed) => Some(placed.assignment),
+            // A request that was run before is answered as it was, whatever has become of that.
+            Err(_) if matches!(core.read().answered(meta.request, now), Ok(Some(_))) => None,
+            Err(fault) => return Err(fault),
+        };
+        tries += 1;
+        match core.decide(meta.clone(), Command::Upgrade(Box::new(upgrade.clone()))).await {
+            Err(fault) if fault.code() == codes::STALE_ASSIGNMENT && tries < TRIES => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_control::{RollbackReason, UpgradeStep};
+
+    use super::*;
+    use crate::testing::{History, blob, slot, topology};
+
+    #[test]
+    fn an_upgrade_is_undone_once_whoever_asks_but_who_has_asked_is_answered_again() {
+        let (mut history, name) = (History::new(1), topology("words"));
+        let to_undo = |history: &History, to: Option<u64>, again| {
+            to_undo(&history.state, &name, to.map(TopologyVersion::new), again).map(|found| found.map(|it| it.1.get()))
+        };
+        history.registers("w", 1, "w:7500");
+        history.stores(blob(1), &[1]);
+        history.submits("words", Some(blob(1)));
+        history.assigns("words", &[slot("w", 0)]);
+        assert_eq!(to_undo(&history, None, false).unwrap(), None, "there is none");
+        history.upgrades("words", &[slot("w", 1)]);
+        assert_eq!(to_undo(&history, None, false).unwrap(), Some(1));
+        assert_eq!(to_undo(&history, Some(1), false).unwrap(), Some(1));
+        assert!(to_undo(&history, Some(2), false).is_err(), "that is the one which comes");
+        for stride in
+            [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch, UpgradeStep::Undo(RollbackReason::ByHand)]
+        {
+            history.steps("words", stride);
+        }
+        assert!(to_undo(&history, None, false).is_err(), "it is being undone");
+        assert_eq!(to_undo(&history, None, true).unwrap(), Some(1));
+    }
+}

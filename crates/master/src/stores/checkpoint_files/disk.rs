@@ -1,0 +1,308 @@
+//! This master's copies of checkpoint files.
+//!
+//! ```text
+//! checkpoints/TOPOLOGY.HASH/NAME:  content | xxh3-64 of the content, little-endian
+//! ```
+//!
+//! The hash of the topology's name keeps folders distinct on file systems that ignore case.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use squall_proto::internal::file_operation::Kind;
+use squall_proto::internal::{FileResult, PutFile};
+use squall_types::cluster::TopologyName;
+use squall_types::cluster::checkpoint_files::{MASTERS_CHECKPOINT_BYTES, MAX_FILE_BYTES, is_valid_name};
+use squall_types::codes;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::api::fault::{Answer, Fault};
+
+/// The space for one topology: three retained checkpoints, one being written, one being copied and one being deleted.
+const TOPOLOGY_BYTES: u64 = 6 * MASTERS_CHECKPOINT_BYTES;
+/// A file counts as at least this size, which limits the number of files.
+const MIN_FILE_BYTES: u64 = 64 << 10;
+/// Limits writes, so that they leave disk bandwidth for the Raft log.
+const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
+
+/// File sizes by topology and name.
+type Index = BTreeMap<TopologyName, BTreeMap<String, u64>>;
+
+/// A master's folder of checkpoint files. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Disk(Arc<Folder>);
+
+struct Folder {
+    path: PathBuf,
+    quota: u64,
+    /// Loaded on first use.
+    index: Mutex<Option<Index>>,
+    /// Numbers temporary files, because a retry may overlap the write that it repeats.
+    writes: AtomicU64,
+    /// The earliest time of the next write.
+    next_write: tokio::sync::Mutex<Instant>,
+}
+
+impl Disk {
+    /// Creates the store of a master. It touches the disk only when it is used.
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        Self::with_quota(data_dir, TOPOLOGY_BYTES)
+    }
+
+    fn with_quota(data_dir: &Path, quota: u64) -> Self {
+        let (path, next_write) = (data_dir.join("checkpoints"), Instant::now().into());
+        Self(Arc::new(Folder { path, quota, index: Mutex::default(), writes: AtomicU64::new(0), next_write }))
+    }
+
+    /// Performs an operation on this disk. A damaged file is reported as missing.
+    pub(super) async fn access(&self, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
+        validate(&operation)?;
+        if let Kind::Put(PutFile { data, .. }) = &operation {
+            let mut next = self.0.next_write.lock().await;
+            if *next > Instant::now() {
+                tokio::time::sleep_until(*next).await;
+            }
+            *next = Instant::now() + Duration::from_secs_f64(data.len() as f64 / BYTES_PER_SECOND);
+        }
+        let topology = topology.clone();
+        self.blocking(move |folder| match operation {
+            Kind::Put(PutFile { name, data }) => folder.put(&topology, name, &data).map(|()| FileResult::default()),
+            Kind::Get(name) => Ok(FileResult { data: folder.get(&topology, &name)?, names: Vec::new() }),
+            Kind::List(_) => Ok(FileResult { data: None, names: folder.list(&topology)? }),
+            Kind::Delete(files) => folder.delete(&topology, &files.names).map(|()| FileResult::default()),
+        })
+        .await
+    }
+
+    /// Returns the names of all files, by topology.
+    pub(super) async fn inventory(&self) -> Answer<BTreeMap<TopologyName, Vec<String>>> {
+        if !self.0.path.exists() {
+            return Ok(BTreeMap::new());
+        }
+        let names = |index: &mut Index| {
+            index.iter().map(|(topology, files)| (topology.clone(), files.keys().cloned().collect())).collect()
+        };
+        self.blocking(move |folder| folder.with_index(names)).await
+    }
+
+    /// Deletes files of a topology that no longer exists, and its folder if no others have been written since.
+    pub(super) async fn remove(&self, topology: TopologyName, names: Vec<String>) -> Answer<()> {
+        self.blocking(move |folder| {
+            folder.delete(&topology, &names)?;
+            folder.with_index(|index| {
+                if fs::remove_dir(folder.of(&topology)).is_ok() {
+                    index.remove(&topology);
+                }
+            })
+        })
+        .await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Folder) -> io::Result<T> + Send + 'static,
+    ) -> Answer<T> {
+        let folder = self.0.clone();
+        let result = tokio::task::spawn_blocking(move || work(&folder)).await;
+        result.map_err(io::Error::other).flatten().map_err(|error| fault(&error))
+    }
+}
+
+impl Folder {
+    fn of(&self, topology: &TopologyName) -> PathBuf {
+        self.path.join(format!("{topology}.{:016x}", xxh3_64(topology.as_str().as_bytes())))
+    }
+
+    fn with_index<T>(&self, work: impl FnOnce(&mut Index) -> T) -> io::Result<T> {
+        let mut index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        match &mut *index {
+            Some(index) => Ok(work(index)),
+            None => Ok(work(index.insert(self.scan()?))),
+        }
+    }
+
+    /// Builds the index, and deletes the temporary files that a crash left behind.
+    fn scan(&self) -> io::Result<Index> {
+        let mut index = Index::new();
+        if !self.path.try_exists()? {
+            return Ok(index);
+        }
+        for folder in fs::read_dir(&self.path)? {
+            let folder = folder?.path();
+            let topology = folder.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+            let Some(topology) = topology.filter(|topology| self.of(topology) == folder) else { continue };
+            let files = index.entry(topology).or_default();
+            for file in fs::read_dir(folder)? {
+                let file = file?;
+                match file.file_name().to_str() {
+                    Some(name) if is_valid_name(name) => _ = files.insert(name.to_owned(), file.metadata()?.len()),
+                    Some(name) if name.ends_with(".tmp") => fs::remove_file(file.path())?,
+                    Some(_) | None => {}
+                }
+            }
+        }
+        Ok(index)
+    }
+
+    fn put(&self, topology: &TopologyName, name: String, data: &[u8]) -> io::Result<()> {
+        let (folder, size) = (self.of(topology), data.len() as u64);
+        let used: u64 = self.with_index(|index| {
+            let others = index.get(topology).into_iter().flatten().filter(|(other, _)| **other != name);
+            others.map(|(_, size)| *size).chain([size]).map(|size| size.max(MIN_FILE_BYTES)).sum()
+        })?;
+        if used > self.quota {
+            let message = format!("the files of topology {topology} exceed its quota of {} MiB", self.quota >> 20);
+            return Err(io::Error::new(ErrorKind::QuotaExceeded, message));
+        }
+        if !folder.is_dir() {
+            create_private(&folder)?;
+            folder.ancestors().skip(1).take(2).try_for_each(sync)?;
+        }
+        let temporary = folder.join(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
+        let write = || {
+            let mut file = File::create(&temporary)?;
+            file.write_all(data)?;
+            file.write_all(&xxh3_64(data).to_le_bytes())?;
+            file.sync_all()?;
+            fs::rename(&temporary, folder.join(&name))
+        };
+        // A full disk must not stay full because of the failed write.
+        write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+        self.with_index(|index| index.entry(topology.clone()).or_default().insert(name, size))?;
+        sync(&folder)
+    }
+
+    fn get(&self, topology: &TopologyName, name: &str) -> io::Result<Option<Bytes>> {
+        if !self.with_index(|index| index.get(topology).is_some_and(|files| files.contains_key(name)))? {
+            return Ok(None);
+        }
+        let path = self.of(topology).join(name);
+        match fs::read(&path) {
+            Ok(bytes) => {
+                let intact = bytes.split_last_chunk().filter(|(data, sum)| xxh3_64(data) == u64::from_le_bytes(**sum));
+                if let Some(length) = intact.map(|(data, _)| data.len()) {
+                    return Ok(Some(Bytes::from(bytes).slice(..length)));
+                }
+                let (code, path) = (codes::CHECKPOINT_DAMAGED, path.display());
+                tracing::error!(%code, %path, "deleting a damaged copy of a checkpoint file");
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        // Once the file has left the index, it is copied from another master.
+        self.delete(topology, &[name.to_owned()]).map(|()| None)
+    }
+
+    fn list(&self, topology: &TopologyName) -> io::Result<Vec<String>> {
+        self.with_index(|index| index.get(topology).into_iter().flat_map(BTreeMap::keys).cloned().collect())
+    }
+
+    fn delete(&self, topology: &TopologyName, names: &[String]) -> io::Result<()> {
+        for name in names {
+            match fs::remove_file(self.of(topology).join(name)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+            self.with_index(|index| index.get_mut(topology).map(|files| files.remove(name)))?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses an operation with an unsafe name or too much data.
+pub(super) fn validate(operation: &Kind) -> Answer<()> {
+    let names = match operation {
+        Kind::Put(PutFile { data, .. }) if data.len() > MAX_FILE_BYTES => {
+            return Err(Fault::field("data", "a checkpoint file holds at most 2 MiB"));
+        }
+        Kind::Put(PutFile { name, .. }) | Kind::Get(name) => std::slice::from_ref(name),
+        Kind::List(_) => &[],
+        Kind::Delete(files) => &files.names,
+    };
+    let invalid = || Fault::field("name", "expected 1 to 128 lowercase ASCII letters, digits and hyphens");
+    names.iter().all(|name| is_valid_name(name)).then_some(()).ok_or_else(invalid)
+}
+
+/// Creates a folder that only the master's user can read, because checkpoints contain the topology's data.
+fn create_private(folder: &Path) -> io::Result<()> {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(folder)
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(if folder.as_os_str().is_empty() { Path::new(".") } else { folder })?.sync_all()
+}
+
+fn fault(error: &io::Error) -> Fault {
+    let (grpc, code, next_step) = match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            (tonic::Code::ResourceExhausted, codes::CHECKPOINT_STORE_FULL, "free disk space on the masters")
+        }
+        _ => (tonic::Code::Unavailable, codes::CHECKPOINT_STORE_FAILED, "check the master's disk"),
+    };
+    Fault::new(grpc, code, error, next_step)
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_proto::internal::{DeleteFiles, ListFiles};
+
+    use super::*;
+
+    fn topology() -> TopologyName {
+        "a.b".parse().unwrap()
+    }
+
+    async fn put(disk: &Disk, name: &str, size: usize) -> Result<(), squall_types::Code> {
+        let put = Kind::Put(PutFile { name: name.to_owned(), data: vec![7; size].into() });
+        disk.access(&topology(), put).await.map(drop).map_err(|fault| fault.code())
+    }
+
+    async fn list(disk: &Disk) -> Vec<String> {
+        disk.access(&topology(), Kind::List(ListFiles {})).await.unwrap().names
+    }
+
+    #[tokio::test]
+    async fn a_restart_keeps_files_and_a_damaged_one_is_never_served() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::new(dir.path());
+        for (name, size) in [("damaged", 100), ("empty", 0), ("intact", 100)] {
+            put(&disk, name, size).await.unwrap();
+        }
+        let folder = disk.0.of(&topology());
+        fs::write(folder.join("damaged"), [7; 108]).unwrap();
+        fs::write(folder.join("3.tmp"), "unfinished").unwrap();
+        let disk = Disk::new(dir.path());
+        for (name, size) in [("damaged", None), ("empty", Some(0)), ("intact", Some(100)), ("missing", None)] {
+            let read = disk.access(&topology(), Kind::Get(name.to_owned())).await.unwrap();
+            assert_eq!(read.data, size.map(|size| vec![7; size].into()), "{name}");
+        }
+        assert_eq!(list(&disk).await, ["empty", "intact"]);
+        disk.remove(topology(), list(&disk).await).await.unwrap();
+        assert!(!folder.exists() && disk.inventory().await.unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_topology_cannot_exceed_its_quota_or_leave_its_folder() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::with_quota(dir.path(), 2 * MIN_FILE_BYTES);
+        for name in ["a", "b", "b"] {
+            put(&disk, name, 1).await.unwrap();
+        }
+        assert_eq!(put(&disk, "c", 1).await, Err(codes::CHECKPOINT_STORE_FULL));
+        disk.access(&topology(), Kind::Delete(DeleteFiles { names: vec!["a".to_owned()] })).await.unwrap();
+        assert_eq!(put(&disk, "c", 1).await, Ok(()));
+        assert_eq!(put(&disk, "../c", 1).await, Err(codes::BAD_REQUEST));
+        assert_eq!(put(&disk, "c", MAX_FILE_BYTES + 1).await, Err(codes::BAD_REQUEST));
+        assert_eq!(list(&disk).await, ["b", "c"]);
+    }
+}

@@ -1,0 +1,144 @@
+//! Adapts the replicated cluster state to Raft's state machine interface.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use squall_control::{Author, Envelope, Line, Outcome, RaftMember, State, Supported};
+use squall_raft::{Fatal, Members, Standing, StateMachine};
+use squall_types::cluster::{ClusterId, RaftId, Revision, UnixMillis};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::stores::cluster_time::ClusterTime;
+use crate::stores::shared::Shared;
+
+/// What Raft's host applies commands to.
+pub(crate) struct Machine {
+    state: Arc<RwLock<State>>,
+    applied: watch::Sender<Revision>,
+    time: Arc<ClusterTime>,
+    supported: Supported,
+    #[cfg(feature = "simulation")]
+    crooked: Option<crate::injected_bugs::MachineBugs>,
+}
+
+impl Machine {
+    pub(crate) fn new(state: State, supported: Supported) -> (Self, Shared) {
+        let (sender, applied) = watch::channel(state.revision());
+        let state = Arc::new(RwLock::new(state));
+        let time = Arc::<ClusterTime>::default();
+        let machine = Self {
+            state: state.clone(),
+            applied: sender,
+            time: time.clone(),
+            supported,
+            #[cfg(feature = "simulation")]
+            crooked: None,
+        };
+        (machine, Shared::new(state, applied, time))
+    }
+
+    #[cfg(feature = "simulation")]
+    pub(crate) fn with_planted(self, env: &crate::env::Env) -> Self {
+        Self { crooked: Some(crate::injected_bugs::MachineBugs::of(env)), ..self }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let (revision, now, done) = {
+            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+            let before = state.now();
+            let done = change(&mut state);
+            // A rewind may target a time between the state's and the advanced one.
+            if state.now() < before || state.was_just_rewound() {
+                self.time.reset();
+            }
+            (state.revision(), state.now(), done)
+        };
+        // Also where this master follows: once it leads, it is to know how long ago that was.
+        self.time.read(now, Instant::now());
+        self.applied.send_replace(revision);
+        done
+    }
+}
+
+impl StateMachine for Machine {
+    type Reply = Outcome;
+
+    fn apply(&mut self, index: Revision, command: &[u8]) -> Result<Outcome, Fatal> {
+        let envelope = Envelope::decode(command, self.supported).map_err(fatal)?;
+        #[cfg(feature = "simulation")]
+        let envelope = match &self.crooked {
+            Some(crooked) => crooked.applied(envelope),
+            None => envelope,
+        };
+        Ok(self.change(|state| state.apply(index, &envelope)))
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        #[cfg(feature = "simulation")]
+        if let Some(bytes) = self.crooked.as_ref().and_then(|crooked| crooked.snapshot(&state)) {
+            return bytes;
+        }
+        state.encode()
+    }
+
+    fn restore(&mut self, _: Revision, bytes: &[u8]) -> Result<(), Fatal> {
+        let restored = State::decode(bytes, self.supported).map_err(fatal)?;
+        self.change(|state| *state = restored);
+        Ok(())
+    }
+
+    fn members_changed(&mut self, index: Revision, members: &Members) {
+        self.members_changed_by(index, members, &[]);
+    }
+
+    fn members_changed_by(&mut self, index: Revision, members: &Members, note: &[u8]) {
+        let (seats, author) = (seats(members), Author::decode(note));
+        self.change(|state| state.members_changed_by(index, &seats, author.as_ref()));
+    }
+}
+
+/// What a log is applied to: nothing, since each begins with a snapshot of everything.
+pub(crate) fn empty(cluster: ClusterId) -> State {
+    let members = BTreeMap::new();
+    State::new(squall_control::Seed { cluster, at: UnixMillis::ZERO, level: Supported::OLDEST, members })
+}
+
+/// The members as the replicated state lists them.
+pub(crate) fn seats(members: &Members) -> BTreeMap<RaftId, RaftMember> {
+    let seat = |(member, standing): (&squall_raft::Member, Standing)| {
+        let address = Line::lossy(&member.address);
+        (member.id, RaftMember { name: member.name.clone(), address, voter: standing == Standing::Voter })
+    };
+    members.iter().map(seat).collect()
+}
+
+fn fatal(error: squall_control::DecodeError) -> Fatal {
+    Fatal { code: error.code(), next_step: error.next_step().to_owned(), source: Box::new(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use squall_control::{Audit, Command};
+    use squall_types::cluster::RequestId;
+
+    use super::*;
+
+    #[test]
+    fn who_has_followed_knows_what_time_it_is_for_the_cluster_as_soon_as_it_leads() {
+        const AT: UnixMillis = UnixMillis::new(1_790_000_000_000);
+        let (mut machine, shared) = Machine::new(empty(ClusterId::new(1).unwrap()), Supported::newest());
+        let command = Command::Audit(Audit::BackupTaken);
+        let request = RequestId::new(AT, 1);
+        let envelope = Envelope { request, at: AT, actor: None, origin: None, expected: None, command };
+        machine.apply(Revision::new(1), &envelope.encode().unwrap()).unwrap();
+        let applied = Instant::now();
+        while applied.elapsed() < Duration::from_millis(3) {
+            std::hint::spin_loop();
+        }
+        assert!(shared.cluster_time() > AT.plus(Duration::from_millis(1)));
+    }
+}

@@ -1,0 +1,312 @@
+//! Replicates packages to a majority before an upload returns and to all masters later, and deletes unused copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use squall_control::{Command, State};
+use squall_proto::internal::FetchRequest;
+use squall_proto::internal::packages_client::PackagesClient;
+use squall_proto::v1;
+use squall_proto::v1::blobs_client::BlobsClient;
+use squall_types::cluster::{BlobId, RaftId};
+use squall_types::codes;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::api::fault::{Answer, Fault};
+use crate::api::middleware::FORWARDED;
+use crate::core::{Core, ProposalMeta};
+use crate::stores::blobs::{BlobError, StoredBlob};
+
+/// How long the others may take to fetch what was uploaded.
+const SPREAD: Duration = Duration::from_secs(60);
+/// How often the leader looks for copies that are missing, while some are or something happens.
+const CHASE: Duration = Duration::from_millis(500);
+/// How often a master looks through the packages on its disk, and how long it keeps those that nothing needs.
+const SWEEP: Duration = Duration::from_secs(60);
+const KEPT: Duration = Duration::from_secs(3_600);
+
+/// How long a package is that the cluster has, on a majority's disks once this returns. One that is on no disk any more, or on none that can
+/// be reached, has to be brought.
+pub(super) async fn there(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
+    let (size, held_by, is_enough) = {
+        let state = core.read();
+        let Some(blob) = state.blobs().get(&id).filter(|blob| !blob.held_by.is_empty()) else { return Ok(None) };
+        (blob.size, blob.held_by.clone(), is_on_a_majority(&state, &blob.held_by))
+    };
+    if is_enough {
+        return Ok(Some(size));
+    }
+    // The leader itself may be one of those that lack it.
+    if core.blobs.size(id) != Some(size) && !fetched_here(core, id, size, &held_by).await {
+        return Ok(None);
+    }
+    spread(core, core.own(), id, size).await.map(|()| Some(size))
+}
+
+fn is_on_a_majority(state: &State, held_by: &BTreeSet<RaftId>) -> bool {
+    let voters = || state.members().iter().filter(|(_, member)| member.seat.voter);
+    voters().filter(|(id, _)| held_by.contains(id)).count() > voters().count() / 2
+}
+
+async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> bool {
+    for from in held_by.iter().filter(|it| **it != core.me.id).filter_map(|it| core.address_of(*it)) {
+        match fetch(core, id, size, &from).await {
+            Ok(()) => return true,
+            Err(fault) => tracing::warn!("{}", fault.failure().cause),
+        }
+    }
+    false
+}
+
+/// The same, and it is kept for longer then: who brings it again is about to refer to it.
+pub(super) async fn known(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
+    let Some(size) = there(core, id).await? else { return Ok(None) };
+    let command = Command::StoreBlob { id, size, held_by: BTreeSet::new() };
+    core.decide(core.own(), command).await.map(|_| Some(size))
+}
+
+/// Brings a package that is here onto a majority's disks, and into the index.
+pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size: u64) -> Answer<()> {
+    let (others, voters) = {
+        let state = core.read();
+        let voters: Vec<_> =
+            state.members().iter().filter(|(_, member)| member.seat.voter).map(|(id, _)| *id).collect();
+        (voters.iter().copied().filter(|member| *member != core.me.id).collect::<Vec<_>>(), voters.len())
+    };
+    let needed = voters / 2 + 1;
+    let mut held_by = BTreeSet::from([core.me.id]);
+    let mut asked: FuturesUnordered<_> =
+        others.into_iter().map(|member| async move { (member, ask(core, member, id, size).await) }).collect();
+    let gathered = async {
+        while held_by.len() < needed {
+            match asked.next().await {
+                Some((member, Ok(()))) => drop(held_by.insert(member)),
+                Some((member, Err(fault))) => {
+                    tracing::warn!("{member} failed to fetch package {}: {}", id.short(), fault.failure().cause);
+                }
+                None => break,
+            }
+        }
+    };
+    // Whoever is late is counted out; the chase goes on later.
+    let _ = tokio::time::timeout(SPREAD, gathered).await;
+    if held_by.len() < needed {
+        return Err(too_few(id, held_by.len(), needed));
+    }
+    let command = Command::StoreBlob { id, size, held_by };
+    core.decide(core.renewed(by), command).await.map(|_| ())
+}
+
+/// Has a member fetch a package from here.
+async fn ask(core: &Core, member: RaftId, id: BlobId, size: u64) -> Answer<()> {
+    let address = core.address_of(member).ok_or_else(|| Fault::field("member", "no longer a member of the cluster"))?;
+    let request = FetchRequest { id: id.to_string(), size, from: core.me.address.clone() };
+    let fetched = PackagesClient::new(core.peers.channel(&address)).fetch(request).await;
+    fetched.map(|_| ()).map_err(|status| {
+        let cause = status.message().to_owned();
+        Fault::new(status.code(), codes::BLOB_ON_TOO_FEW_DISKS, cause, "check that master's log")
+    })
+}
+
+fn too_few(id: BlobId, held: usize, needed: usize) -> Fault {
+    let cause = format!("package {} is stored on {held} of the required {needed} masters", id.short());
+    let next_step = "check `squall masters`: a majority must be running and have free disk space; then try again";
+    Fault::new(tonic::Code::Unavailable, codes::BLOB_ON_TOO_FEW_DISKS, cause, next_step)
+}
+
+/// Fetches a package from another master onto this one's disk; goes on where an earlier attempt broke off.
+pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Answer<()> {
+    if core.blobs.size(id) == Some(size) {
+        return Ok(());
+    }
+    let offset = core.blobs.received(id);
+    let request = v1::GetBlobRequest { id: id.to_string(), offset };
+    let broken = |status: tonic::Status| broken(id, from, &status);
+    let mut chunks = BlobsClient::new(core.peers.channel(from)).get(request).await.map_err(broken)?.into_inner();
+    let mut upload = core.blobs.upload(id, size, offset).await?;
+    while let Some(chunk) = chunks.message().await.map_err(broken)? {
+        upload.write(chunk.data).await?;
+    }
+    upload.finish().await?;
+    Ok(())
+}
+
+fn broken(id: BlobId, from: &str, status: &tonic::Status) -> Fault {
+    let cause = format!("cannot fetch package {} from {from}: {}", id.short(), status.message());
+    Fault::new(tonic::Code::Unavailable, codes::BLOB_MISSING, cause, "check that master's log and disk")
+}
+
+/// A package that is on other masters' disks and not on this one's yet, straight from one of them.
+pub(super) async fn elsewhere(core: &Core, id: BlobId, offset: u64) -> Answer<tonic::Streaming<v1::BlobChunk>> {
+    core.barrier().await?;
+    let holders: Vec<_> = {
+        let state = core.read();
+        let holders = state.blobs().get(&id).into_iter().flat_map(|blob| blob.held_by.clone());
+        holders.filter(|holder| *holder != core.me.id).collect()
+    };
+    let mut failed = Fault::from(BlobError::Missing(id));
+    for from in holders.into_iter().filter_map(|holder| core.address_of(holder)) {
+        let mut request = tonic::Request::new(v1::GetBlobRequest { id: id.to_string(), offset });
+        // One that has lost it doesn't ask on.
+        request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("another master"));
+        match BlobsClient::new(core.peers.channel(&from)).get(request).await {
+            Ok(chunks) => return Ok(chunks.into_inner()),
+            Err(status) => failed = broken(id, &from, &status),
+        }
+    }
+    Err(failed)
+}
+
+/// A copy that is missing: who lacks it, and who has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Missing {
+    member: RaftId,
+    id: BlobId,
+    size: u64,
+    held_by: BTreeSet<RaftId>,
+}
+
+/// One missing copy for each member, so that none is swamped.
+fn missing(state: &State) -> Vec<Missing> {
+    let first = |member: RaftId| {
+        let (id, blob) = state.missing_blobs(member).next()?;
+        Some(Missing { member, id, size: blob.size, held_by: blob.held_by.clone() })
+    };
+    state.members().keys().filter_map(|member| first(*member)).collect()
+}
+
+/// Sees to it that every member has every package, while this master leads.
+pub(crate) async fn chase(core: Arc<Core>) {
+    let mut applied = core.shared.applied();
+    loop {
+        applied.mark_unchanged();
+        let missing = missing(&core.read());
+        let lacking = !missing.is_empty();
+        let made = futures_util::future::join_all(missing.into_iter().map(|it| copy(&core, it))).await;
+        if made.contains(&true) {
+            continue;
+        }
+        tokio::time::sleep(CHASE).await;
+        // Who couldn't be given its copy is tried again.
+        if !lacking {
+            let _ = applied.changed().await;
+        }
+    }
+}
+
+/// Makes one copy. Whether it is there now.
+async fn copy(core: &Core, missing: Missing) -> bool {
+    let Missing { member, id, size, held_by } = missing;
+    let copied = if member == core.me.id {
+        let holder = held_by.iter().find(|it| **it != member).and_then(|it| core.address_of(*it));
+        match holder {
+            Some(from) => fetch(core, id, size, &from).await,
+            None => return false,
+        }
+    } else {
+        ask(core, member, id, size).await
+    };
+    let held = match copied {
+        Ok(()) => core
+            .decide(core.own(), Command::StoreBlob { id, size, held_by: BTreeSet::from([member]) })
+            .await
+            .map(|_| ()),
+        Err(fault) => Err(fault),
+    };
+    if let Err(fault) = &held {
+        tracing::debug!("{member} is still missing package {}: {}", id.short(), fault.failure().cause);
+    }
+    held.is_ok()
+}
+
+/// What lies on this master's disk for nothing: how much of each package, and since when it has been that much.
+#[derive(Default)]
+struct Idle(BTreeMap<BlobId, (u64, Instant)>);
+
+impl Idle {
+    /// Takes in what lies there now. Says what has for long.
+    fn old(&mut self, now: Instant, idle: &[StoredBlob]) -> Vec<BlobId> {
+        let known = |kept: &StoredBlob| self.0.get(&kept.id).filter(|(size, _)| *size == kept.size).copied();
+        let idle = idle.iter().map(|kept| (kept.id, known(kept).unwrap_or((kept.size, now)))).collect();
+        self.0 = idle;
+        let old = self.0.iter().filter(|(_, (_, since))| now.duration_since(*since) >= KEPT);
+        old.map(|(id, _)| *id).collect()
+    }
+}
+
+/// Looks which packages are on this master's disk still, and removes those that the index hasn't named for long, and what is left of uploads
+/// that broke off long ago.
+pub(crate) async fn sweep(core: Arc<Core>) {
+    let mut rounds = tokio::time::interval(SWEEP);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut unnamed, mut broken_off) = (Idle::default(), Idle::default());
+    loop {
+        rounds.tick().await;
+        if let Err(error) = core.blobs.look().await {
+            tracing::warn!(code = %error.code(), "cannot scan this master's package store: {error}");
+        }
+        let mut here = core.blobs.list();
+        {
+            let state = core.read();
+            here.retain(|kept| !state.blobs().contains_key(&kept.id));
+        }
+        let now = Instant::now();
+        for id in unnamed.old(now, &here) {
+            match core.blobs.remove(id).await {
+                Ok(()) => tracing::info!("removed unused package {}", id.short()),
+                Err(error) => tracing::warn!(code = %error.code(), "cannot remove package {}: {error}", id.short()),
+            }
+        }
+        for id in broken_off.old(now, &core.blobs.broken_off()) {
+            tracing::info!("discarding the abandoned upload of package {}", id.short());
+            core.blobs.give_up(id).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{History, blob, id};
+
+    #[test]
+    fn what_lies_on_the_disk_for_nothing_is_old_once_it_has_not_grown_for_long() {
+        let (mut idle, begun) = (Idle::default(), Instant::now());
+        let kept = |number, size| StoredBlob { id: blob(number), size };
+        let half = KEPT / 2;
+        assert_eq!(idle.old(begun, &[kept(1, 10), kept(2, 10), kept(3, 10)]), []);
+        assert_eq!(idle.old(begun + half, &[kept(1, 10), kept(2, 11)]), []);
+        assert_eq!(idle.old(begun + KEPT, &[kept(1, 10), kept(2, 11), kept(3, 10)]), [blob(1)]);
+        assert_eq!(idle.old(begun + KEPT + half, &[kept(2, 11), kept(3, 10)]), [blob(2)]);
+    }
+
+    #[test]
+    fn only_copies_of_those_who_vote_make_a_majority() {
+        let history = History::new(3);
+        let is_enough = |held_by: &[u64]| {
+            let held_by = held_by.iter().map(|number| id(*number)).collect();
+            is_on_a_majority(&history.state, &held_by)
+        };
+        assert!(is_enough(&[1, 3]) && !is_enough(&[2]) && !is_enough(&[2, 9]) && !is_enough(&[]));
+    }
+
+    #[test]
+    fn each_member_is_sent_one_missing_package_at_a_time_and_none_that_nobody_has() {
+        let mut history = History::new(3);
+        history.stores(blob(1), &[1, 2]);
+        history.stores(blob(2), &[3]);
+        history.stores(blob(3), &[]);
+        let found: Vec<_> = missing(&history.state).into_iter().map(|it| (it.member, it.id, it.held_by)).collect();
+        let held = |numbers: &[u64]| numbers.iter().map(|number| id(*number)).collect::<BTreeSet<_>>();
+        assert_eq!(
+            found,
+            [(id(1), blob(2), held(&[3])), (id(2), blob(2), held(&[3])), (id(3), blob(1), held(&[1, 2]))]
+        );
+        history.stores(blob(1), &[3]);
+        history.stores(blob(2), &[1, 2]);
+        assert_eq!(missing(&history.state), []);
+    }
+}

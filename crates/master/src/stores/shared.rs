@@ -1,0 +1,108 @@
+//! Shares the replicated state between its one writer and its readers.
+
+use std::cell::Cell;
+use std::ops::Deref;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use squall_control::State;
+use squall_types::cluster::{Revision, UnixMillis};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::leader::clocks::Clocks;
+use crate::stores::cluster_time::ClusterTime;
+
+/// The state that all parts of a master read. Only Raft's host changes it.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    state: Arc<RwLock<State>>,
+    applied: watch::Receiver<Revision>,
+    time: Arc<ClusterTime>,
+    pub clocks: Arc<Clocks>,
+}
+
+impl Shared {
+    pub(crate) fn new(state: Arc<RwLock<State>>, applied: watch::Receiver<Revision>, time: Arc<ClusterTime>) -> Self {
+        Self { state, applied, time, clocks: Arc::default() }
+    }
+
+    /// The state now. Never held across an await, nor while it is read again: a change that came to wait between the two would stop both
+    /// for good. Where debug assertions are on, the second panics, whether or not there is such a change.
+    pub(crate) fn read(&self) -> Reading<'_> {
+        Reading { _only: Only::new(), state: self.state.read().unwrap_or_else(PoisonError::into_inner) }
+    }
+
+    /// What time it is for what the cluster itself wants. It reads the state, so it can't be asked while you do.
+    pub(crate) fn cluster_time(&self) -> UnixMillis {
+        self.time.read(self.read().now(), Instant::now())
+    }
+
+    /// The revision of the state, to wait for the next.
+    pub(crate) fn applied(&self) -> watch::Receiver<Revision> {
+        self.applied.clone()
+    }
+}
+
+/// The state while it is read.
+pub(crate) struct Reading<'a> {
+    state: RwLockReadGuard<'a, State>,
+    _only: Only,
+}
+
+impl Deref for Reading<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+thread_local!(static READS: Cell<bool> = const { Cell::new(false) });
+
+/// That this thread reads the state once at a time.
+struct Only;
+
+impl Only {
+    fn new() -> Self {
+        if cfg!(debug_assertions) {
+            assert!(!READS.replace(true), "nested read of the replicated state");
+        }
+        Self
+    }
+}
+
+impl Drop for Only {
+    fn drop(&mut self) {
+        if cfg!(debug_assertions) {
+            READS.set(false);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use squall_types::cluster::ClusterId;
+
+    use super::*;
+    use crate::stores::machine;
+
+    fn shared() -> Shared {
+        let (_, applied) = watch::channel(Revision::ZERO);
+        Shared::new(Arc::new(RwLock::new(machine::empty(ClusterId::new(1).unwrap()))), applied, Arc::default())
+    }
+
+    #[test]
+    fn the_state_is_read_again_once_it_is_let_go() {
+        let shared = shared();
+        let first = shared.read().revision();
+        assert_eq!(shared.read().revision(), first);
+    }
+
+    #[test]
+    #[should_panic(expected = "nested read of the replicated state")]
+    fn to_read_the_state_while_it_is_read_is_found_without_a_change_that_waits() {
+        let shared = shared();
+        let _held = shared.read();
+        let _second = shared.read();
+    }
+}
