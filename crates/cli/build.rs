@@ -20,11 +20,9 @@ fn main() -> Result<()> {
 }
 
 fn error_pages(package: &Path) -> Result<String> {
-    let mut table = "/// The error pages, sorted by code.\npub const PAGES: &[(&str, &str)] = &[\n".to_owned();
+    let mut table = "/// The error pages.\nconst PAGES: &[&str] = &[\n".to_owned();
     for path in files(&package.join("assets/errors"))? {
-        if let Some(code) = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| stem.starts_with("SQ")) {
-            writeln!(table, "    ({code:?}, include_str!({path:?})),")?;
-        }
+        writeln!(table, "    include_str!({path:?}),")?;
     }
     Ok(table + "];\n")
 }

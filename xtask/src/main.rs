@@ -65,7 +65,7 @@ enum Task {
         #[arg(long, value_name = "COMMIT", default_values = upgrade::RELEASES)]
         from: Vec<String>,
     },
-    /// Fix Cargo.lock, lints, formatting and the index of error pages.
+    /// Fix Cargo.lock, lints and formatting.
     Fix,
     /// Run the benchmarks.
     Bench(bench::Options),

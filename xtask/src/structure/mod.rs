@@ -8,7 +8,7 @@ use crate::workspace::{Files, Metadata, read_files};
 
 mod commands;
 mod crates;
-pub mod errors;
+mod errors;
 mod leaks;
 mod lengths;
 mod rings;

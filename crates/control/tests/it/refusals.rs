@@ -1,4 +1,4 @@
-//! Tests the messages, next steps and error pages of rejected commands.
+//! Tests the messages and next steps of rejected commands.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use squall_types::cluster::{
 };
 use squall_types::{Code, Retry, codes};
 
-/// Returns refusals with their expected messages. The first one for each code is the example on that code's page.
+/// Returns refusals with their expected messages.
 #[allow(clippy::too_many_lines, reason = "a table with one entry for each refusal")]
 fn messages() -> Vec<(Refusal, &'static str)> {
     let words = || name("word-count");
@@ -150,17 +150,6 @@ fn level(blocker: LevelBlocker) -> Refusal {
     Refusal::Level { asked: FeatureLevel::new(2), current: FeatureLevel::new(1), blocker }
 }
 
-fn page(code: Code) -> String {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/errors/{code}.md"));
-    std::fs::read_to_string(path).unwrap()
-}
-
-/// Checks a page's example.
-fn is_shown(code: Code, message: &str) {
-    let example = format!("```text\n{code}: {message}\n```");
-    assert!(page(code).contains(&example), "the page of {code} lacks:\n{example}");
-}
-
 #[test]
 fn each_refusal_has_its_message() {
     for (refusal, message) in messages() {
@@ -169,26 +158,30 @@ fn each_refusal_has_its_message() {
 }
 
 #[test]
-fn each_error_page_shows_the_actual_message() {
-    let mut seen = BTreeSet::new();
-    for (refusal, message) in messages() {
-        if seen.insert(refusal.code()) {
-            is_shown(refusal.code(), message);
-        }
-    }
-    let pages = |code: &&Code| (5_001..=5_025).contains(&code.number()) && **code != codes::EVENTS_COMPACTED;
-    assert!(Code::all().iter().filter(pages).all(|code| seen.contains(code)), "a code without a message");
+fn each_refusal_code_has_a_message() {
+    let seen: BTreeSet<_> = messages().iter().map(|(refusal, _)| refusal.code()).collect();
+    let is_refusal = |code: &&Code| (5_001..=5_025).contains(&code.number()) && **code != codes::EVENTS_COMPACTED;
+    assert!(Code::all().iter().filter(is_refusal).all(|code| seen.contains(code)), "a code without a message");
 }
 
 #[test]
-fn compaction_and_decode_error_pages_show_the_actual_messages() {
+fn compaction_and_decode_errors_have_their_codes_and_messages() {
     let compacted = Compacted { from: Revision::new(100), oldest: Revision::new(4_812) };
-    is_shown(compacted.code(), &compacted.to_string());
+    assert_eq!(
+        format!("{}: {compacted}", compacted.code()),
+        "SQ5020: some events since revision 100 have been discarded; the oldest available revision is 4812 (COMPACTED)"
+    );
     let level = FeatureLevel::new(3);
     let newer = DecodeError::NewerLevel { what: "command", level, supported: FeatureLevel::new(2) };
-    is_shown(newer.code(), &newer.to_string());
+    assert_eq!(
+        format!("{}: {newer}", newer.code()),
+        "SQ5026: the command requires feature level 3; this build supports up to 2"
+    );
     let damaged = DecodeError::Damaged { what: "state", found: 0xab, expected: 0xcd };
-    is_shown(damaged.code(), &damaged.to_string());
+    assert_eq!(
+        format!("{}: {damaged}", damaged.code()),
+        "SQ5027: the state is corrupt: its checksum is 00000000000000ab, expected 00000000000000cd"
+    );
 }
 
 #[test]

@@ -107,7 +107,9 @@ fn every_link_between_the_guides_leads_somewhere() {
             assert!(target.exists(), "{}: {link} leads nowhere", page.display());
             if !heading.is_empty() {
                 let target = std::fs::read_to_string(&target).expect("it can be read");
-                assert!(headings(&target).any(|it| it == heading), "{}: {link}: no such heading", page.display());
+                let exists =
+                    target.contains(&format!("<a id=\"{heading}\">")) || headings(&target).any(|it| it == heading);
+                assert!(exists, "{}: {link}: no such heading", page.display());
             }
         }
     }

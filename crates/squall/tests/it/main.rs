@@ -7,7 +7,7 @@ mod checkpoints;
 mod common;
 mod connectors;
 mod guides;
-mod kit_pages;
+mod kit_errors;
 mod program;
 mod released_names;
 mod replay;

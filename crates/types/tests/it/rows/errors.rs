@@ -1,13 +1,7 @@
-//! Tests the codes and pages of row errors.
+//! Tests the codes and messages of row errors.
 
 use squall_types::RowError;
 use squall_types::topology::Fields;
-
-const PAGES: [&str; 3] = [
-    include_str!("../../../../../docs/errors/SQ2001.md"),
-    include_str!("../../../../../docs/errors/SQ2002.md"),
-    include_str!("../../../../../docs/errors/SQ2003.md"),
-];
 
 fn errors() -> [RowError; 3] {
     [
@@ -23,18 +17,11 @@ fn codes_never_change() {
 }
 
 #[test]
-fn each_page_says_what_happened_why_and_what_to_do() {
-    for (error, page) in errors().iter().zip(PAGES) {
-        let code = error.code();
-        assert!(page.starts_with(&format!("# {code}: ")), "{code}");
-        let headings: Vec<_> = page.lines().filter(|line| line.starts_with("## ")).collect();
-        assert_eq!(headings, ["## What happened", "## Why", "## What to do"], "{code}");
-    }
-}
-
-#[test]
-fn each_page_quotes_the_message_as_it_is_shown() {
-    for (error, page) in errors().iter().zip(PAGES) {
-        assert!(page.contains(&error.to_string()), "the page of {} doesn't have: {error}", error.code());
-    }
+fn messages_name_the_field_and_the_problem() {
+    let expected = [
+        "no field at position 2: the row has 2 values",
+        r#"no field "count"; the stream has word, n"#,
+        r#"field "n" is of type string, not int"#,
+    ];
+    assert_eq!(errors().map(|error| error.to_string()), expected);
 }
