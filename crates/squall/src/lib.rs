@@ -56,7 +56,7 @@ pub use squall_runtime::{
     SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
 };
 pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
-pub use squall_runtime::{LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
+pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
 pub use squall_types::topology::{CheckpointStore, Checkpoints};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{

@@ -298,6 +298,12 @@ impl Collector<'_> {
         self.run.clock.now()
     }
 
+    /// Returns `true` in the [`flush`](super::Bolt::flush) that precedes a checkpoint's barrier. The task has then
+    /// processed all rows of that checkpoint, and the rows that it emits belong to it.
+    pub fn is_at_barrier(&self) -> bool {
+        self.run.is_at_barrier
+    }
+
     /// Asks for an additional checkpoint after `delay`, if the topology takes any. The caller limits its requests.
     #[doc(hidden)]
     pub fn request_checkpoint(&self, delay: std::time::Duration) {

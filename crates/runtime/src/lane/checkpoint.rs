@@ -178,7 +178,9 @@ impl<H: Head> Lane<H> {
                     return false;
                 }
             }
+            self.chain.run.is_at_barrier = true;
             self.flush_bolts().await;
+            self.chain.run.is_at_barrier = false;
             self.chain.take_returns();
             if self.is_stopping() || checkpoints.participant.has_failed() {
                 return false;

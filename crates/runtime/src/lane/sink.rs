@@ -302,7 +302,10 @@ impl Lane<SinkHead> {
         let (limits, transactional, sink) = catch_unwind(AssertUnwindSafe(prepare))
             .unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))?;
         let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
+        let is_asked = info.config.get(crate::DEFER_SETTING).is_some_and(|value| *value == true);
+        let defers = is_asked && !transactional && self.checkpoints.is_some();
         let link = Arc::new(Link {
+            defers,
             lane: self.transfer.mailbox.clone(),
             health: metrics.health(info),
             rejecter,
@@ -321,7 +324,7 @@ impl Lane<SinkHead> {
             writer,
             link,
             limits,
-            transactional,
+            transactional: transactional || defers,
             held: VecDeque::new(),
             committed_ns: 0,
             failed: false,

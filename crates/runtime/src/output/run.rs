@@ -34,6 +34,8 @@ pub struct Run {
     pub behind: Option<Behind>,
     /// The number of tokens that have not come back. Counted only under checkpoints.
     pub open_tokens: Option<u64>,
+    /// Whether the bolts are being flushed for a checkpoint barrier.
+    pub is_at_barrier: bool,
     /// Asks for a checkpoint after a delay. `None` without checkpoints.
     pub request_checkpoint: Option<Box<dyn Fn(std::time::Duration) + Send>>,
     /// How many of its tuples each task, by node and place, keeps: tokens that haven't come back.
@@ -116,6 +118,7 @@ impl Run {
             times: Vec::new(),
             behind: None,
             open_tokens: None,
+            is_at_barrier: false,
             request_checkpoint: None,
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),

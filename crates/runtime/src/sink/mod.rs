@@ -4,9 +4,11 @@
 //! [`Writer`]. The writer runs on its own thread, so the lane stays responsive while the sink blocks.
 
 mod api;
+mod deferred;
 mod transactional;
 mod writer;
 
 pub use api::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
+pub use deferred::DEFER_SETTING;
 pub(crate) use transactional::SinkCheckpoints;
 pub(crate) use writer::{Chunk, Link, Progress, Rejected, SinkFactory, Writer};

@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::deferred::Deferred;
 use super::{Batching, Rejects, Rows, Sink, SinkCheckpoints, SinkError};
 use crate::api::reject::{Rejecter, row_json};
 use crate::api::{BoltContext, Boxed, HealthReporter, OnError, Result};
@@ -53,7 +54,7 @@ impl<S: Sink> DynSink for S {
     }
 
     fn run(self: Box<Self>, driver: Driver) -> Boxed<'static, Result<(), Stopped>> {
-        Box::pin(driver.run(*self))
+        if driver.link.defers { Box::pin(driver.run(Deferred::new(*self))) } else { Box::pin(driver.run(*self)) }
     }
 }
 
@@ -102,6 +103,8 @@ pub(crate) struct Link {
     /// Whether the lane has received the final watermark.
     pub input_ended: AtomicBool,
     pub checkpoints: Option<SinkCheckpoints>,
+    /// Whether the sink has no transactions and [`DEFER_SETTING`](super::DEFER_SETTING) applies.
+    pub defers: bool,
 }
 
 impl Link {

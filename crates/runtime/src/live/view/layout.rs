@@ -11,6 +11,8 @@ use super::definition::{Kind, View};
 const BAR_CANDIDATES: usize = 2_000;
 /// Rows that may accumulate beyond twice the kept ones before they are compacted.
 const SLACK: usize = 256;
+/// The field in which an updating query gives each change its weight.
+const WEIGHT: &str = "squall.weight";
 
 /// A view's definition, resolved against its input. Positions other than `fields` refer to a stored row.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub(super) struct Layout {
     rank: Option<usize>,
     window: Option<usize>,
     limit: usize,
+    /// The input field that holds each row's weight, if the input is a stream of changes.
+    pub weight: Option<usize>,
 }
 
 impl Layout {
@@ -35,8 +39,11 @@ impl Layout {
             return Err(format!("the limit must be from 1 to {}", View::MAX_ROWS));
         }
         let mut layout = Self { kind: view.kind, limit: view.limit as usize, ..Self::default() };
+        layout.weight = input.position(WEIGHT);
         let shown: Vec<&str> = match view.kind {
-            Kind::Table if view.columns.is_empty() => input.iter().take(View::MAX_FIELDS).collect(),
+            Kind::Table if view.columns.is_empty() => {
+                input.iter().filter(|field| *field != WEIGHT).take(View::MAX_FIELDS).collect()
+            }
             Kind::Table => view.columns.iter().map(String::as_str).collect(),
             _ if view.y.is_empty() => Vec::new(),
             _ => view.x.iter().chain(&view.series).chain(&view.y).map(String::as_str).collect(),
@@ -132,6 +139,14 @@ fn compare(a: &Value, b: &Value) -> Ordering {
     }
 }
 
+/// Removes one stored copy of each of the rows in `removed`, starting with the oldest.
+pub(super) fn remove_rows(values: &mut Vec<Value>, removed: &[Value], width: usize) {
+    let mut counts = std::collections::BTreeMap::<_, usize>::new();
+    removed.chunks(width).for_each(|row| *counts.entry(row).or_default() += 1);
+    let is_kept = |row: &&[Value]| counts.get_mut(*row).filter(|count| **count > 0).map(|count| *count -= 1).is_none();
+    *values = values.chunks(width).filter(is_kept).flatten().cloned().collect();
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -166,6 +181,14 @@ mod tests {
         assert_eq!(shown(View::table().limit(2)), [[1, 9, 40], [2, 7, 20]]);
         assert_eq!(shown(View::table().columns(["count"]).key(["label"])), [[40], [20], [30]]);
         assert_eq!(shown(View::number("count").limit(9)), [[40]]);
+    }
+
+    #[test]
+    fn a_removal_takes_one_copy_of_its_row() {
+        let mut values = [1, 2, 3, 4, 1, 2].map(Value::Int).to_vec();
+        remove_rows(&mut values, &[1, 2, 9, 9].map(Value::Int), 2);
+        assert_eq!(values, [3, 4, 1, 2].map(Value::Int));
+        assert_eq!(Layout::new(&View::table(), &Fields::new(["a", WEIGHT])).unwrap().columns, ["a"]);
     }
 
     #[test]

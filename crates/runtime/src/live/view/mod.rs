@@ -83,6 +83,8 @@ pub struct ViewBolt {
     /// Unset in all tasks but the first, which receives every row.
     live: Option<Arc<Live>>,
     pending: Vec<Value>,
+    /// The rows that changes have removed since the last flush.
+    removed: Vec<Value>,
 }
 
 impl ViewBolt {
@@ -90,7 +92,7 @@ impl ViewBolt {
     pub fn new(view: &View, fields: Option<&Fields>) -> Self {
         let fields = fields.ok_or_else(|| "its input must be declared before it".to_owned());
         let layout = fields.and_then(|fields| Layout::new(view, fields)).map(Arc::new);
-        Self { layout, live: None, pending: Vec::new() }
+        Self { layout, live: None, pending: Vec::new(), removed: Vec::new() }
     }
 }
 
@@ -109,20 +111,29 @@ impl Bolt for ViewBolt {
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let Ok(layout) = &self.layout else { return Ok(()) };
         let copy = |field: &usize| tuple.value(*field).map(|it| shortened(it, MAX_VALUE_BYTES)).unwrap_or_default();
-        self.pending.extend(layout.fields.iter().map(copy));
-        if self.pending.len() >= PUBLISH_ROWS * layout.fields.len() { self.flush(out) } else { Ok(()) }
+        let weight = layout.weight.and_then(|field| tuple.value(field)?.as_i64()).unwrap_or(1);
+        let rows = if weight < 0 { &mut self.removed } else { &mut self.pending };
+        for _ in 0..weight.unsigned_abs().min(View::MAX_ROWS.into()) {
+            rows.extend(layout.fields.iter().map(copy));
+        }
+        if rows.len() >= PUBLISH_ROWS * layout.fields.len() { self.flush(out) } else { Ok(()) }
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        if let (Some(live), Ok(layout), false) = (&self.live, &self.layout, self.pending.is_empty()) {
+        let is_unchanged = self.pending.is_empty() && self.removed.is_empty();
+        if let (Some(live), Ok(layout), false) = (&self.live, &self.layout, is_unchanged) {
             let mut content = live.view.content();
             content.version += 1;
             content.received += (self.pending.len() / layout.fields.len()) as u64;
             content.updated_ms = u64::try_from(out.now().millis()).unwrap_or(0);
             content.values.append(&mut self.pending);
+            if !self.removed.is_empty() {
+                layout::remove_rows(&mut content.values, &self.removed, layout.fields.len());
+            }
             layout.compact(&mut content.values);
         }
         self.pending.clear();
+        self.removed.clear();
         Ok(())
     }
 }

@@ -1,0 +1,132 @@
+//! Holds back the rows of a sink without transactions until their checkpoint is durable.
+
+use serde::{Deserialize, Serialize};
+use squall_types::topology::Fields;
+use squall_types::{ComponentId, Schema, StreamId, Value};
+
+use super::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
+use crate::api::Result;
+
+/// The setting that makes a sink without transactions write rows only after their checkpoint is durable.
+///
+/// A rollback then never discards a row that was written. The rows of the last checkpoint can still be written twice.
+pub const DEFER_SETTING: &str = "squall.write_after_checkpoint";
+
+/// Rows of one stream that the inner sink takes in one batch. Checkpoints store this type.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Part {
+    component: String,
+    stream: String,
+    fields: Vec<String>,
+    rows: usize,
+    values: Vec<Value>,
+}
+
+/// The next call for the part that is being committed. A commit that failed continues from there.
+enum Next<T> {
+    Write,
+    Stage,
+    Commit(T),
+}
+
+/// Makes the rows themselves the staged output, and passes them to the inner sink on commit.
+pub(super) struct Deferred<S: Sink> {
+    inner: S,
+    parts: Vec<Part>,
+    /// The size of the last part.
+    bytes: usize,
+    /// The number of parts of the current commit that are done.
+    done: usize,
+    next: Next<S::Staged>,
+    rejects: Rejects,
+}
+
+impl<S: Sink> Deferred<S> {
+    pub fn new(inner: S) -> Self {
+        Self { inner, parts: Vec::new(), bytes: 0, done: 0, next: Next::Write, rejects: Rejects::default() }
+    }
+
+    async fn commit_part(&mut self, part: &Part) -> Result<(), SinkError> {
+        loop {
+            let mut rejects = Rejects::default();
+            match &self.next {
+                Next::Write => {
+                    let (component, stream) = (ComponentId::new(&*part.component), StreamId::new(&*part.stream));
+                    let schema = Schema::new(component, stream, Fields::new(&part.fields));
+                    let rows = Rows { schema: &schema, values: &part.values, len: part.rows };
+                    self.inner.write(rows, &mut rejects).await?;
+                    self.next = Next::Stage;
+                }
+                Next::Stage => self.next = Next::Commit(self.inner.stage().await?),
+                Next::Commit(staged) => {
+                    self.inner.commit(None, staged, &mut rejects).await?;
+                    self.next = Next::Write;
+                }
+            }
+            self.rejects.0.append(&mut rejects.0);
+            if matches!(self.next, Next::Write) {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl<S: Sink> Sink for Deferred<S> {
+    type Staged = Vec<Part>;
+
+    fn batching(&self) -> Batching {
+        self.inner.batching()
+    }
+
+    fn is_transactional(&self) -> bool {
+        true
+    }
+
+    async fn open(&mut self) -> Result<(), SinkError> {
+        self.inner.open().await
+    }
+
+    async fn write(&mut self, rows: Rows<'_>, _: &mut Rejects) -> Result<(), SinkError> {
+        let (limits, schema) = (self.inner.batching(), rows.schema);
+        let (component, stream) = (schema.component().as_str(), schema.stream().as_str());
+        let has_room = |part: &Part| {
+            (part.component == component && part.stream == stream)
+                && part.rows + rows.len <= limits.max_rows
+                && self.bytes < limits.max_bytes
+        };
+        if !self.parts.last().is_some_and(has_room) {
+            let fields = schema.fields().iter().map(str::to_owned).collect();
+            let (component, stream) = (component.to_owned(), stream.to_owned());
+            self.parts.push(Part { component, stream, fields, rows: 0, values: Vec::new() });
+            self.bytes = 0;
+        }
+        if let Some(part) = self.parts.last_mut() {
+            part.rows += rows.len;
+            part.values.extend_from_slice(rows.values);
+        }
+        self.bytes += rows.values.iter().map(|value| size_of::<Value>() + value.payload_bytes()).sum::<usize>();
+        Ok(())
+    }
+
+    async fn stage(&mut self) -> Result<Vec<Part>, SinkError> {
+        Ok(std::mem::take(&mut self.parts))
+    }
+
+    async fn commit(&mut self, _: Option<CommitId>, parts: &Vec<Part>, rejects: &mut Rejects) -> Result<(), SinkError> {
+        while let Some(part) = parts.get(self.done) {
+            self.commit_part(part).await?;
+            self.done += 1;
+        }
+        self.done = 0;
+        rejects.0.append(&mut self.rejects.0);
+        Ok(())
+    }
+
+    async fn finish(&mut self) -> Result<(), SinkError> {
+        self.inner.finish().await
+    }
+
+    async fn close(&mut self) -> Result<(), SinkError> {
+        self.inner.close().await
+    }
+}
