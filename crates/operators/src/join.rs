@@ -77,7 +77,7 @@ impl JoinBolt {
         may_have_missed.then(|| "a row that it could have matched expired while its input was idle".to_owned())
     }
 
-    /// Joins a row with the other side and keeps it. State changes only after every condition has been evaluated.
+    /// Joins a row with the other side and keeps it. An error in a condition rejects only that pair.
     fn add(&mut self, key: &[Value], is_left: bool, time: i64, row: &[Value], out: &mut Collector<'_>) -> Checked {
         let join = &self.join;
         if key.iter().any(Value::is_null) {
@@ -86,7 +86,6 @@ impl JoinBolt {
             }
             return Ok(());
         }
-        // A new entry has no candidates, so an error below cannot leave an empty entry behind.
         let sides = self.keyed.state(out).get_or_default(key);
         let (own, other, first, last) = if is_left {
             (&mut sides.left, &mut sides.right, time + join.lower, time + join.upper)
@@ -94,14 +93,15 @@ impl JoinBolt {
             (&mut sides.right, &mut sides.left, time - join.upper, time - join.lower)
         };
         self.matches.clear();
+        let mut failed = Vec::new();
         for position in between(other, first, last) {
             let (start, candidate) = (self.joined.len(), &*other[position].row);
             let (left, right) = if is_left { (row, candidate) } else { (candidate, row) };
             self.joined.extend(left.iter().chain(right).cloned());
-            if all_hold(&join.conditions, &self.joined[start..])? {
-                self.matches.push(position);
-            } else {
-                self.joined.truncate(start);
+            match all_hold(&join.conditions, &self.joined[start..]) {
+                Ok(true) => self.matches.push(position),
+                Ok(false) => self.joined.truncate(start),
+                Err(reason) => failed.push((self.joined.split_off(start), reason)),
             }
         }
         self.matches.iter().for_each(|position| other[*position].matched = true);
@@ -110,6 +110,7 @@ impl JoinBolt {
         if let Some(at) = sides.arm(join) {
             self.keyed.set_timer(out, key, at);
         }
+        failed.iter().for_each(|(pair, reason)| self.transformer.reject(pair, reason, out));
         Ok(())
     }
 

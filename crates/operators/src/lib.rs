@@ -49,6 +49,7 @@
 //! The other operators read one stream. [Plan](OperatorOptions::plan) their options, such as [`AlertOptions`], and add
 //! the result with [`add_operator`].
 
+mod changes;
 mod combine;
 mod computed_time;
 mod corrections;
@@ -72,6 +73,7 @@ mod topology;
 mod transform;
 mod window;
 
+pub use changes::{CHANGES, WEIGHT};
 pub use computed_time::computed_event_time;
 pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_through, can_complete};
 pub use dedupe::{DedupeOptions, DedupeTime};

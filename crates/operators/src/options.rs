@@ -27,6 +27,9 @@ pub struct QueryOptions {
     pub corrections: Corrections,
     /// The time for which a bolt remembers what idleness has closed or expired. Defaults to 24 hours.
     pub keep_closed: Option<Duration>,
+    /// For `GROUP BY` without a window: whether the query also has the stream [`CHANGES`](crate::CHANGES), which later
+    /// queries read.
+    pub changes: bool,
     /// The tables that the query joins, by name.
     pub tables: BTreeMap<String, Table>,
     /// The components and streams behind a stream name. By default, `a` is the default stream of component `a`, and

@@ -161,7 +161,7 @@ fn setup(
         Some(SharedTable::new(table?.clone(), lookup.clone()))
     };
     let tables = stage.transform.steps.iter().map(table).collect();
-    Setup { stage: stage.clone(), on_error: options.on_error, tables, error }
+    Setup { stage: stage.clone(), on_error: options.on_error, changes: options.changes, tables, error }
 }
 
 fn add_bolt<'a>(

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use squall::{BoltContext, Collector, Declarer, IntoRow, OnError, Result, RowWriter, Timestamp, Value};
+use squall::{BoltContext, Collector, Declarer, IntoRow, OnError, Result, RowWriter, StreamHandle, Timestamp, Value};
 use squall_sql::Expr;
 use squall_sql::stage::{FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Stage, Step};
 
+use crate::operator::Values;
 use crate::table::{Index, SharedTable, TableReader};
 
 /// The most bytes that the output rows of one input row may hold. A value that they share counts for each of them,
@@ -19,6 +20,8 @@ pub(crate) type Checked<T = ()> = Result<T, String>;
 pub(crate) struct Setup {
     pub stage: Stage,
     pub on_error: OnError,
+    /// Whether a `GROUP BY` without a window also emits its changes.
+    pub changes: bool,
     /// For each step, the table that it joins.
     pub tables: Vec<Option<SharedTable>>,
     /// A mistake in the topology, reported when a task starts.
@@ -193,6 +196,25 @@ impl Transformer {
         if let Err(reason) = emitted {
             self.reject(result, &reason, out);
         }
+    }
+
+    /// Emits the output rows for a change, each with its weight.
+    pub fn emit_change(
+        &mut self,
+        row: &[Value],
+        weight: i64,
+        stream: StreamHandle,
+        out: &mut Collector<'_>,
+    ) -> Checked {
+        self.run(row, |row| {
+            let values = (0..row.slots.len()).map(|column| row.get(column).clone());
+            out.emit_on(stream, Values(values.chain([Value::Int(weight)])));
+            Ok(())
+        })
+    }
+
+    pub fn setup(&self) -> &Setup {
+        &self.setup
     }
 
     /// Returns the names of the transform's input columns.

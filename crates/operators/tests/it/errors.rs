@@ -88,7 +88,7 @@ fn a_closed_window_is_never_emitted_again() {
 }
 
 #[test]
-fn a_join_keeps_neither_late_rows_nor_rows_that_fail_its_condition() {
+fn a_join_drops_late_rows_and_rejects_each_pair_that_fails_its_condition() {
     let sql = "SELECT a.n, b.n AS m FROM a LEFT JOIN b \
                ON a.k = b.k AND b.at BETWEEN a.at AND a.at + INTERVAL '1 minute' AND a.n / b.n > 0";
     let a = Mock::rows([event("x", 4, 20)])
@@ -99,7 +99,26 @@ fn a_join_keeps_neither_late_rows_nor_rows_that_fail_its_condition() {
     let b = Mock::new().watermark(second(20)).wait(PAUSE).row(event("x", 0, 30)).wait(PAUSE * 9);
     let done = Pipeline::new(1, 1).query("q", sql).run(a, b);
     assert_same_rows(done.rows("q", "default"), [(4, Value::Null), (8, Value::Null)]);
-    assert_reasons(&done, &["division by zero", "late"]);
+    assert_reasons(&done, &["division by zero", "late", "division by zero"]);
+}
+
+#[test]
+fn a_row_keeps_its_other_matches_if_one_pair_fails() {
+    let sql = "SELECT a.n, b.n AS m FROM a JOIN b ON a.at = b.at AND a.n / b.n > 0";
+    let a = Mock::new().wait(PAUSE).row(event("x", 4, 20));
+    let done = Pipeline::new(1, 1).query("q", sql).run(a, Mock::rows([event("x", 0, 20), event("x", 2, 20)]));
+    assert_same_rows(done.rows("q", "default"), [(4, 2)]);
+    assert_reasons(&done, &["division by zero"]);
+}
+
+#[test]
+fn a_group_that_stops_passing_having_is_removed_from_the_changes() {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.changes = true;
+    let a = Mock::rows([event("x", -5, 1)]).wait(PAUSE).row(event("x", 100, 2));
+    let done = pipeline.query("q", "SELECT k, sum(n) FROM a GROUP BY k HAVING sum(n) < 0").run(a, Mock::new());
+    assert_same_rows(done.rows("q", "default"), [("x", -5)]);
+    assert_same_rows(done.rows("q", squall_operators::CHANGES), [("x", -5, 1), ("x", -5, -1)]);
 }
 
 #[test]

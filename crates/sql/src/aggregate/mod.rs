@@ -115,7 +115,10 @@ impl Function {
             return Ok(Value::Int(set.0.len() as i64));
         }
         let mut accumulator = Accumulator(self.start());
-        set.0.iter().for_each(|value| accumulator.update(value));
+        // A float result must not depend on the order of the set, because its removal repeats it exactly.
+        let mut values: Vec<_> = set.0.iter().collect();
+        values.sort_unstable();
+        values.into_iter().for_each(|value| accumulator.update(value));
         self.finish(&accumulator.0)
     }
 }
