@@ -154,7 +154,7 @@ impl History {
         self.done(Command::Advance { name: topology(name), parent, to: Advance::Switch });
     }
 
-    fn places(&self, name: &str, slots: &[SlotId]) -> Assign {
+    pub(crate) fn places(&self, name: &str, slots: &[SlotId]) -> Assign {
         let deployed = self.state.topology(&topology(name)).unwrap();
         let executors = deployed.shape().executors().keys().copied();
         let assignment = Assignment {

@@ -22,6 +22,7 @@ use squall_types::codes;
 use crate::api::convert::{self, count};
 use crate::core::Me;
 use crate::health::issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
+use crate::leader::Blocked;
 use crate::platforms;
 use crate::soft_state::{View, WorkerView};
 
@@ -61,8 +62,19 @@ pub(crate) fn of_topologies(
             concerns.extend(progress::lag(topology, measured));
         }
     }
+    concerns.extend(view.blocked.iter().filter(|it| is_selected(it.topology.as_str())).map(blocked));
     concerns.extend(recent(state, now, only));
     concerns
+}
+
+/// Reports a topology that stays in its slots because a move would lose state.
+fn blocked(Blocked { topology, slot, holder }: &Blocked) -> v1::Concern {
+    let cause = format!(
+        "its executors cannot move as planned: topology {holder} holds slot {slot}, and cannot leave it first without \
+         losing state"
+    );
+    let next_step = format!("give worker {} another slot, or free one of its slots", slot.worker);
+    amber(format!("topology {topology}"), codes::UNPLACED, cause, next_step)
 }
 
 impl ClusterSnapshot<'_> {

@@ -261,3 +261,16 @@ fn a_topology_answers_for_no_other_that_had_its_name() {
     history.submits("words", None);
     assert_eq!(concerns(&history), (0, 0));
 }
+
+#[test]
+fn a_topology_that_waits_for_another_ones_slot_is_amber() {
+    let mut history = History::new(1);
+    history.submits("words", None);
+    let blocked = vec![Blocked { topology: topology("words"), slot: slot("w1", 0), holder: topology("other") }];
+    let view = View { blocked, ..View::default() };
+    let issues = |name| of_topologies(&history.state, &view, history.now, Some(&topology(name)));
+    let [issue] = &issues("words")[..] else { panic!("expected one issue") };
+    assert_eq!(issue.health(), v1::Health::Amber);
+    assert!(issue.cause.contains("topology other holds slot w1/0") && issue.next_step.contains("worker w1"));
+    assert_eq!(issues("other"), []);
+}

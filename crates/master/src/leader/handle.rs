@@ -85,6 +85,8 @@ pub(crate) struct PlannerStatus {
     pub broken: Vec<String>,
     /// Executors that should leave a worker which is being drained, and can't.
     pub stuck: Vec<Stuck>,
+    /// Topologies that wait for each other's slots.
+    pub blocked: Vec<super::Blocked>,
 }
 
 /// Handle to the leader's background tasks. Dropped when leadership ends.
@@ -139,7 +141,8 @@ impl LeaderHandle {
     pub(crate) fn is_settled(&self, state: &State, worker: &WorkerName) -> bool {
         let planned = self.planned.borrow();
         state.slots_on(worker).all(|(slot, name)| {
-            let stays = planned.stuck.iter().any(|it| it.topology == *name && it.slot == *slot);
+            let stays = planned.stuck.iter().any(|it| it.topology == *name && it.slot == *slot)
+                || planned.blocked.iter().any(|it| it.topology == *name);
             stays && state.change(name).is_none()
         })
     }

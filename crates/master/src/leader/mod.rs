@@ -34,6 +34,7 @@ mod wait;
 
 #[cfg(feature = "simulation")]
 pub use bare::{BareLeader, Question};
+pub(crate) use decisions::Blocked;
 pub(crate) use finishing::run as finishing;
 pub(crate) use kills::run as kills;
 pub(crate) use maintenance::run as maintenance;

@@ -336,7 +336,7 @@ impl WorkerMonitor {
         let workers = as_decided(&self.core.read(), seen, now);
         let (reported, concerns) = (self.known.reported.clone(), self.concerns.clone());
         let turned_away = self.turned_away.iter().map(|(name, (_, why))| (name.clone(), why.clone())).collect();
-        let PlannerStatus { broken, stuck, .. } = self.planned.borrow().clone();
+        let PlannerStatus { broken, stuck, blocked, .. } = self.planned.borrow().clone();
         let tickets = self.streams.iter().map(|(name, it)| (name.clone(), it.ticket.clone())).collect();
         let roots = self.stats.roots(Instant::now());
         let components = self.stats.components(Instant::now());
@@ -358,6 +358,7 @@ impl WorkerMonitor {
             clocks,
             broken,
             stuck,
+            blocked,
         }
     }
 }

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::backoff::MigrationBackoff;
-use super::decisions::Decisions;
-use super::ordering::in_turn;
+use super::decisions::{Blocked, Decisions};
+use super::ordering::order;
 use super::rules::{allow, fits_alone, held_to_rules};
 use crate::api::fault::Answer;
 use crate::core::Core;
@@ -56,6 +56,7 @@ pub(super) struct Planning {
     backoff: MigrationBackoff,
     /// The first event that no plan has seen; none: everything is to be looked at.
     unseen: Option<Revision>,
+    blocked: Vec<Blocked>,
 }
 
 impl Planning {
@@ -86,11 +87,12 @@ impl Planning {
         let planned = plan.assignments.len();
         plan.assignments.retain(|name, _| !is_outdated(state, &input, name));
         let outdated = plan.assignments.len() < planned;
-        let mut decisions = in_turn(state, decisions(state, &input, seen, in_line(state, plan.assignments)));
+        let mut decisions = order(state, &input, decisions(state, &input, seen, in_line(state, plan.assignments)));
         decisions.moves.retain(|name, _| !self.backoff.holds(name, now));
         // An interim assignment does not fulfil a request for an even spread.
         let answered = if decisions.interim { Revision::ZERO } else { planned_at };
-        let Decisions { now, moves, again, .. } = held_to_rules(&input, decisions);
+        let Decisions { now, moves, again, blocked, .. } = held_to_rules(&input, decisions);
+        self.blocked = blocked;
         let at_once = (!now.is_empty()).then_some(Command::Assign(Assign { planned_at: answered, assignments: now }));
         let moves = (!moves.is_empty()).then_some(Command::Prepare(Assign { planned_at, assignments: moves }));
         (at_once.into_iter().chain(moves).collect(), again || outdated)
@@ -157,11 +159,13 @@ impl Planner {
         });
         let became = |kind| self.core.metrics.plans.get_or_create(&Kind { kind }).inc();
         if made.plan.is_empty() {
+            self.done.send_modify(|done| done.blocked.clear());
             became(if is_broken { "refused" } else { "unchanged" });
             return false;
         }
         let now = self.began.elapsed();
         let (commands, mut again) = self.planning.propose(&self.core.read(), &seen, (made, planned_at), now);
+        self.done.send_modify(|done| done.blocked.clone_from(&self.planning.blocked));
         let decided = !commands.is_empty();
         for command in commands {
             again |= self.decide(command).await.is_err();

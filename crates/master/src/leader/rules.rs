@@ -1,18 +1,13 @@
 //! Checks placement rules on a whole plan, and again on the part of it that is proposed now.
 
-use std::collections::BTreeMap;
-
 use squall_control::Assignment;
 use squall_control::check::{Violation, check, check_places};
 use squall_control::plan::{Input, Plan};
 use squall_types::cluster::TopologyName;
 use squall_types::{Retry, codes};
 
-use super::decisions::Decisions;
+use super::decisions::{Assignments, Decisions};
 use crate::api::fault::{Answer, Fault};
-
-/// Assignments by topology.
-pub(super) type Assignments = BTreeMap<TopologyName, Assignment>;
 
 /// The rules that a plan breaks, in words.
 fn broken(input: &Input, plan: &Plan) -> Vec<String> {
@@ -49,19 +44,19 @@ pub(crate) fn fits_alone(input: &Input, name: &TopologyName, assignment: &Assign
 
 /// Keeps the decisions that break no placement rule. The others wait for a later plan.
 pub(super) fn held_to_rules(input: &Input, decisions: Decisions) -> Decisions {
-    let Decisions { now, moves, interim, again } = decisions;
+    let Decisions { now, moves, interim, again, blocked } = decisions;
     let count = now.len() + moves.len();
     let now = fitting(input, &Assignments::new(), now);
     let moves = fitting(input, &now, moves);
     // Of what holds at once nothing calls for a plan.
     let waits = now.len() + moves.len() < count;
-    Decisions { again: again || waits && !now.is_empty(), now, moves, interim }
+    Decisions { again: again || waits && !now.is_empty(), now, moves, interim, blocked }
 }
 
 /// Those of the proposed assignments that break no rule beside others that hold by then. What is broken already is no reason against them.
 ///
 /// What is left out waits for executors that have yet to leave, and is planned again once they have.
-fn fitting(input: &Input, others: &Assignments, proposed: Assignments) -> Assignments {
+pub(super) fn fitting(input: &Input, others: &Assignments, proposed: Assignments) -> Assignments {
     let before = check_places(input, others);
     let speaks = |it: &Violation| match it {
         // Whose a slot is, the state decides.
@@ -101,6 +96,8 @@ fn fitting(input: &Input, others: &Assignments, proposed: Assignments) -> Assign
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use squall_control::plan::WorkerStatus;
     use squall_types::cluster::SlotId;
 

@@ -79,6 +79,8 @@ pub(crate) struct View {
     pub broken: Vec<String>,
     /// Executors that should leave a worker which is being drained, and can't.
     pub stuck: Vec<Stuck>,
+    /// Topologies that wait for each other's slots.
+    pub blocked: Vec<crate::leader::Blocked>,
 }
 
 impl View {
