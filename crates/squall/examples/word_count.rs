@@ -164,7 +164,7 @@ mod tests {
         let done = split.execute(Sentence { text: "to be  or not" });
         let words: Vec<&str> = done.read::<Word>().iter().map(|row| row.word).collect();
         assert_eq!(words, ["to", "be", "or", "not"]);
-        assert_eq!(done.fate, RowOutcome::Acked);
+        assert_eq!(split.outcome(done.number), RowOutcome::Acked);
     }
 
     #[test]

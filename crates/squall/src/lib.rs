@@ -71,10 +71,10 @@ pub type Books = DeliveryStats;
 /// Compiles the guides' examples as doctests.
 #[cfg(doctest)]
 mod guides {
-    #[doc = include_str!("../../../docs/getting-started.md")]
-    pub struct GettingStarted;
+    #[doc = include_str!("../../../docs/rust/tutorial.md")]
+    pub struct Tutorial;
     #[doc = include_str!("../../../README.md")]
     pub struct Readme;
-    #[doc = include_str!("../../../docs/sources-and-sinks.md")]
+    #[doc = include_str!("../../../docs/rust/sources-and-sinks.md")]
     pub struct SourcesAndSinks;
 }

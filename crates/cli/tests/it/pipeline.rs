@@ -100,7 +100,7 @@ pub fn column(lines: &str, name: &str) -> Vec<i64> {
 
 #[tokio::test]
 async fn the_tutorial_works_as_written() {
-    let page = std::fs::read_to_string(repository("docs/pipelines.md")).unwrap();
+    let page = std::fs::read_to_string(repository("docs/getting-started.md")).unwrap();
     let blocks: Vec<_> = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect();
     let [orders, file, outline, results, test, ..] = blocks[..] else { panic!("the tutorial has too few blocks") };
     let folder = Folder::with(&[("orders.jsonl", orders)]);

@@ -38,9 +38,18 @@ fn kinds(schema: &Value) -> Vec<String> {
     found
 }
 
-fn table(schema: &Value) -> String {
+/// Returns the options that all sources with a format share. A file table has only those and its path.
+fn format_options(file_table: &Value) -> Value {
+    let mut schema = file_table.clone();
+    schema["properties"].as_object_mut().unwrap().remove("path");
+    schema
+}
+
+/// Renders a table. Options that equal those of `formats` become one row, which links to `formats_page`.
+fn table(schema: &Value, formats: &Value, formats_page: &str) -> String {
     let is_required = |key: &str| schema["required"].as_array().is_some_and(|keys| keys.iter().any(|it| it == key));
-    let mut options: Vec<_> = schema["properties"].as_object().unwrap().iter().collect();
+    let (shared, mut options): (Vec<_>, Vec<_>) = (schema["properties"].as_object().unwrap().iter())
+        .partition(|(key, option)| schema != formats && formats["properties"][key.as_str()] == **option);
     options.sort_by_key(|(key, _)| !is_required(key));
     let mut table = "| Option | Type | Default | Description |\n|---|---|---|---|\n".to_owned();
     for (key, option) in options {
@@ -53,22 +62,30 @@ fn table(schema: &Value) -> String {
         let description = description.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
         table += &format!("| `{key}` | {} | {default} | {description} |\n", kinds(option).join(", "));
     }
+    if !shared.is_empty() {
+        table += &format!("| `format`, `fields`, … | | | The [format options]({formats_page}#options). |\n");
+    }
     table
 }
 
 #[test]
 fn option_tables_are_current() {
-    let schemas = option_schemas();
+    let mut schemas = option_schemas();
+    let formats = format_options(&schemas["table file"]);
+    schemas.insert("formats".to_owned(), formats.clone());
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let mut documented = BTreeSet::new();
     let mut stale = Vec::new();
-    for path in pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")) {
+    for path in pages(&docs) {
+        let formats_page = "../".repeat(path.strip_prefix(&docs).unwrap().iter().count() - 1) + "formats.md";
         let page = std::fs::read_to_string(&path).unwrap();
         let mut parts = page.split(START);
         let mut current = parts.next().unwrap().to_owned();
         for part in parts {
             let (name, rest) = part.split_once(" -->").unwrap();
             let schema = schemas.get(name).unwrap_or_else(|| panic!("{}: unknown options `{name}`", path.display()));
-            current += &format!("{START}{name} -->\n{}{END}{}", table(schema), rest.split_once(END).unwrap().1);
+            let table = table(schema, &formats, &formats_page);
+            current += &format!("{START}{name} -->\n{table}{END}{}", rest.split_once(END).unwrap().1);
             documented.insert(name.to_owned());
         }
         if current != page && std::env::var_os("SQUALL_WRITE_GOLDEN").is_some() {

@@ -5,8 +5,9 @@ use std::path::Path;
 use squall::{Options, TopologyBuilder};
 use squall_types::topology::{Fields, Grouping, Topology};
 
-const CONCEPTS: &str = include_str!("../../../../docs/concepts.md");
-const GETTING_STARTED: &str = include_str!("../../../../docs/getting-started.md");
+const CONCEPTS: &str =
+    concat!(include_str!("../../../../docs/concepts.md"), include_str!("../../../../docs/rust/model.md"));
+const TUTORIAL: &str = include_str!("../../../../docs/rust/tutorial.md");
 const WORD_COUNT: &str = include_str!("../../examples/word_count.rs");
 
 /// The lines of a table whose first cell is this.
@@ -18,9 +19,9 @@ fn row<'a>(text: &'a str, first: &str) -> Option<&'a str> {
 fn the_first_topology_is_the_example_that_is_run() {
     let (_, program) = WORD_COUNT.split_once("\n\n").expect("a comment, an empty line, the program");
     let (program, tests) = program.split_once("\n#[cfg(test)]").expect("its tests come last");
-    assert!(GETTING_STARTED.contains(&format!("```rust,no_run\n{program}```")), "the program and the example differ");
+    assert!(TUTORIAL.contains(&format!("```rust,no_run\n{program}```")), "the program and the example differ");
     let tests = format!("```rust,ignore\n#[cfg(test)]{tests}```");
-    assert!(GETTING_STARTED.contains(&tests), "the tests and the example's differ");
+    assert!(TUTORIAL.contains(&tests), "the tests and the example's differ");
 }
 
 #[test]
@@ -58,7 +59,7 @@ fn every_grouping_has_its_row() {
 
 #[test]
 fn the_defaults_and_limits_are_the_codes() {
-    let said = |what: &str| assert!(CONCEPTS.contains(what), "concepts.md doesn't say: {what}");
+    let said = |what: &str| assert!(CONCEPTS.contains(what), "the guides do not say: {what}");
     let topology = TopologyBuilder::new("defaults").topology().clone();
     said(&format!("`message_timeout` (default {} s)", topology.message_timeout.as_secs()));
     said(&format!("(default {} per task)", grouped(topology.max_spout_pending.into())));
@@ -91,7 +92,9 @@ fn every_link_between_the_guides_leads_somewhere() {
     };
     let pages = [
         vec![root.join("README.md")],
-        ["docs", "docs/connectors", "docs/errors", "docs/internals"].map(in_folder).concat(),
+        ["docs", "docs/connectors", "docs/errors", "docs/internals", "docs/operations", "docs/recipes", "docs/rust"]
+            .map(in_folder)
+            .concat(),
     ]
     .concat();
     let mut links = 0;

@@ -3,6 +3,7 @@
 mod finished;
 mod operations;
 mod proof;
+mod recipes;
 mod sensors;
 mod soak;
 
@@ -137,6 +138,8 @@ impl Site {
 #[tokio::test]
 async fn kafka_to_postgres() {
     let mut site = Site { kafka: Kafka::start(), postgres: Postgres::start(), cluster: Whole::start(1, 3) };
+    recipes::kafka_to_chart(&site.kafka);
+    recipes::latest_value(&site.postgres);
     windows_match_a_batch_query(&site).await;
     output_is_exactly_once_through_kills_and_an_update(&site).await;
     no_record_is_lost_with_a_slot_or_a_worker(&site).await;
