@@ -53,6 +53,7 @@ pub use slot::{
     Applied, Code, DeliveryStats, Fault, GroupingFactory, Injector, Instead, Look, Membership, Misread, Monitor,
     Options, Program, Slot, StartError, Traffic,
 };
+pub use slot::{STATE_MEMORY_SETTING, parse_state_memory};
 pub use source::{
     Discovery, EventTime, LEAD_SETTING, OnLate, RecordBatch, RejectedRecord, Rewind, Source, SourceCollector,
     SourceEvent, SourceSettings, Split, SplitHandle, declare_source,

@@ -42,9 +42,12 @@ pub use squall_engine::ledger::FailureKind;
 pub use squall_engine::replay::{ReplayId, ReplayPolicy};
 pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
+pub use squall_runtime::STATE_MEMORY_SETTING;
 pub use squall_runtime::live::View;
 #[doc(hidden)]
 pub use squall_runtime::live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING};
+#[doc(hidden)]
+pub use squall_runtime::parse_state_memory;
 pub use squall_runtime::{
     AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
     DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,
@@ -57,6 +60,8 @@ pub use squall_runtime::{
 };
 pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
+pub use squall_state::Scope;
+pub use squall_state::{MapState, SortKey, SortKeyReader, StoredError, StoredTimers, ValueState};
 pub use squall_types::topology::{CheckpointStore, Checkpoints};
 pub use squall_types::topology::{Config, Delivery, Invalid, NoSuchComponent, Problem};
 pub use squall_types::{

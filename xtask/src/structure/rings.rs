@@ -4,7 +4,7 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
-const RINGS: [(&str, u8); 29] = [
+const RINGS: [(&str, u8); 30] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
@@ -15,6 +15,7 @@ const RINGS: [(&str, u8); 29] = [
     ("squall-api", 2),
     ("squall-daemon", 2),
     ("squall-raft", 2),
+    ("squall-state", 2),
     ("squall-runtime", 2),
     ("squall-master", 2),
     ("squall-worker", 2),
@@ -40,6 +41,8 @@ const RINGS: [(&str, u8); 29] = [
 const SIDEWAYS: &[(&str, &str)] = &[
     // The conversions between wire types and the vocabulary live with the wire types.
     ("squall-proto", "squall-types"),
+    // Tasks keep their state in the store.
+    ("squall-runtime", "squall-state"),
     // The master's daemon is what hosts its Raft.
     ("squall-master", "squall-raft"),
     // What daemons share: configuration, certificates, monitoring.

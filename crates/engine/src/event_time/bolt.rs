@@ -22,6 +22,14 @@ impl BoltClock {
         Self { watermark, reported: floor.map(|_| Timestamp::MAX), floor: floor.or(watermark), peak, is_idle }
     }
 
+    /// Takes over the floor and the peak of a task that has moved here. The watermark comes from the senders.
+    pub fn inherit(&mut self, floor: Timestamp, peak: Option<Timestamp>) {
+        let floor = self.floor().map_or(floor, |own| own.min(floor));
+        (self.reported, self.floor) = (Some(floor), Some(floor));
+        self.is_idle |= peak == Some(Timestamp::MAX);
+        self.peak = self.peak.max(peak.filter(|peak| *peak < Timestamp::MAX));
+    }
+
     /// Returns the watermark, if there is one yet.
     #[inline]
     pub fn watermark(&self) -> Option<Timestamp> {

@@ -54,15 +54,21 @@ impl Encoding {
 /// # Errors
 /// Fails if no encoding can write the value and read it back.
 pub fn encode_value<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
-    let encode = |encoding: Encoding| -> Result<Vec<u8>, Error> {
-        let mut bytes = vec![encoding as u8];
-        encoding.write(value, &mut bytes)?;
-        Ok(bytes)
-    };
-    if super::form::is_primitive::<T>() {
-        return encode(Encoding::Postcard);
-    }
-    let checked = |encoding| encode(encoding).and_then(|bytes| decode_value::<T>(&bytes).map(|_| bytes));
+    if super::form::is_primitive::<T>() { tagged(Encoding::Postcard, value) } else { encode_described(value) }
+}
+
+fn tagged(encoding: Encoding, value: &impl Serialize) -> Result<Vec<u8>, Error> {
+    let mut bytes = vec![encoding as u8];
+    encoding.write(value, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// Like [`encode_value`], but always with field names.
+///
+/// # Errors
+/// Fails if no encoding can write the value and read it back.
+pub fn encode_described<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
+    let checked = |encoding| tagged(encoding, value).and_then(|bytes| decode_value::<T>(&bytes).map(|_| bytes));
     checked(Encoding::MessagePack).or_else(|error| checked(Encoding::ReadableMessagePack).map_err(|_| error))
 }
 

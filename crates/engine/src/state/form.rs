@@ -22,7 +22,7 @@ fn form<T: DeserializeOwned>() -> Form {
 }
 
 /// Returns `true` if `T` is built from primitives and collections only, so that it has no fields for serde to skip.
-pub(super) fn is_primitive<T: DeserializeOwned>() -> bool {
+pub fn is_primitive<T: DeserializeOwned>() -> bool {
     let mut tracer = Tracer::new(TracerConfig::default());
     tracer.trace_type_once::<T>(&Samples::new()).is_ok() && tracer.registry_unchecked().is_empty()
 }

@@ -21,9 +21,9 @@ use std::marker::PhantomData;
 use squall_types::KeyGroup;
 
 use codec::{RawGroup, Snapshot};
-pub use encoding::{decode_value, encode_value};
+pub use encoding::{decode_value, encode_described, encode_value};
 pub use error::StateError;
-pub use form::entry;
+pub use form::{entry, is_primitive};
 pub use group_map::{GroupMap, Key, StateKey, StateValue};
 use table::{Registered, Table};
 use timers::TimerQueue;
@@ -177,6 +177,23 @@ impl StateStore {
             self.unclaimed.entry(name).or_default().insert(group, raw);
         }
         Ok(())
+    }
+
+    /// Removes and returns one key group of a table that is not registered.
+    ///
+    /// # Errors
+    /// Returns [`StateError::Entry`] if the entries do not have these types.
+    #[doc(hidden)]
+    pub fn take_unregistered<K: StateKey, V: StateValue>(
+        &mut self,
+        name: &str,
+        group: KeyGroup,
+    ) -> Result<Vec<(K, V)>, StateError> {
+        let Some(raw) = self.unclaimed.get_mut(name).and_then(|groups| groups.remove(&group)) else {
+            return Ok(Vec::new());
+        };
+        let entries = raw.iter().map(|(key, value)| Ok((raw.encoding.read(key)?, raw.encoding.read(value)?)));
+        entries.collect::<Result<_, _>>().map_err(|source| StateError::Entry { table: name.to_owned(), source })
     }
 
     /// Removes one key group from all tables, for example after it migrates to another task.

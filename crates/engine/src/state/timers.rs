@@ -10,7 +10,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::marker::PhantomData;
 
 use squall_types::topology::Entry;
-use squall_types::{KeyGroup, Timestamp};
+use squall_types::{KeyGroup, Timestamp, Value};
 
 use super::table::{Registered, Table};
 use super::{Key, StateError, StateKey, StateStore};
@@ -65,7 +65,19 @@ pub struct Timer<'a>(&'a FiredTimer);
 impl<'a> Timer<'a> {
     /// Returns the timer's key, or `None` if the timer belongs to another handle.
     pub fn key<K: StateKey>(&self, timers: &TimerHandle<K>) -> Option<&'a K> {
-        if self.0.queue == timers.queue { self.0.key.downcast_ref() } else { None }
+        match &self.0.key {
+            FiredKey::Typed(key) if self.0.queue == timers.queue => key.downcast_ref(),
+            _ => None,
+        }
+    }
+
+    /// Returns the key of a timer from this queue of the state store.
+    #[doc(hidden)]
+    pub fn stored_key(&self, queue: usize) -> Option<&'a [Value]> {
+        match &self.0.key {
+            FiredKey::Stored(key) if self.0.queue == queue => Some(key),
+            _ => None,
+        }
     }
 
     /// Returns the time for which the timer was set.
@@ -77,12 +89,22 @@ impl<'a> Timer<'a> {
 /// A timer that was removed from its table because it is due.
 pub struct FiredTimer {
     queue: usize,
-    key: Box<dyn Any + Send>,
+    key: FiredKey,
     at: Timestamp,
     group: KeyGroup,
 }
 
+enum FiredKey {
+    Typed(Box<dyn Any + Send>),
+    Stored(Vec<Value>),
+}
+
 impl FiredTimer {
+    /// Creates a timer that a queue of the state store has fired.
+    pub fn stored(queue: usize, key: Vec<Value>, at: Timestamp, group: KeyGroup) -> Self {
+        Self { queue, key: FiredKey::Stored(key), at, group }
+    }
+
     /// Returns the key group of the timer's key.
     pub fn group(&self) -> KeyGroup {
         self.group
@@ -172,7 +194,7 @@ impl<K: StateKey> Index for Heap<K> {
     fn pop(&mut self, table: &mut Registered, queue: usize) -> Option<FiredTimer> {
         let Pending { at, group, key, .. } = self.pending.pop()?;
         remove::<K, K>(typed(table), group, &key, at);
-        Some(FiredTimer { queue, key: Box::new(key), at: Timestamp::from_micros(at), group })
+        Some(FiredTimer { queue, key: FiredKey::Typed(Box::new(key)), at: Timestamp::from_micros(at), group })
     }
 }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use squall_engine::event_time::BoltClock;
 use squall_engine::state::{GroupMap, Key, StateHandle, StateKey, StateStore, TimerHandle};
+use squall_state::{Scope, Store, TaskState};
 use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp, Value};
 
 use super::reject::row_json;
@@ -19,7 +20,7 @@ const UNDECLARED: &str = "call `streams.rejected(..)` in `declare` before reject
 /// Collects a bolt's output, anchors it to the input tuple, and provides access to keyed state.
 pub struct Collector<'a> {
     pub(crate) outputs: &'a mut Outputs,
-    pub(crate) state: &'a mut StateStore,
+    pub(crate) state: &'a mut TaskState,
     pub(crate) run: &'a mut Run,
     pub(crate) row: Row,
 }
@@ -212,7 +213,7 @@ impl Collector<'_> {
         Q: Key<K> + ?Sized,
     {
         assert!(self.row.group.is_some(), "timers can be set only in execute and timer");
-        self.state.set_timer(timers, self.row.group, key, at);
+        self.state.memory.set_timer(timers, self.row.group, key, at);
     }
 
     /// Cancels the timer of `key` at time `at`, if there is one.
@@ -225,7 +226,7 @@ impl Collector<'_> {
         Q: Key<K> + ?Sized,
     {
         assert!(self.row.group.is_some(), "timers can be cancelled only in execute and timer");
-        self.state.cancel_timer(timers, self.row.group, key, at);
+        self.state.memory.cancel_timer(timers, self.row.group, key, at);
     }
 
     /// Returns the task's watermark. In `timer`, this is the watermark that made an event-time timer due.
@@ -277,7 +278,22 @@ impl Collector<'_> {
         handle: &StateHandle<K, V>,
     ) -> &mut GroupMap<K, V> {
         assert!(self.row.group.is_some(), "keyed state needs an input tuple; in tick and watermark use state_groups");
-        self.state.group(handle, self.row.group)
+        self.state.memory.group(handle, self.row.group)
+    }
+
+    /// Returns the current key group. It is [`KeyGroup::NONE`] outside `execute` and `timer`.
+    #[inline]
+    pub fn key_group(&self) -> KeyGroup {
+        self.row.group
+    }
+
+    /// Sets the key group whose state and timers the rest of this call uses, for example in `flush`.
+    ///
+    /// The group must be one that [`key_group`](Self::key_group) has returned to this task. State in any other group is
+    /// lost when the number of tasks changes.
+    #[inline]
+    pub fn set_key_group(&mut self, group: KeyGroup) {
+        self.row.group = group;
     }
 
     /// Iterates over this task's keyed state in ascending key group order.
@@ -285,12 +301,12 @@ impl Collector<'_> {
         &mut self,
         handle: &StateHandle<K, V>,
     ) -> impl Iterator<Item = &mut GroupMap<K, V>> {
-        self.state.groups_mut(handle).map(|(_, group)| group)
+        self.state.memory.groups_mut(handle).map(|(_, group)| group)
     }
 
     /// Borrows the state and the emitter separately, so that a bolt can emit while iterating over its state.
     pub fn split(&mut self) -> (&mut StateStore, Emitter<'_>) {
-        (self.state, Emitter { outputs: self.outputs, origin: origin(self.run, &mut self.row) })
+        (&mut self.state.memory, Emitter { outputs: self.outputs, origin: origin(self.run, &mut self.row) })
     }
 
     /// Returns the current time. Simulated time advances only when all components are idle.
@@ -313,6 +329,13 @@ impl Collector<'_> {
     /// Returns the error if an emitted row did not match its stream.
     pub fn error(&self) -> Option<&EmitError> {
         self.outputs.error.as_deref()
+    }
+}
+
+impl Scope for Collector<'_> {
+    #[inline]
+    fn scope(&mut self) -> (&mut Store, KeyGroup) {
+        (&mut self.state.stored, self.row.group)
     }
 }
 

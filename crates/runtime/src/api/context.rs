@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 use std::task::Wake;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use squall_engine::state::{self, StateError, StateHandle, StateKey, StateStore, StateValue, TimeDomain, TimerHandle};
+use squall_state::{MapState, StoredError, StoredTimers, TaskState, ValueState};
 use squall_types::topology::{Config, Entry, Keying, StreamDecl, Tables};
-use squall_types::{Code, ComponentId, TaskId, Timestamp};
+use squall_types::{Code, ComponentId, KeyGroup, TaskId, Timestamp};
 
+use super::declare::{MAPS, TIMERS, VALUES, stored_entry};
 use super::{Fencing, HealthReporter, StreamHandle};
 use crate::clock::Clock;
 use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics};
@@ -283,7 +286,7 @@ pub struct BoltContext<'a> {
     pub(crate) info: &'a TaskInfo,
     pub(crate) clock: &'a Clock,
     pub(crate) metrics: &'a UserMetrics,
-    pub(crate) state: Option<&'a mut StateStore>,
+    pub(crate) state: Option<&'a mut TaskState>,
     pub(crate) store: Option<&'a Arc<dyn Store>>,
 }
 
@@ -302,7 +305,7 @@ impl BoltContext<'_> {
     /// Fails if the table is not [declared](super::Declarer::keyed_state) with these types,
     /// the inputs are not keyed consistently, or the bolt is asynchronous.
     pub fn keyed_state<K: StateKey, V: StateValue>(&mut self, name: &str) -> Result<StateHandle<K, V>, ContextError> {
-        self.open_table(name, &state::entry::<K, V>(), |store| store.register(name))
+        self.open_table(name, &state::entry::<K, V>(), |state| state.memory.register(name))
     }
 
     /// Returns a handle to a set of keyed timers. They survive a panic of the task.
@@ -311,14 +314,100 @@ impl BoltContext<'_> {
     /// Fails if the timers are not [declared](super::Declarer::timers) with this key type, the inputs are not keyed
     /// consistently, or the bolt is asynchronous.
     pub fn timers<K: StateKey>(&mut self, name: &str) -> Result<TimerHandle<K>, ContextError> {
-        let is_declared = |domain: &TimeDomain| self.info.keeps.contains_key(&*state::timer_table(name, *domain));
-        let Some(domain) = [TimeDomain::Event, TimeDomain::Processing].into_iter().find(is_declared) else {
-            let reason = format!("the timers are not declared; call `timers::<K>({name:?}, domain)` in `declare`");
-            let component = self.info.component.clone();
-            return Err(ContextError::NotKeyed { component, state: name.to_owned(), reason });
-        };
+        let domain = self.timer_domain(name, "timers::<K>")?;
         let table = state::timer_table(name, domain);
-        self.open_table(&table, &state::timer_entry::<K>(), |store| store.register_timers(name, domain))
+        self.open_table(&table, &state::timer_entry::<K>(), |state| state.memory.register_timers(name, domain))
+    }
+
+    /// Returns a handle to a table with a value for each key. It survives a panic of the task.
+    ///
+    /// # Errors
+    /// Fails if the table is not [declared](super::Declarer::value_state) with this type, the inputs are not keyed
+    /// consistently, or the bolt is asynchronous.
+    pub fn value_state<V: StateValue>(&mut self, name: &str) -> Result<ValueState<V>, ContextError> {
+        self.value_state_with_ttl(name, None)
+    }
+
+    /// Like [`value_state`](Self::value_state), but a value expires `ttl` after its last write, in processing time.
+    /// This includes values that were written without a TTL.
+    ///
+    /// # Errors
+    /// Fails like [`value_state`](Self::value_state).
+    pub fn value_state_with_ttl<V: StateValue>(
+        &mut self,
+        name: &str,
+        ttl: Option<Duration>,
+    ) -> Result<ValueState<V>, ContextError> {
+        self.open_stored(name, &stored_entry::<V>(VALUES), |store| ValueState::open(store, name, ttl))
+    }
+
+    /// Returns a handle to a table with an ordered map for each key. It survives a panic of the task.
+    ///
+    /// # Errors
+    /// Fails if the table is not [declared](super::Declarer::map_state) with this type, the inputs are not keyed
+    /// consistently, or the bolt is asynchronous.
+    pub fn map_state<V: StateValue>(&mut self, name: &str) -> Result<MapState<V>, ContextError> {
+        self.map_state_with_ttl(name, None)
+    }
+
+    /// Like [`map_state`](Self::map_state), but each entry expires `ttl` after it was inserted, in processing time.
+    ///
+    /// # Errors
+    /// Fails like [`map_state`](Self::map_state).
+    pub fn map_state_with_ttl<V: StateValue>(
+        &mut self,
+        name: &str,
+        ttl: Option<Duration>,
+    ) -> Result<MapState<V>, ContextError> {
+        self.open_stored(name, &stored_entry::<V>(MAPS), |store| MapState::open(store, name, ttl))
+    }
+
+    /// Returns a handle to timers that can exceed memory. They survive a panic of the task.
+    ///
+    /// # Errors
+    /// Fails if the timers are not [declared](super::Declarer::stored_timers), the inputs are not keyed consistently, or
+    /// the bolt is asynchronous.
+    pub fn stored_timers(&mut self, name: &str) -> Result<StoredTimers, ContextError> {
+        let domain = self.timer_domain(name, "stored_timers")?;
+        let table = state::timer_table(name, domain);
+        self.open_stored(&table, &stored_entry::<()>(TIMERS), |store| StoredTimers::open(store, name, domain))
+    }
+
+    /// Sets a function that is called with each restored key group, to move the in-memory tables of an earlier version
+    /// to the state store.
+    #[doc(hidden)]
+    pub fn on_restore(
+        &mut self,
+        convert: impl Fn(&mut StateStore, &mut (&mut squall_state::Store, KeyGroup)) -> Result<(), StoredError>
+        + Send
+        + 'static,
+    ) {
+        if let Some(state) = &mut self.state {
+            state.on_restore(convert);
+        }
+    }
+
+    /// Returns the domain in which timers are declared. `method` is the one that declares them.
+    fn timer_domain(&self, name: &str, method: &str) -> Result<TimeDomain, ContextError> {
+        let is_declared = |domain: &TimeDomain| self.info.keeps.contains_key(&*state::timer_table(name, *domain));
+        [TimeDomain::Event, TimeDomain::Processing].into_iter().find(is_declared).ok_or_else(|| {
+            let reason = format!("the timers are not declared; call `{method}({name:?}, domain)` in `declare`");
+            ContextError::NotKeyed { component: self.info.component.clone(), state: name.to_owned(), reason }
+        })
+    }
+
+    fn open_stored<T>(
+        &mut self,
+        name: &str,
+        entry: &Entry,
+        open: impl FnOnce(&mut squall_state::Store) -> Result<T, StoredError>,
+    ) -> Result<T, ContextError> {
+        let (component, state) = (self.info.component.clone(), name.to_owned());
+        let opened = match self.open_table(name, entry, |state| Ok(open(&mut state.stored))) {
+            Err(ContextError::Undeclared { .. }) => Err("`declare` does not declare it".to_owned()),
+            opened => opened?.map_err(|error| error.to_string()),
+        };
+        opened.map_err(|reason| ContextError::NotKeyed { component, state, reason })
     }
 
     /// Checks a table against its declaration and opens it with `register`.
@@ -326,7 +415,7 @@ impl BoltContext<'_> {
         &mut self,
         name: &str,
         entry: &Entry,
-        register: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
+        register: impl FnOnce(&mut TaskState) -> Result<T, StateError>,
     ) -> Result<T, ContextError> {
         let component = self.info.component.clone();
         let not_keyed =

@@ -1,10 +1,20 @@
 //! Declarations of a component's output streams and keyed state.
 
 use squall_engine::state::{self, StateKey, StateValue, TimeDomain};
-use squall_types::topology::{Config, Fields, StreamDecl, Tables};
+use squall_types::topology::{Config, Entry, Fields, Form, StreamDecl, Tables};
 use squall_types::{IntoRow, StreamId};
 
 use super::reject::{self, OnError, REJECTED};
+
+/// Returns the declaration of a table in the state store. `kind` keeps an update from opening it as another kind.
+pub(super) fn stored_entry<V: StateValue>(kind: &str) -> Entry {
+    Entry { key: Form::new(kind), ..state::entry::<(), V>() }
+}
+
+/// The kinds of tables in the state store, as messages show their keys.
+pub(super) const VALUES: &str = "stored key";
+pub(super) const MAPS: &str = "stored key and sort key";
+pub(super) const TIMERS: &str = "stored timer";
 
 /// Collects the declarations of a component's output streams and keyed state tables.
 #[derive(Debug, Default)]
@@ -58,6 +68,25 @@ impl Declarer {
     /// [keyed state](Self::keyed_state), and move with it.
     pub fn timers<K: StateKey>(&mut self, name: &str, domain: TimeDomain) -> &mut Self {
         self.keeps.insert(state::timer_table(name, domain).into(), state::timer_entry::<K>());
+        self
+    }
+
+    /// Declares a table with a value for each key, which [`value_state`](super::BoltContext::value_state) then opens.
+    /// Unlike [`keyed_state`](Self::keyed_state), it can exceed memory, and checkpoints copy only its changes.
+    pub fn value_state<V: StateValue>(&mut self, table: &str) -> &mut Self {
+        self.keeps.insert(table.into(), stored_entry::<V>(VALUES));
+        self
+    }
+
+    /// Declares a table with an ordered map for each key, which [`map_state`](super::BoltContext::map_state) then opens.
+    pub fn map_state<V: StateValue>(&mut self, table: &str) -> &mut Self {
+        self.keeps.insert(table.into(), stored_entry::<V>(MAPS));
+        self
+    }
+
+    /// Declares timers that can exceed memory, which [`stored_timers`](super::BoltContext::stored_timers) then opens.
+    pub fn stored_timers(&mut self, name: &str, domain: TimeDomain) -> &mut Self {
+        self.keeps.insert(state::timer_table(name, domain).into(), stored_entry::<()>(TIMERS));
         self
     }
 

@@ -3,6 +3,7 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 
+use squall_state::StoredError;
 use squall_types::Code;
 
 use super::{ContextError, EmitError, RouteError};
@@ -41,7 +42,8 @@ impl Failure {
         let emit = || error.downcast_ref().map(EmitError::code);
         let route = || error.downcast_ref().map(RouteError::code);
         let context = || error.downcast_ref().map(ContextError::code);
-        emit().or_else(route).or_else(context)
+        let stored = || error.downcast_ref().map(StoredError::code);
+        emit().or_else(route).or_else(context).or_else(stored)
     }
 
     /// Formats the error for operators: [`chain`](Self::chain), prefixed with the code if there is one.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use squall_engine::edges::EdgeIds;
 use squall_engine::ledger::{Ledger, LedgerConfig, Outcome, Settled};
 use squall_engine::state::{StateStore, TimeDomain};
+use squall_state::{Pool, PoolOptions, TaskState};
 use squall_types::{Anchor, Batch, Incarnation, KeyGroup, Route, Schema, TaskId, Timestamp, Value};
 
 use crate::api::{Bolt, Failure, TaskInfo};
@@ -48,7 +49,7 @@ impl BoltDriver {
         let (metrics, user_metrics) = (NodeMetrics::new(1), UserMetrics::default());
         let outputs = super::outputs(&info, [info.task].into(), seed, tap);
         let component = info.component.clone();
-        let cell = TaskCell::new(info, make(), StateStore::new(groups, seed));
+        let cell = TaskCell::new(info, make(), TaskState::new(Pool::new(PoolOptions::default()), groups, seed));
         let shared = (metrics.clone(), user_metrics.clone());
         let node = Node::new((component, 0), vec![cell], outputs, Some(Arc::new(make)), shared);
         let intake = |schema| Intake::new(schema, Arc::new(Senders::new([(LaneNumber(0), [SOURCE].into())])));
@@ -183,7 +184,7 @@ impl BoltDriver {
 
     /// The task's keyed state.
     pub fn state(&mut self) -> &mut StateStore {
-        self.chain.nodes[0].tasks[0].state_mut()
+        &mut self.chain.nodes[0].tasks[0].state_mut().memory
     }
 
     /// The task's figures, with its last error.

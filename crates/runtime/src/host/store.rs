@@ -132,6 +132,11 @@ fn failure(outcome: Option<Outcome>) -> StoreError {
 }
 
 impl Store for WorkerStore {
+    /// Returns a folder in the slot's working directory, which the worker deletes.
+    fn state_folder(&self) -> Option<std::path::PathBuf> {
+        std::path::absolute("squall-state").ok()
+    }
+
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
         Box::pin(async move {
             let CellResult { version, value } = self.call(key, None).await?;

@@ -7,6 +7,7 @@ use squall_types::{KeyGroup, Timestamp};
 
 use super::node::{Node, TaskCell};
 use crate::api::{Bolt, Collector, Failure, Row};
+use crate::metrics::StateMetrics;
 use crate::output::acks::AckOut;
 use crate::output::outputs::Outputs;
 use crate::output::run::Run;
@@ -43,19 +44,35 @@ impl Node {
         for task in 0..self.tasks.len() {
             if self.tasks[task].is_running() {
                 self.call(task, KeyGroup::NONE, run, acks, Bolt::flush);
+                self.publish_state(task);
             }
         }
         self.metrics.run_ends(run.clock.now_ns());
         self.outputs.appended > before
     }
 
+    /// Updates the metrics of a task's stored state.
+    pub(super) fn publish_state(&mut self, task: usize) {
+        let TaskCell { info, state, state_metrics, .. } = &mut self.tasks[task];
+        if state.stored.is_used() {
+            let metrics = state_metrics.get_or_insert_with(|| StateMetrics::new(&self.user_metrics, info.task));
+            metrics.publish(state.stored.stats());
+        }
+    }
+
     /// Returns the time of the earliest timer in a domain.
     pub fn next_timer(&mut self, domain: TimeDomain) -> Option<Timestamp> {
         // All tasks run the same code, so one tells whether the bolt uses timers.
-        if !self.tasks.first().is_some_and(|cell| cell.state().has_timers()) {
+        if !self.tasks.iter().find(|cell| !cell.is_gone()).is_some_and(|cell| cell.state().has_timers()) {
             return None;
         }
-        self.tasks.iter_mut().filter_map(|cell| cell.state_mut().next_timer(domain)).min()
+        let next = self.tasks.iter_mut().filter_map(|cell| cell.state_mut().next_timer(domain)).min();
+        for task in 0..self.tasks.len() {
+            if let Some(error) = self.tasks[task].state.take_error() {
+                self.record_error(task, &error.into(), false);
+            }
+        }
+        next
     }
 
     /// Fires timers up to `until`, each task's in time order. Stops early after a full batch of output or
@@ -107,6 +124,9 @@ impl Node {
         let before = self.outputs.appended;
         let row = Row { group, ..Row::none(u16::try_from(task).expect("tasks fit u16")) };
         let TaskCell { bolt, state, .. } = &mut self.tasks[task];
+        if state.stored.is_used() {
+            state.stored.set_now(run.clock.timestamp(run.began_ns));
+        }
         let mut collector = Collector { outputs: &mut self.outputs, state, run, row };
         match catch_unwind(AssertUnwindSafe(|| call(&mut **bolt, &mut collector))) {
             Ok(result) => {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use squall_engine::event_time::BoltClock;
-use squall_engine::state::{StateError, StateStore, TimeDomain};
+use squall_engine::state::TimeDomain;
+use squall_state::{StoredError, TaskState};
 use squall_types::topology::{Checked, Keying};
 use squall_types::{Code, Mark, TaskId, Timestamp};
 
@@ -106,9 +107,14 @@ impl<H: Head> Lane<H> {
                 if highest { times.max() } else { times.min() }.flatten().map(Timestamp::from_micros)
             };
             let (watermark, floor) = (saved(|it| it.watermark, is_keyed), saved(|it| it.floor, is_keyed));
-            self.chain.run.times[node] = BoltClock::restored(watermark, floor, saved(|it| it.peak, true));
+            // Another task may have been idle, which would make every window of this lane look closed.
+            let own = self.chain.nodes[node].outputs.task_ids.iter().map(|task| checkpoints.locate(*task).1);
+            let inherited = own.flat_map(|index| manifest.predecessors(topology, component, index));
+            let peak = inherited.filter_map(|task| task.peak).max().map(Timestamp::from_micros);
+            self.chain.run.times[node] = BoltClock::restored(watermark, floor, peak);
         }
         for cell in &mut self.chain.nodes[node].tasks {
+            cell.state.stored.set_now(self.chain.run.clock.now());
             let task = cell.info.task;
             let mut reader =
                 manifest.read_state(participant.store().clone(), topology, component, checkpoints.locate(task).1);
@@ -236,12 +242,12 @@ impl<H: Head> Lane<H> {
 
 /// Runs `action` on a task's state. A panic in the user's serde code becomes an error.
 pub(super) fn guarded<T>(
-    state: &mut StateStore,
-    action: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
+    state: &mut TaskState,
+    action: impl FnOnce(&mut TaskState) -> Result<T, StoredError>,
 ) -> Result<T, String> {
     match catch_unwind(AssertUnwindSafe(|| action(state))) {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(format!("{}: {}", error.code(), Failure::from(error).chain())),
+        Ok(Err(error)) => Err(format!("{}: {error}", error.code())),
         Err(panic) => Err(format!("the state type's serde code {}", crate::panics::take(&*panic))),
     }
 }

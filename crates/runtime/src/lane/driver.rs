@@ -516,6 +516,7 @@ impl<H: Head> Lane<H> {
             return false;
         };
         for &task in &tasks {
+            self.transfer.move_event_time(&self.chain, task);
             for group in self.chain.held_groups(task) {
                 self.transfer.move_out(&mut self.chain, task, group);
                 self.chain.wake();

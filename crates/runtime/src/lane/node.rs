@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_engine::backoff::RestartPolicy;
-use squall_engine::state::StateStore;
+use squall_state::{StoredError, TaskState};
 use squall_types::{ComponentId, EdgeId, Tuple};
 
 use crate::api::reject::{Rejecter, row_json};
@@ -14,7 +14,7 @@ use crate::api::work::{Failed, Rows, RunCounts, Work};
 use crate::api::{Bolt, BoltContext, Collector, Failure, OnError, Row, TaskInfo};
 use crate::checkpoint::Participant;
 use crate::clock::Clock;
-use crate::metrics::{NodeMetrics, UserMetrics};
+use crate::metrics::{NodeMetrics, StateMetrics, UserMetrics};
 use crate::output::acks::AckOut;
 use crate::output::outputs::{BATCH, Outputs};
 use crate::output::routing::RoutingTable;
@@ -28,7 +28,9 @@ pub type BoltFactory = Arc<dyn Fn() -> Box<dyn Bolt> + Send + Sync>;
 pub struct TaskCell {
     pub info: TaskInfo,
     pub(super) bolt: Box<dyn Bolt>,
-    pub(super) state: StateStore,
+    pub(super) state: TaskState,
+    /// Created once the task uses the state store.
+    pub(super) state_metrics: Option<StateMetrics>,
     restart: RestartPolicy,
     /// The instance isn't prepared: it is to be, no earlier than this, in nanoseconds.
     restart_at: Option<u64>,
@@ -39,11 +41,12 @@ pub struct TaskCell {
 
 impl TaskCell {
     /// A task that isn't prepared yet.
-    pub fn new(info: TaskInfo, bolt: Box<dyn Bolt>, state: StateStore) -> Self {
+    pub fn new(info: TaskInfo, bolt: Box<dyn Bolt>, state: TaskState) -> Self {
         Self {
             info,
             bolt,
             state,
+            state_metrics: None,
             restart: RestartPolicy::default(),
             restart_at: None,
             run: RunCounts::default(),
@@ -52,7 +55,7 @@ impl TaskCell {
     }
 
     /// The task's keyed state.
-    pub fn state(&self) -> &StateStore {
+    pub fn state(&self) -> &TaskState {
         &self.state
     }
 
@@ -67,7 +70,7 @@ impl TaskCell {
     }
 
     /// The task's keyed state, to be changed.
-    pub fn state_mut(&mut self) -> &mut StateStore {
+    pub fn state_mut(&mut self) -> &mut TaskState {
         &mut self.state
     }
 }
@@ -267,6 +270,9 @@ impl Node {
         let end = if self.tasks.len() > 1 { rows.places.run_end(self.cursor, end) } else { end };
         let TaskCell { bolt, state, run: counts, .. } = &mut self.tasks[task];
         let number = u16::try_from(task).expect("tasks fit u16");
+        if state.stored.is_used() {
+            state.stored.set_now(run.clock.timestamp(run.began_ns));
+        }
         let collector = Collector { outputs: &mut self.outputs, state, run, row: Row::none(number) };
         let mut work = Work::new(rows, (&mut self.cursor, end), collector, counts);
         catch_unwind(AssertUnwindSafe(|| {
@@ -282,7 +288,9 @@ impl Node {
         self.outputs.withdraw(acks);
         // Under checkpoints, a dead letter replaces the rollback that an error would cause.
         let rejects = self.outputs.rejects.get(task).is_some_and(|(it, _)| it.on_error() == OnError::Reject);
-        let dead_letter = failed.failure.as_ref().filter(|_| rejects && self.participant.is_some()).map(Failure::said);
+        let is_rows_fault = |failure: &&Failure| !failure.source().is::<StoredError>();
+        let dead_letter = failed.failure.as_ref().filter(|_| rejects && self.participant.is_some());
+        let dead_letter = dead_letter.filter(is_rows_fault).map(Failure::said);
         let failure = failed.failure.or(emitted);
         if let Some(reason) = run.rejection.take().filter(|_| failure.is_none()).or(dead_letter)
             && self.reject((task, failed.head, failed.kept), &reason, rows, run)
@@ -512,6 +520,7 @@ impl Node {
         let cell = &mut self.tasks[task];
         self.restarting -= usize::from(cell.restart_at.take().is_some());
         cell.gone = true;
+        cell.state.clear();
         let bolt = std::mem::replace(&mut cell.bolt, Box::new(Gone));
         // Dropping it is the user's code too.
         let dropped = catch_unwind(AssertUnwindSafe(|| drop(bolt)));

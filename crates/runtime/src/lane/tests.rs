@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use squall_engine::edges::EdgeIds;
 use squall_engine::nearness::Nearness;
 use squall_engine::shuffle::Dealer;
-use squall_engine::state::StateStore;
+use squall_state::{Pool, PoolOptions, TaskState};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::{Fields, Grouping, Keying, NotKeyed};
 use squall_types::{
@@ -277,7 +277,7 @@ fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
     let component_id = info.component.clone();
     let stream = OutStream::new(schema(), false, edges, chained);
     let outputs = Outputs::new(vec![stream], EdgeIds::new(1), false, [info.task].into());
-    let cell = TaskCell::new(info, Box::new(Echo), StateStore::new(1, 1));
+    let cell = TaskCell::new(info, Box::new(Echo), TaskState::new(Pool::new(PoolOptions::default()), 1, 1));
     Node::new((component_id, index), vec![cell], outputs, None, (NodeMetrics::new(1), UserMetrics::default()))
 }
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use squall_engine::state::{StateError, StateStore};
+use squall_state::{StoredError, TaskState};
 use squall_types::cluster::AssignmentVersion;
-use squall_types::{Code, KeyGroup, Mark, TaskId};
+use squall_types::{Code, KeyGroup, Mark, TaskId, Timestamp};
 
 use super::chain::Chain;
 use super::checkpoint::guarded;
@@ -32,6 +32,8 @@ const SLICE_NS: u64 = 5_000_000;
 pub const FAILED_SNAPSHOT: &[u8] = b"SQER";
 /// Prefixes a fatal error that is sent like a key group, for the destination to report.
 const FAILED_RELEASE: &[u8] = b"SQFR";
+/// Prefixes the floor and the peak of a task's event time, which are sent like a key group.
+const EVENT_TIME: &[u8] = b"SQET";
 
 /// A verification in progress.
 struct Verification {
@@ -162,6 +164,13 @@ impl Transfer {
             LaneCommand::Restore(task, _, bytes, None) if bytes.starts_with(FAILED_RELEASE) => {
                 report_failed_release(chain, health, task, &String::from_utf8_lossy(&bytes[FAILED_RELEASE.len()..]));
             }
+            LaneCommand::Restore(_, _, bytes, None) if bytes.starts_with(EVENT_TIME) => {
+                let mut times =
+                    bytes[EVENT_TIME.len()..].as_chunks().0.iter().map(|micros| i64::from_le_bytes(*micros));
+                if let Some(floor) = times.next() {
+                    chain.run.times[0].inherit(Timestamp::from_micros(floor), times.next().map(Timestamp::from_micros));
+                }
+            }
             LaneCommand::Restore(task, group, bytes, None) => {
                 if let Err(error) = restore(chain, task, group, &bytes) {
                     let cause = format!("keyed state was lost when task {task} moved: {error}");
@@ -224,11 +233,22 @@ impl Transfer {
         }
     }
 
-    /// Sends a key group of a leaving task to its destination and drops it here.
+    /// Sends a key group of a leaving task to its destination.
     pub fn move_out(&self, chain: &mut Chain, task: TaskId, group: KeyGroup) {
         self.mailbox.report(LaneEvent::Group(task, group, snapshot(chain, task, group)));
-        if let Some((node, index)) = chain.find(task) {
-            node.tasks[index].state_mut().drop_group(group);
+    }
+
+    /// Tells a leaving task's destination how far its watermark has been and can go back. Without that, it could not
+    /// tell which windows have been closed. Only the first node matters, because a chained bolt is never keyed.
+    pub fn move_event_time(&self, chain: &Chain, task: TaskId) {
+        let (head, times) = (&chain.nodes[0], chain.run.times[0]);
+        if times.floor().is_some() && head.tasks.iter().any(|it| it.info.task == task && !it.info.keeps.is_empty()) {
+            let micros = times.floor().into_iter().chain(times.peak()).flat_map(|at| at.micros().to_le_bytes());
+            self.mailbox.report(LaneEvent::Group(
+                task,
+                KeyGroup::NONE,
+                EVENT_TIME.iter().copied().chain(micros).collect(),
+            ));
         }
     }
 }
@@ -264,9 +284,11 @@ fn restore(chain: &mut Chain, task: TaskId, group: KeyGroup, bytes: &[u8]) -> Re
 fn with_state<T: Default>(
     chain: &mut Chain,
     task: TaskId,
-    action: impl FnOnce(&mut StateStore) -> Result<T, StateError>,
+    action: impl FnOnce(&mut TaskState) -> Result<T, StoredError>,
 ) -> Result<T, String> {
+    let now = chain.run.clock.now();
     let Some((node, index)) = chain.find(task) else { return Ok(T::default()) };
+    node.tasks[index].state_mut().stored.set_now(now);
     guarded(node.tasks[index].state_mut(), action).map_err(|error| format!("{error} (component {})", node.component))
 }
 

@@ -5,6 +5,7 @@
 
 mod event_time;
 mod snapshot;
+mod state;
 mod user;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,6 +14,7 @@ use squall_types::Spread;
 
 pub(crate) use event_time::{ComponentStatus, EventTimes};
 pub use snapshot::{ComponentSnapshot, InputSnapshot, LaneSnapshot, LatencySnapshot, Snapshot, TaskSnapshot};
+pub(crate) use state::StateMetrics;
 pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserSnapshot};
 
 /// A latency histogram that takes no memory before its first value.

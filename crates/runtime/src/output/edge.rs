@@ -234,8 +234,14 @@ impl Edge {
     }
 
     /// Takes other ways. What is filled for targets that stay, stays; what is filled for others is dealt to where its tasks are now. Targets
-    /// that are new are told the watermark.
-    pub fn reroute(&mut self, routing: &RoutingTable, width: usize, watermark: Option<Mark>, now_ns: u64) {
+    /// that are new are told the floor and the watermark.
+    pub fn reroute(
+        &mut self,
+        routing: &RoutingTable,
+        width: usize,
+        [floor, watermark]: [Option<Mark>; 2],
+        now_ns: u64,
+    ) {
         let is_lost = |target: &Target| target.held || target.inbox.is_left();
         for target in &mut self.targets {
             target.speaker = self.subscribed.speaker(&target.names, routing);
@@ -251,6 +257,7 @@ impl Edge {
         let mut left = Vec::new();
         for (index, target) in before.into_iter().enumerate() {
             let stays = self.targets.iter().position(|to| Arc::ptr_eq(&to.inbox, &target.inbox));
+            stays.into_iter().for_each(|to| self.targets[to].floor = target.floor);
             match stays {
                 Some(to) if self.has_lost_tasks(index, to, &places) => {
                     // Its mark is for those of its tasks that stay.
@@ -275,7 +282,7 @@ impl Edge {
         }
         let marked = watermark.filter(|_| !self.feedback);
         for (target, _) in self.targets.iter_mut().zip(&fresh).filter(|(target, fresh)| **fresh && !target.held) {
-            target.batch.mark = marked;
+            (target.floor, target.batch.mark) = (floor.filter(|_| !self.feedback), marked);
         }
     }
 

@@ -220,8 +220,8 @@ pub struct Outputs {
     pub live: Arc<Live>,
     /// Each task's rejecter and stream for bad records. Empty if the bolt does not declare that stream.
     pub rejects: Vec<(Rejecter, StreamHandle)>,
-    /// The last watermark or idle mark. A new receiver gets it first.
-    watermark: Option<Mark>,
+    /// The last floor, and the last watermark or idle mark. A new receiver gets them first.
+    marks: [Option<Mark>; 2],
 }
 
 impl Outputs {
@@ -240,7 +240,7 @@ impl Outputs {
             tap: None,
             live: Arc::default(),
             rejects: Vec::new(),
-            watermark: None,
+            marks: [None; 2],
         }
     }
 
@@ -568,8 +568,9 @@ impl Outputs {
     /// Puts a mark behind everything on every edge that marks cross. The caller has routed, and flushed what came before.
     pub fn mark(&mut self, mark: Mark) {
         match mark {
-            Mark::Watermark(_) | Mark::Idle(_) => self.watermark = Some(mark),
-            Mark::Rewind(to) => self.watermark = self.watermark.map(|mark| mark.rewound(to)),
+            Mark::Watermark(_) | Mark::Idle(_) => self.marks[1] = Some(mark),
+            Mark::Rewind(to) => self.marks[1] = self.marks[1].map(|mark| mark.rewound(to)),
+            Mark::Floor(_) => self.marks[0] = Some(mark),
             _ => {}
         }
         for stream in &mut self.streams {
@@ -588,7 +589,7 @@ impl Outputs {
     pub fn reroute(&mut self, routing: &RoutingTable, now_ns: u64, acks: &mut AckOut, mut count: impl FnMut(u16, u64)) {
         for stream in &mut self.streams {
             let (width, waiting) = (stream.width, stream.rows > 0 && stream.passes_through());
-            stream.edges.iter_mut().for_each(|edge| edge.reroute(routing, width, self.watermark, now_ns));
+            stream.edges.iter_mut().for_each(|edge| edge.reroute(routing, width, self.marks, now_ns));
             // They waited as they were for the only receiver, and a flush takes them for its next ones no more.
             if waiting && !stream.passes_through() {
                 super::scatter::scatter(stream, &mut self.ids, self.tracked, now_ns, acks, &mut count);

@@ -122,6 +122,8 @@ pub struct Target {
     pub held: bool,
     /// Its receiver may sleep although something was sent.
     pub unwoken: bool,
+    /// The floor that a new receiver must get before its first mark.
+    pub floor: Option<Mark>,
 }
 
 impl Target {
@@ -140,6 +142,7 @@ impl Target {
             feedback,
             held: false,
             unwoken: false,
+            floor: None,
         }
     }
 
@@ -195,11 +198,23 @@ impl Target {
         if self.batch.is_empty() || !marked && !policy.wants(rows, heap_bytes, self.since_ns, now_ns) {
             return None;
         }
+        if marked && let Some(blocked) = self.send_floor(now_ns, wake) {
+            return Some(blocked);
+        }
         if marked && self.speaker != Some(self.sender) {
             return self.send_apart(now_ns, wake);
         }
         let batch = std::mem::take(&mut self.batch);
         self.put(batch, self.sender, now_ns, wake)
+    }
+
+    /// Sends the floor ahead of the batch, if the receiver still lacks it.
+    fn send_floor(&mut self, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
+        let (floor, speaker) = self.floor.zip(self.speaker)?;
+        let filled = std::mem::take(&mut self.batch);
+        let blocked = self.put(Batch { mark: Some(floor), ..Batch::default() }, speaker, now_ns, wake);
+        (self.batch, self.floor) = (filled, blocked.as_ref().map(|_| floor));
+        blocked
     }
 
     /// Sends the rows, and the mark behind them under the name that it goes by, if any.

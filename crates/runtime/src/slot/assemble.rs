@@ -9,7 +9,7 @@ use squall_engine::edges::EdgeIds;
 use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::plan::Place as LanePlace;
 use squall_engine::shuffle::Dealer;
-use squall_engine::state::StateStore;
+use squall_state::{Pool, TaskState};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::{Component, Config, Execution, Grouping, Input, Kind};
 use squall_types::{Batch, ComponentId, Schema, TaskId};
@@ -54,6 +54,7 @@ pub struct Assembler {
     program: Program,
     options: Options,
     clock: Clock,
+    state: Arc<Pool>,
     control: Arc<Control>,
     shared_routes: Arc<SharedRoutes>,
     user_metrics: Vec<UserMetrics>,
@@ -76,6 +77,7 @@ impl Assembler {
         program: &Program,
         options: &Options,
         clock: Clock,
+        state: Arc<Pool>,
         control: Arc<Control>,
         shared_routes: Arc<SharedRoutes>,
     ) -> Self {
@@ -91,6 +93,7 @@ impl Assembler {
             program: program.clone(),
             options: options.clone(),
             clock,
+            state,
             control,
             shared_routes,
         }
@@ -247,7 +250,7 @@ impl Assembler {
         let groups = self.program.topology.topology().key_groups;
         let cells = factory.iter().flat_map(|factory| {
             part.tasks.iter().map(|task| {
-                let state = StateStore::new(groups, mix(id_space.seed, u64::from(task.get())));
+                let state = TaskState::new(self.state.clone(), groups, mix(id_space.seed, u64::from(task.get())));
                 TaskCell::new(self.info(lane, part.component, *task), factory(), state)
             })
         });

@@ -12,6 +12,7 @@ mod pool;
 mod program;
 mod registry;
 mod start;
+mod state;
 mod threads;
 
 use std::sync::Arc;
@@ -33,6 +34,7 @@ pub(crate) use peers::PEER_LOST;
 pub use peers::{Membership, Traffic};
 pub use program::{Code, GroupingFactory, Program};
 pub use start::StartError;
+pub use state::{STATE_MEMORY_SETTING, parse_state_memory};
 
 use crate::clock::Clock;
 use crate::control::Phase;

@@ -46,7 +46,8 @@ impl LanePool {
         let control = Control::new(options.feedback_limit).with_health(health);
         let control = Arc::new(control.with_participant(program.participant.clone()));
         let shared_routes = Arc::new(SharedRoutes::new(routing));
-        let assembler = Assembler::new(program, options, clock, control.clone(), shared_routes.clone());
+        let state = super::state::pool(program, options)?;
+        let assembler = Assembler::new(program, options, clock, state, control.clone(), shared_routes.clone());
         let registry = Arc::new(assembler.registry());
         let (running, _) = watch::channel(());
         let threads = if options.one_thread {

@@ -160,6 +160,10 @@ impl DirectoryStore {
 }
 
 impl Store for DirectoryStore {
+    fn state_folder(&self) -> Option<PathBuf> {
+        Some(self.0.path.join("runs"))
+    }
+
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
         let file = self.0.path.join(file_name(key));
         self.blocking(move |_| read(&file))

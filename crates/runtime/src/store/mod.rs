@@ -8,6 +8,7 @@ mod memory;
 
 use std::future::{Future, ready};
 use std::io;
+use std::path::PathBuf;
 use std::pin::Pin;
 
 pub use bytes::Bytes;
@@ -58,6 +59,12 @@ pub trait Store: Send + Sync + 'static {
 
     /// Returns the maximum size of one checkpoint before compression, if the store has a limit.
     fn checkpoint_size_limit(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the local folder for state that exceeds memory. Without one, the system's temporary folder is used.
+    #[doc(hidden)]
+    fn state_folder(&self) -> Option<PathBuf> {
         None
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use squall_types::KeyGroup;
-use squall_types::topology::{Checked, groups_dealt};
+use squall_types::topology::{Checked, Keying, groups_dealt};
 
 use super::fit::ComponentEntry;
 use super::{Checkpoint, CheckpointId, Section, SectionReader, SectionWriter, damaged};
@@ -117,6 +117,24 @@ impl Manifest {
     pub fn tasks_of(&self, component: &str) -> &[TaskEntry] {
         let rest = &self.tasks[self.tasks.partition_point(|task| task.component.as_str() < component)..];
         &rest[..rest.partition_point(|task| task.component == component)]
+    }
+
+    /// Returns the entries of the tasks whose keys now belong to task `index` of a component of `topology`. If a
+    /// component without keys has been rescaled, those are all its tasks.
+    pub fn predecessors(&self, topology: &Checked, component: usize, index: u16) -> impl Iterator<Item = &TaskEntry> {
+        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let before = self.components.iter().find(|old| old.name == name).map_or(count, |old| old.tasks.max(1));
+        let is_keyed =
+            matches!(topology.keying(component), Keying::Keyed { fields: 1.. } | Keying::PartialKeyed { .. });
+        let groups = groups_dealt(self.key_groups, count, index);
+        self.tasks_of(name).iter().filter(move |task| {
+            let old = groups_dealt(self.key_groups, before, task.index);
+            if before == count {
+                task.index == index
+            } else {
+                !is_keyed || old.start < groups.end && groups.start < old.end
+            }
+        })
     }
 
     /// Returns a reader of the key groups that belong to task `index` of a component of `topology`.

@@ -1,0 +1,78 @@
+//! The memory budget and the folder of a slot's stored state.
+
+use std::fs::read_to_string;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytesize::ByteSize;
+use squall_state::{Pool, PoolOptions};
+use squall_types::Code;
+
+use super::StartError;
+use super::options::Options;
+use super::program::Program;
+
+/// The topology setting with the memory budget of each process's stored state, such as `"512MiB"`.
+pub const STATE_MEMORY_SETTING: &str = "squall.state.memory";
+const INVALID_MEMORY: Code = Code::new(2317);
+
+/// Parses the value of [`STATE_MEMORY_SETTING`].
+///
+/// # Errors
+/// Returns a message if the text is not a size with a unit.
+#[doc(hidden)]
+pub fn parse_state_memory(text: &str) -> Result<u64, String> {
+    // The unit is required, because a bare `512` is more often meant as mebibytes than as bytes.
+    let size = text.parse::<ByteSize>().ok().filter(|size| size.0 > 0 && text.ends_with(char::is_alphabetic));
+    size.map(|size| size.0).ok_or_else(|| format!("expected a size with a unit, such as \"512MiB\", found {text:?}"))
+}
+
+/// Creates the pool of a slot's stored state.
+pub(super) fn pool(program: &Program, options: &Options) -> Result<Arc<Pool>, StartError> {
+    let memory = match program.topology.topology().config.get(STATE_MEMORY_SETTING) {
+        Some(value) => parse_state_memory(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+            .map_err(|error| format!("setting {STATE_MEMORY_SETTING:?} is invalid: {error}"))
+            .map_err(|what| StartError::of_topology(what, Some(INVALID_MEMORY)))?,
+        None => default_memory(cgroup_limit(), machine_memory()),
+    };
+    let folder = program.store.as_ref().and_then(|store| store.state_folder());
+    Ok(Pool::new(PoolOptions {
+        memory: usize::try_from(memory).unwrap_or(usize::MAX),
+        keep_as: None,
+        folder: folder.unwrap_or_else(std::env::temp_dir),
+        threads: !options.one_thread,
+    }))
+}
+
+/// Returns a quarter of the process's limit, or an eighth of the machine's memory if that is less. Several slots may
+/// share a machine.
+fn default_memory(limit: Option<u64>, machine: Option<u64>) -> u64 {
+    limit.map(|limit| limit / 4).into_iter().chain(machine.map(|memory| memory / 8)).min().unwrap_or(512 << 20)
+}
+
+/// Returns the lowest memory limit of this process's cgroup and its ancestors.
+fn cgroup_limit() -> Option<u64> {
+    let own = read_to_string("/proc/self/cgroup").ok()?;
+    let groups = Path::new(own.lines().find_map(|line| line.strip_prefix("0::/"))?).ancestors();
+    let limit = |group| read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok();
+    groups.filter_map(|group| limit(group)?.trim().parse().ok()).min()
+}
+
+fn machine_memory() -> Option<u64> {
+    let info = read_to_string("/proc/meminfo").ok()?;
+    let kibibytes = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.trim().strip_suffix(" kB")?;
+    kibibytes.parse::<u64>().ok()?.checked_mul(1 << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_budget_needs_a_unit_and_defaults_to_a_share_of_the_tighter_limit() {
+        assert_eq!(parse_state_memory("512MiB"), Ok(512 << 20));
+        assert!(["512", "0MiB", "", "much", "-1GiB"].iter().all(|text| parse_state_memory(text).is_err()));
+        assert_eq!(default_memory(Some(1 << 30), Some(64 << 30)), 256 << 20);
+        assert_eq!(default_memory(None, Some(8 << 30)), 1 << 30);
+    }
+}

@@ -1,0 +1,314 @@
+//! The order-preserving encoding of keys. It is stored, so it must not change.
+//!
+//! ```text
+//! stored key   key group u16 | table u32 | length of the key, LEB128 | key | sort key
+//! value        tag | payload
+//! ```
+//!
+//! Numbers are big-endian, with the sign bit flipped. Text and bytes end in `00 00`, and escape a zero as `00 FF`. No
+//! encoded value is a prefix of another, so inverting its bytes reverses its order.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use squall_types::{Timestamp, Value};
+
+/// A stored key. One with a UUID needs no allocation.
+pub(crate) type Key = SmallVec<[u8; 62]>;
+
+/// The length of the key group and the table.
+pub(crate) const HEADER: usize = 6;
+
+const SIGN: u64 = 1 << 63;
+const END: u8 = 0;
+const NULL: u8 = 1;
+const BOOL: u8 = 2;
+const INT: u8 = 3;
+const FLOAT: u8 = 4;
+const TEXT: u8 = 5;
+const BYTES: u8 = 6;
+const TIMESTAMP: u8 = 7;
+const LIST: u8 = 8;
+const MAP: u8 = 9;
+
+/// Returns the prefix of a table's keys in one key group.
+#[inline]
+pub(crate) fn header(group: u16, table: u32) -> [u8; HEADER] {
+    let ([a, b], [c, d, e, f]) = (group.to_be_bytes(), table.to_be_bytes());
+    [a, b, c, d, e, f]
+}
+
+/// Replaces `out` with a stored key that has no sort key.
+pub(crate) fn write_key(out: &mut Vec<u8>, group: u16, table: u32, key: &[Value]) {
+    out.clear();
+    out.extend_from_slice(&header(group, table));
+    out.push(0);
+    key.iter().for_each(|value| write_value(out, value));
+    let length = out.len() - HEADER - 1;
+    if length < 0x80 {
+        out[HEADER] = length as u8;
+    } else {
+        let mut encoded = Vec::new();
+        write_length(&mut encoded, length);
+        out.splice(HEADER..=HEADER, encoded);
+    }
+}
+
+/// Returns the key group of a stored key, or of a prefix of one.
+#[inline]
+pub(crate) fn group_of(key: &[u8]) -> u16 {
+    u16::from_be_bytes([0, 1].map(|at| key.get(at).copied().unwrap_or(0)))
+}
+
+/// Returns the table of a stored key.
+pub(crate) fn table_of(key: &[u8]) -> u32 {
+    key.get(2..).and_then(<[u8]>::first_chunk).map_or(0, |table| u32::from_be_bytes(*table))
+}
+
+/// Returns a stored key without its sort key.
+pub(crate) fn partition_of(key: &[u8]) -> &[u8] {
+    let mut rest = key.get(HEADER..).unwrap_or_default();
+    read_slice(&mut rest).map_or(key, |_| &key[..key.len() - rest.len()])
+}
+
+/// Decodes the key of a stored key.
+pub(crate) fn key_of(key: &[u8]) -> Option<Vec<Value>> {
+    read_values(read_slice(&mut key.get(HEADER..)?)?)
+}
+
+/// Decodes the values that take up all of `bytes`.
+pub(crate) fn read_values(bytes: &[u8]) -> Option<Vec<Value>> {
+    let (mut reader, mut values) = (SortKeyReader { bytes, mask: 0 }, Vec::with_capacity(1));
+    while !reader.bytes.is_empty() {
+        values.push(reader.value()?);
+    }
+    Some(values)
+}
+
+pub(crate) fn write_length(out: &mut Vec<u8>, mut length: usize) {
+    while length >= 0x80 {
+        out.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    out.push(length as u8);
+}
+
+#[inline]
+pub(crate) fn read_length(bytes: &mut &[u8]) -> Option<usize> {
+    let (mut length, mut shift) = (0, 0);
+    loop {
+        let byte = *bytes.split_off_first()?;
+        length |= usize::from(byte & 0x7f).checked_shl(shift)?;
+        if byte < 0x80 {
+            return Some(length);
+        }
+        shift += 7;
+    }
+}
+
+pub(crate) fn write_slice(out: &mut Vec<u8>, bytes: &[u8]) {
+    write_length(out, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+#[inline]
+pub(crate) fn read_slice<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = read_length(bytes)?;
+    bytes.split_off(..length)
+}
+
+pub(crate) fn write_int(out: &mut Vec<u8>, number: i64) {
+    out.extend_from_slice(&(number as u64 ^ SIGN).to_be_bytes());
+}
+
+pub(crate) fn read_int(bytes: &[u8]) -> Option<i64> {
+    Some((u64::from_be_bytes(*bytes.first_chunk()?) ^ SIGN) as i64)
+}
+
+fn write_escaped(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    out.push(tag);
+    if bytes.contains(&0) {
+        bytes.iter().for_each(|byte| if *byte == 0 { out.extend([0, 0xff]) } else { out.push(*byte) });
+    } else {
+        out.extend_from_slice(bytes);
+    }
+    out.extend_from_slice(&[0, 0]);
+}
+
+pub(crate) fn write_value(out: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::Null => out.push(NULL),
+        Value::Bool(truth) => out.extend([BOOL, u8::from(*truth)]),
+        Value::Int(number) => {
+            out.push(INT);
+            write_int(out, *number);
+        }
+        Value::Float(number) => {
+            // Equal values must have equal bytes. Adding zero turns -0.0 into 0.0.
+            let bits = if number.is_nan() { 0x7ff8 << 48 } else { (number + 0.0).to_bits() };
+            out.push(FLOAT);
+            out.extend((if bits & SIGN == 0 { bits ^ SIGN } else { !bits }).to_be_bytes());
+        }
+        Value::Str(text) => write_escaped(out, TEXT, text.as_bytes()),
+        Value::Bytes(bytes) => write_escaped(out, BYTES, bytes),
+        Value::Timestamp(instant) => {
+            out.push(TIMESTAMP);
+            write_int(out, instant.micros());
+        }
+        Value::List(items) => {
+            out.push(LIST);
+            items.iter().for_each(|item| write_value(out, item));
+            out.push(END);
+        }
+        Value::Map(entries) => {
+            out.push(MAP);
+            for (name, item) in entries.iter() {
+                write_escaped(out, TEXT, name.as_bytes());
+                write_value(out, item);
+            }
+            out.push(END);
+        }
+    }
+}
+
+/// The position of an entry in a [`MapState`](crate::MapState). Sort keys compare part by part, and a key sorts before
+/// the keys that extend it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct SortKey(Vec<u8>);
+
+impl SortKey {
+    /// Creates a key without parts, which sorts first.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Appends an integer.
+    #[must_use]
+    pub fn int(mut self, number: i64) -> Self {
+        write_int(&mut self.0, number);
+        self
+    }
+
+    /// Appends a value, in the order of [`Value`].
+    #[must_use]
+    pub fn value(mut self, value: &Value) -> Self {
+        write_value(&mut self.0, value);
+        self
+    }
+
+    /// Appends each of the values.
+    #[must_use]
+    pub fn values(self, values: &[Value]) -> Self {
+        values.iter().fold(self, Self::value)
+    }
+
+    /// Appends a value in the order of an SQL `ORDER BY`.
+    #[must_use]
+    pub fn ordered(mut self, value: &Value, descending: bool, nulls_first: bool) -> Self {
+        let start = self.0.len();
+        if value.is_null() {
+            self.0.push(if nulls_first { 0 } else { 0xff });
+        } else {
+            write_value(&mut self.0, value);
+            self.0[start..].iter_mut().filter(|_| descending).for_each(|byte| *byte = !*byte);
+        }
+        self
+    }
+
+    /// Returns a reader of the parts.
+    pub fn reader(&self) -> SortKeyReader<'_> {
+        SortKeyReader { bytes: &self.0, mask: 0 }
+    }
+}
+
+impl Deref for SortKey {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl From<&[u8]> for SortKey {
+    fn from(bytes: &[u8]) -> Self {
+        Self(bytes.to_vec())
+    }
+}
+
+/// Reads the parts of a [`SortKey`]. Call the methods that built the key, in the same order. They return `None` after
+/// the last part.
+#[derive(Debug)]
+pub struct SortKeyReader<'a> {
+    bytes: &'a [u8],
+    /// Inverts the bytes of a descending value.
+    mask: u8,
+}
+
+impl SortKeyReader<'_> {
+    /// Reads an integer.
+    pub fn int(&mut self) -> Option<i64> {
+        self.word().map(|word| (word ^ SIGN) as i64)
+    }
+
+    /// Reads a value.
+    pub fn value(&mut self) -> Option<Value> {
+        Some(match self.byte()? {
+            NULL => Value::Null,
+            BOOL => Value::Bool(self.byte()? != 0),
+            INT => Value::Int(self.int()?),
+            FLOAT => Value::Float(self.word().map(|it| f64::from_bits(if it & SIGN == 0 { !it } else { it ^ SIGN }))?),
+            TEXT => std::str::from_utf8(&self.escaped()?).ok()?.into(),
+            BYTES => Value::Bytes(self.escaped()?.as_slice().into()),
+            TIMESTAMP => Value::Timestamp(Timestamp::from_micros(self.int()?)),
+            LIST => Value::List(self.items()?.into()),
+            MAP => {
+                let (mut items, mut entries) = (self.items()?.into_iter(), BTreeMap::new());
+                while let Some(Value::Str(name)) = items.next() {
+                    entries.insert(name, items.next()?);
+                }
+                Value::Map(Arc::new(entries))
+            }
+            _ => return None,
+        })
+    }
+
+    /// Reads a value that [`SortKey::ordered`] appended.
+    pub fn ordered(&mut self, descending: bool) -> Option<Value> {
+        if matches!(self.bytes.first()?, 0 | 0xff) {
+            return self.byte().map(|_| Value::Null);
+        }
+        self.mask = if descending { 0xff } else { 0 };
+        let value = self.value();
+        self.mask = 0;
+        value
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        Some(self.bytes.split_off_first()? ^ self.mask)
+    }
+
+    fn word(&mut self) -> Option<u64> {
+        Some(u64::from_be_bytes(self.bytes.split_off(..8)?.first_chunk()?.map(|byte| byte ^ self.mask)))
+    }
+
+    fn escaped(&mut self) -> Option<Key> {
+        let mut bytes = Key::new();
+        loop {
+            match self.byte()? {
+                0 if self.byte()? == 0 => return Some(bytes),
+                byte => bytes.push(byte),
+            }
+        }
+    }
+
+    fn items(&mut self) -> Option<Vec<Value>> {
+        let mut items = Vec::new();
+        while self.bytes.first()? ^ self.mask != END {
+            items.push(self.value()?);
+        }
+        self.byte().map(|_| items)
+    }
+}

@@ -1,0 +1,37 @@
+//! The state store: keyed state that can exceed memory, and that checkpoints copy incrementally.
+//!
+//! Each task has a [`Store`], which bolts use through [`ValueState`], [`MapState`] and [`StoredTimers`]. It has three
+//! levels:
+//!
+//! 1. A cache of decoded values, for each [`ValueState`].
+//! 2. A sorted write buffer of encoded entries.
+//! 3. Immutable sorted [`Run`]s, which background threads write and merge. A run consists of [`Segment`]s, each of which
+//!    is in memory or in a file, depending on the budget of the process's [`Pool`].
+//!
+//! A checkpoint [seals](Store::seal) the first two levels into a new run, and copies the segments that are new.
+
+mod cache;
+mod error;
+mod key;
+mod map;
+mod pool;
+mod run;
+mod segment;
+mod store;
+mod task;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod tree;
+mod value;
+
+pub use error::StoredError;
+pub use key::{SortKey, SortKeyReader};
+pub use map::MapState;
+pub use pool::{Pool, PoolOptions};
+pub use run::Run;
+pub use segment::{Segment, SegmentInfo, SegmentLoader};
+pub use store::{Horizons, Scope, StateStats, Store};
+pub use task::{StoredTimers, TaskState};
+pub use tree::Sealed;
+pub use value::ValueState;

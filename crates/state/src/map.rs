@@ -1,0 +1,126 @@
+//! An ordered map for each key.
+
+use std::marker::PhantomData;
+use std::ops::{Bound, RangeBounds};
+use std::time::Duration;
+
+use squall_engine::state::{StateValue, is_primitive};
+use squall_types::Value;
+
+use crate::cache::{decode, encode};
+use crate::error::Result;
+use crate::key::{SortKey, write_key};
+use crate::store::{Scope, Store, keyed};
+use crate::tree::expiry::{Kind, written_ms};
+
+/// A handle to a table with an ordered map for each key. Each entry is stored by itself, so one key's map can exceed
+/// memory. Entries are ordered by the bytes `sort`, which a [`SortKey`] builds.
+///
+/// Keys, key groups and errors are as for [`ValueState`](crate::ValueState).
+pub struct MapState<V> {
+    table: usize,
+    compact: bool,
+    value: PhantomData<fn() -> V>,
+}
+
+impl<V> Clone for MapState<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for MapState<V> {}
+
+impl<V: StateValue> MapState<V> {
+    /// Opens the named table of a store. With a `ttl`, each entry expires that long after it was inserted.
+    #[doc(hidden)]
+    pub fn open(store: &mut Store, name: &str, ttl: Option<Duration>) -> Result<Self> {
+        Ok(Self { table: store.open(name, Kind::Map, ttl)?, compact: is_primitive::<V>(), value: PhantomData })
+    }
+
+    /// Stores values without field names, like [`ValueState::compact`](crate::ValueState::compact).
+    #[must_use]
+    pub fn compact(self) -> Self {
+        Self { compact: true, ..self }
+    }
+
+    /// Writes an entry's stored key to the store's buffer.
+    fn select<'a>(&self, out: &'a mut impl Scope, key: &[Value], sort: &[u8]) -> Result<&'a mut Store> {
+        let (store, group) = keyed(out)?;
+        write_key(&mut store.key, group, store.tables[self.table].id, key);
+        store.key.extend_from_slice(sort);
+        Ok(store)
+    }
+
+    /// Returns the value of one entry.
+    pub fn get(&self, out: &mut impl Scope, key: &[Value], sort: &[u8]) -> Result<Option<V>> {
+        let store = self.select(out, key, sort)?;
+        let (table, mut found) = (&store.tables[self.table], None);
+        store.tree.get(&store.key, &mut |value| {
+            found = (written_ms(value) > table.horizon_ms).then(|| decode(&table.name, value)).transpose()?;
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Inserts or replaces an entry.
+    pub fn insert(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
+        let store = self.select(out, key, sort)?;
+        let (now_ms, is_new) = (store.write_time(self.table), selected_time(store)?.is_none());
+        encode(&mut store.value, &store.tables[self.table].name, value, now_ms, self.compact)?;
+        store.tree.put(&store.key, Some(&store.value), i64::from(is_new))
+    }
+
+    /// Removes an entry. Returns `false` if there was none.
+    pub fn remove(&self, out: &mut impl Scope, key: &[Value], sort: &[u8]) -> Result<bool> {
+        let store = self.select(out, key, sort)?;
+        let Some(written_ms) = selected_time(store)? else { return Ok(false) };
+        store.tree.put(&store.key, None, -1)?;
+        Ok(written_ms > store.tables[self.table].horizon_ms)
+    }
+
+    /// Returns the first `limit` entries of a key in `range`, in ascending order.
+    ///
+    /// A scan steps over recently removed entries, so give it a start if you remove entries from the front.
+    pub fn scan(
+        &self,
+        out: &mut impl Scope,
+        key: &[Value],
+        range: impl RangeBounds<SortKey>,
+        limit: usize,
+    ) -> Result<Vec<(SortKey, V)>> {
+        let (start, end) = (range.start_bound().map(|it| &**it), range.end_bound().map(|it| &**it));
+        let first = match start {
+            Bound::Included(first) | Bound::Excluded(first) => first,
+            Bound::Unbounded => &[],
+        };
+        let store = self.select(out, key, first)?;
+        let (table, partition) = (&store.tables[self.table], &store.key[..store.key.len() - first.len()]);
+        let mut entries = Vec::new();
+        store.tree.scan(&store.key, Some(partition), &mut |key, value| {
+            let is_before_end = |sort: &&[u8]| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), *sort);
+            let Some(sort) = key.strip_prefix(partition).filter(is_before_end) else { return Ok(false) };
+            let is_wanted = |value: &&[u8]| written_ms(value) > table.horizon_ms && start != Bound::Excluded(sort);
+            if let Some(value) = value.filter(|value| limit > 0 && is_wanted(value)) {
+                entries.push((sort.into(), decode(&table.name, value)?));
+            }
+            Ok(entries.len() < limit)
+        })?;
+        Ok(entries)
+    }
+
+    /// Returns a key's first entry.
+    pub fn first(&self, out: &mut impl Scope, key: &[Value]) -> Result<Option<(SortKey, V)>> {
+        Ok(self.scan(out, key, .., 1)?.pop())
+    }
+}
+
+/// Returns the write time of the selected entry, if it is stored.
+fn selected_time(store: &Store) -> Result<Option<u64>> {
+    let mut time = None;
+    store.tree.get(&store.key, &mut |value| {
+        time = Some(written_ms(value));
+        Ok(())
+    })?;
+    Ok(time)
+}

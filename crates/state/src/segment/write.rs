@@ -1,0 +1,164 @@
+//! Creates segments, from entries or from the bytes in a checkpoint.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use super::index::{Index, checksum, filter_hash};
+use super::{Data, Local, Segment, SegmentInfo};
+use crate::error::{Result, StoredError};
+use crate::key::{group_of, partition_of, write_length, write_slice};
+use crate::pool::{Pool, Reservation};
+
+/// A lookup scans one block, so blocks are small.
+const BLOCK_BYTES: usize = 2 << 10;
+/// A segment ends at this size. It is large because each segment on disk keeps a file open.
+const SEGMENT_BYTES: usize = if cfg!(test) { 12 << 10 } else { 16 << 20 };
+/// Writes to a file have this size.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// Collects a segment's bytes in memory, and moves them to a file if the budget has no room.
+struct Output {
+    pool: Arc<Pool>,
+    buffer: Vec<u8>,
+    reserved: Option<Reservation>,
+    file: Option<Local>,
+    bytes: usize,
+}
+
+impl Output {
+    fn new(pool: &Arc<Pool>) -> Self {
+        Self { pool: pool.clone(), buffer: Vec::new(), reserved: None, file: None, bytes: 0 }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result {
+        self.bytes += bytes.len();
+        if self.file.is_none() && self.reserved.as_ref().is_none_or(|reserved| reserved.bytes < self.bytes) {
+            self.reserved = None;
+            self.reserved = self.pool.reserve(self.bytes + self.bytes / 8);
+            if self.reserved.is_none() {
+                let (file, name) = self.pool.create().map_err(|error| self.pool.io_error("create", &error))?;
+                self.file = Some(Local { pool: self.pool.clone(), file, name, is_kept: false.into() });
+            }
+        }
+        self.buffer.extend_from_slice(bytes);
+        if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result {
+        if let Some(local) = &mut self.file {
+            local.file.write_all(&self.buffer).map_err(|error| self.pool.io_error("write", &error))?;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Data> {
+        self.flush()?;
+        self.buffer.shrink_to_fit();
+        Ok(self.file.map_or(Data::Memory(self.buffer), Data::File))
+    }
+}
+
+/// Writes entries in ascending order, and splits them into segments.
+pub(crate) struct SegmentWriter {
+    output: Output,
+    index: Index,
+    hashes: Vec<u64>,
+    block: Vec<u8>,
+    separator: Vec<u8>,
+    previous: Vec<u8>,
+    finished: Vec<Arc<Segment>>,
+}
+
+impl SegmentWriter {
+    pub fn new(pool: &Arc<Pool>) -> Self {
+        let (index, hashes, block, separator, previous, finished) = Default::default();
+        Self { output: Output::new(pool), index, hashes, block, separator, previous, finished }
+    }
+
+    /// Appends an entry, or a tombstone if `value` is `None`.
+    pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> Result {
+        let common = self.previous.iter().zip(key).take_while(|(a, b)| a == b).count();
+        let mut shared = common;
+        if self.block.is_empty() {
+            // The separator includes the key group, which describes the segment.
+            key[..key.len().min(common.max(1) + 1)].clone_into(&mut self.separator);
+            shared = 0;
+        }
+        // The filter also has each key without its sort key, so that a scan can skip the segment.
+        let partition = partition_of(key);
+        if partition.len() < key.len() && (common < partition.len() || self.hashes.is_empty()) {
+            self.hashes.push(filter_hash(partition));
+        }
+        self.hashes.push(filter_hash(key));
+        write_length(&mut self.block, shared);
+        write_slice(&mut self.block, &key[shared..]);
+        write_length(&mut self.block, value.map_or(0, |value| value.len() + 1));
+        self.block.extend_from_slice(value.unwrap_or_default());
+        key.clone_into(&mut self.previous);
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block()?;
+        }
+        if self.output.bytes >= SEGMENT_BYTES { self.end_segment() } else { Ok(()) }
+    }
+
+    pub fn finish(mut self) -> Result<Vec<Arc<Segment>>> {
+        self.end_block()?;
+        self.end_segment()?;
+        Ok(self.finished)
+    }
+
+    fn end_block(&mut self) -> Result {
+        if !self.block.is_empty() {
+            self.index.push(&self.separator, self.block.len(), checksum(&self.block));
+            self.output.write(&self.block)?;
+            self.block.clear();
+        }
+        Ok(())
+    }
+
+    fn end_segment(&mut self) -> Result {
+        if self.index.len() == 0 {
+            return Ok(());
+        }
+        self.index.set_filter(&self.hashes);
+        self.hashes.clear();
+        let (pool, mut index) = (self.output.pool.clone(), std::mem::take(&mut self.index).encode());
+        index.extend((index.len() as u64).to_le_bytes());
+        self.output.write(&index)?;
+        let output = std::mem::replace(&mut self.output, Output::new(&pool));
+        let bytes = output.bytes;
+        self.finished.push(Arc::new(Segment::new(&pool, output.finish()?, bytes, group_of(&self.previous))?));
+        Ok(())
+    }
+}
+
+/// Rebuilds a segment from the bytes in a checkpoint.
+pub struct SegmentLoader(Output);
+
+impl SegmentLoader {
+    /// Creates a loader that has no bytes yet.
+    pub fn new(pool: &Arc<Pool>) -> Self {
+        Self(Output::new(pool))
+    }
+
+    /// Appends the next bytes. The caller has verified them.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be written.
+    pub fn write(&mut self, bytes: &[u8]) -> Result {
+        self.0.write(bytes)
+    }
+
+    /// Returns the segment.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be written, or the bytes are not those that `info` describes.
+    pub fn finish(self, info: &SegmentInfo) -> Result<Segment> {
+        if self.0.bytes != info.bytes {
+            return Err(StoredError::damaged());
+        }
+        let pool = self.0.pool.clone();
+        Segment::verified(&pool, info, self.0.finish()?)
+    }
+}

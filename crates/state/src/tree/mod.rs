@@ -1,0 +1,292 @@
+//! A log-structured merge tree of encoded entries: a write buffer, the buffers that are being written, and runs.
+
+pub(crate) mod expiry;
+mod job;
+mod merge;
+mod policy;
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use self::expiry::Horizons;
+use self::job::{Job, Pending};
+use self::merge::{Buffer, Inputs, Source, Visit, merge};
+use crate::error::Result;
+use crate::key::Key;
+use crate::pool::{Pool, SMALL_BYTES};
+use crate::run::{Cursor, Run};
+use crate::segment::filter_hash;
+
+/// The memory of an entry in a buffer, apart from long keys and values.
+const ENTRY_BYTES: usize = 128;
+/// With more runs than this, writes wait for a merge.
+const MAX_RUNS: usize = 48;
+/// Finished jobs are collected after this many writes.
+const COLLECT_EVERY: u32 = 1_024;
+/// The shortest time between two merges that only drop expired entries.
+const SWEEP_EVERY_MS: u64 = 60_000;
+
+/// A buffer that is being written as a run.
+struct Frozen {
+    buffer: Arc<Buffer>,
+    /// The number of runs, from the newest, that the new run replaces.
+    replaces: usize,
+    job: Job,
+}
+
+/// A merge of adjacent runs.
+struct Compaction {
+    newest: Arc<Run>,
+    count: usize,
+    job: Job,
+}
+
+/// The runs of a store at one moment, newest first. Some may still be written.
+pub struct Sealed {
+    pending: Vec<Pending>,
+    runs: Vec<Arc<Run>>,
+    /// The times up to which entries have expired.
+    pub horizons: Horizons,
+}
+
+impl Sealed {
+    /// Returns `true` if [`wait`](Self::wait) would not block.
+    pub fn is_ready(&self) -> bool {
+        self.pending.iter().all(|run| run.get().is_some())
+    }
+
+    /// Blocks until all runs are written, and returns those that have entries.
+    ///
+    /// # Errors
+    /// Fails if a run cannot be written, or the store has been dropped meanwhile.
+    pub fn wait(self) -> Result<Vec<Arc<Run>>> {
+        let runs = self.pending.iter().map(|run| run.wait().clone()).chain(self.runs.into_iter().map(Ok));
+        runs.filter(|run| !run.as_ref().is_ok_and(|run| run.segments.is_empty())).collect()
+    }
+}
+
+pub(crate) struct Tree {
+    pub pool: Arc<Pool>,
+    buffer: Buffer,
+    /// Newest first, like the runs and the compactions.
+    frozen: VecDeque<Frozen>,
+    runs: Vec<Arc<Run>>,
+    compactions: VecDeque<Compaction>,
+    pub horizons: Horizons,
+    /// The current time, and that of the last merge of all runs, in Unix milliseconds.
+    pub now_ms: u64,
+    swept_ms: Option<u64>,
+    writes: u32,
+    /// The number of lookups and scans, and of those that read a file.
+    pub reads: Cell<u64>,
+    pub disk_reads: Cell<u64>,
+}
+
+impl Tree {
+    pub fn new(pool: Arc<Pool>) -> Self {
+        let (buffer, frozen, runs, compactions, horizons, reads, disk_reads) = Default::default();
+        Self {
+            pool,
+            buffer,
+            frozen,
+            runs,
+            compactions,
+            horizons,
+            now_ms: 0,
+            swept_ms: None,
+            writes: 0,
+            reads,
+            disk_reads,
+        }
+    }
+
+    /// Adds runs, newest first, whose key groups have no entries yet.
+    pub fn adopt(&mut self, runs: Vec<Run>) {
+        self.runs.splice(..0, runs.into_iter().map(Arc::new));
+    }
+
+    fn buffers(&self) -> impl Iterator<Item = &Buffer> {
+        std::iter::once(&self.buffer).chain(self.frozen.iter().map(|frozen| &*frozen.buffer))
+    }
+
+    /// Calls `found` with a key's value, if it has one. The value may have expired.
+    pub fn get(&self, key: &[u8], found: &mut dyn FnMut(&[u8]) -> Result) -> Result {
+        self.reads.update(|reads| reads + 1);
+        if let Some(value) = self.buffers().find_map(|buffer| buffer.entries.get(key)) {
+            return value.as_deref().map_or(Ok(()), found);
+        }
+        let (hash, mut has_read_disk) = (filter_hash(key), false);
+        for run in self.runs.iter().filter(|run| run.may_contain(key, hash)) {
+            let cursor = Cursor::seek(run, key)?;
+            if cursor.has_read_disk && !std::mem::replace(&mut has_read_disk, true) {
+                self.disk_reads.update(|reads| reads + 1);
+            }
+            if cursor.key() == Some(key) {
+                return cursor.value().map_or(Ok(()), found);
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the entries and tombstones from `from` on, until `visit` returns `false`. If `partition` is given, only
+    /// the keys that extend it are reliable.
+    pub fn scan(&self, from: &[u8], partition: Option<&[u8]>, visit: Visit<'_>) -> Result {
+        let partition = partition.map(|partition| (partition, filter_hash(partition)));
+        let mut sources: Vec<_> = self.buffers().map(|buffer| Source::buffer(buffer, from)).collect();
+        for run in self.runs.iter().filter(|run| partition.is_none_or(|(key, hash)| run.may_extend(key, hash))) {
+            sources.push(Source::Run(Cursor::seek(run, from)?));
+        }
+        merge(&mut sources, visit)?;
+        let has_read_disk = sources.iter().any(|source| matches!(source, Source::Run(it) if it.has_read_disk));
+        self.reads.update(|reads| reads + 1);
+        self.disk_reads.update(|reads| reads + u64::from(has_read_disk));
+        Ok(())
+    }
+
+    /// Writes a value, or removes the key. `added` is the change in the number of keys.
+    ///
+    /// Nothing has changed if this fails.
+    pub fn put(&mut self, key: &[u8], value: Option<&[u8]>, added: i64) -> Result {
+        self.make_room()?;
+        let weight = |value: Option<&[u8]>| ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+        let previous = if value.is_some() || self.may_be_older(key) {
+            self.buffer.bytes += weight(value);
+            self.buffer.entries.insert(Key::from_slice(key), value.map(smallvec::SmallVec::from_slice))
+        } else {
+            self.buffer.entries.remove(key)
+        };
+        self.buffer.bytes -= previous.map_or(0, |previous| weight(previous.as_deref()));
+        self.buffer.keys += added;
+        Ok(())
+    }
+
+    /// Returns `false` if only the write buffer can have the key, so that removing it needs no tombstone.
+    fn may_be_older(&self, key: &[u8]) -> bool {
+        let hash = filter_hash(key);
+        self.runs.iter().any(|run| run.may_contain(key, hash))
+            || self.frozen.iter().any(|frozen| frozen.buffer.entries.contains_key(key))
+    }
+
+    /// Starts a new buffer if the current one is full. Blocks while the background threads are too far behind.
+    fn make_room(&mut self) -> Result {
+        self.writes += 1;
+        if self.buffer.bytes > self.pool.buffer_bytes() {
+            self.frozen.iter().for_each(|frozen| _ = frozen.job.result.wait());
+            self.maintain()?;
+            while let Some(compaction) = self.compactions.front().filter(|_| self.runs.len() > MAX_RUNS) {
+                compaction.job.result.wait();
+                self.maintain()?;
+            }
+            self.freeze();
+            self.maintain()
+        } else if self.writes >= COLLECT_EVERY {
+            self.maintain()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Turns the write buffer into a run, and returns all runs. Does not block.
+    pub fn seal(&mut self) -> Result<Sealed> {
+        self.maintain()?;
+        self.freeze();
+        self.maintain()?;
+        let replaced = self.frozen.back().map_or(0, |frozen| frozen.replaces);
+        Ok(Sealed {
+            pending: self.frozen.iter().map(|frozen| frozen.job.result.clone()).collect(),
+            runs: self.runs[replaced..].to_vec(),
+            horizons: self.horizons.clone(),
+        })
+    }
+
+    fn freeze(&mut self) {
+        if self.buffer.entries.is_empty() {
+            return;
+        }
+        // A small run is rewritten, so that small state remains one run that fits in the checkpoint's manifest.
+        let is_small = self.runs[..self.idle_runs()].first().is_some_and(|run| run.bytes() <= SMALL_BYTES);
+        let (buffer, replaces) = (Arc::new(std::mem::take(&mut self.buffer)), usize::from(is_small));
+        let job = self.start(Some(buffer.clone()), replaces, self.frozen.is_empty());
+        self.frozen.push_front(Frozen { buffer, replaces, job });
+    }
+
+    /// Starts to merge a buffer and the newest `count` runs. `is_adjacent` is `false` if other buffers lie between.
+    fn start(&self, buffer: Option<Arc<Buffer>>, count: usize, is_adjacent: bool) -> Job {
+        let (runs, is_oldest) = (self.runs[..count].to_vec(), is_adjacent && count == self.runs.len());
+        Job::start(Inputs { pool: self.pool.clone(), buffer, runs, is_oldest, horizons: self.horizons.clone() })
+    }
+
+    /// Returns the number of runs, from the newest, that a new job may merge.
+    fn idle_runs(&self) -> usize {
+        match self.compactions.front() {
+            _ if !self.frozen.is_empty() => 0,
+            Some(compaction) => self.position(compaction),
+            None => self.runs.len(),
+        }
+    }
+
+    fn position(&self, compaction: &Compaction) -> usize {
+        self.runs.iter().position(|run| Arc::ptr_eq(run, &compaction.newest)).expect("one job at most merges a run")
+    }
+
+    /// Installs the results of finished jobs, and starts the merge that is due. A failed job is tried again later.
+    fn maintain(&mut self) -> Result {
+        self.writes = 0;
+        while let Some(result) = self.frozen.back().and_then(|frozen| frozen.job.result.get().cloned()) {
+            let Some(Frozen { buffer, replaces, .. }) = self.frozen.pop_back() else { break };
+            match result {
+                Ok(run) => self.install(0, replaces, run),
+                Err(error) => {
+                    let job = self.start(Some(buffer.clone()), replaces, true);
+                    self.frozen.push_back(Frozen { buffer, replaces, job });
+                    return Err(error);
+                }
+            }
+        }
+        let count = self.runs_to_merge();
+        if count > 0 {
+            let (newest, job) = (self.runs[0].clone(), self.start(None, count, true));
+            self.compactions.push_front(Compaction { newest, count, job });
+        }
+        while let Some(number) = self.compactions.iter().position(|it| it.job.result.get().is_some()) {
+            let Some(compaction) = self.compactions.remove(number) else { break };
+            self.install(self.position(&compaction), compaction.count, compaction.job.result.wait().clone()?);
+        }
+        Ok(())
+    }
+
+    fn runs_to_merge(&mut self) -> usize {
+        let sizes: Vec<_> = self.runs[..self.idle_runs()].iter().map(|run| run.bytes()).collect();
+        let (has_oldest, swept_ms) = (sizes.len() == self.runs.len(), *self.swept_ms.get_or_insert(self.now_ms));
+        let has_expired = self.now_ms >= swept_ms + SWEEP_EVERY_MS && self.horizons.values().any(|it| *it >= swept_ms);
+        let count = if has_oldest && has_expired { sizes.len() } else { policy::runs_to_merge(&sizes, has_oldest) };
+        if count == self.runs.len() {
+            self.swept_ms = Some(self.now_ms);
+        }
+        count
+    }
+
+    fn install(&mut self, at: usize, count: usize, run: Arc<Run>) {
+        self.runs.splice(at..at + count, Some(run).filter(|run| !run.segments.is_empty()));
+    }
+
+    /// Returns `true` if there is neither an entry nor a tombstone.
+    pub fn is_blank(&self) -> bool {
+        self.runs.is_empty() && self.buffers().all(|buffer| buffer.entries.is_empty())
+    }
+
+    /// Returns the number of keys, and the bytes in memory and on disk.
+    pub fn size(&self) -> (i64, usize, usize) {
+        let keys = self.buffers().map(|buffer| buffer.keys).chain(self.runs.iter().map(|run| run.keys)).sum();
+        let segments = || self.runs.iter().flat_map(|run| &run.segments);
+        let memory = self.buffers().map(|buffer| buffer.bytes).chain(segments().map(|it| it.memory_bytes())).sum();
+        (keys, memory, segments().filter(|it| it.is_on_disk()).map(|it| it.info().bytes).sum())
+    }
+}
+
+impl Drop for Tree {
+    fn drop(&mut self) {
+        self.runs.iter().flat_map(|run| &run.segments).for_each(|segment| segment.keep());
+    }
+}

@@ -1,0 +1,161 @@
+//! A value for each key.
+
+use std::any::Any;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use squall_engine::state::{StateError, StateValue, is_primitive};
+use squall_types::{KeyGroup, Value};
+
+use crate::cache::{Cache, decode};
+use crate::error::{Result, StoredError};
+use crate::key::{group_of, header, key_of, table_of, write_key};
+use crate::store::{Scope, Store, Table, keyed};
+use crate::tree::expiry::{Kind, written_ms};
+
+/// A handle to a table with a value for each key. The table can exceed memory, and checkpoints copy only its changes.
+///
+/// The methods take the bolt's collector as `out`, and use its current key group. A key must therefore include the
+/// fields by which the bolt's input is grouped. The handle is valid only for the task that opened it.
+///
+/// # Errors
+///
+/// Every method fails if there is no current key group, a value cannot be encoded or decoded, or a file of the store
+/// cannot be read or written.
+pub struct ValueState<V> {
+    table: usize,
+    compact: bool,
+    value: PhantomData<fn() -> V>,
+}
+
+impl<V> Clone for ValueState<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for ValueState<V> {}
+
+#[inline]
+fn cache<V: StateValue>(table: &mut Table) -> Option<&mut Cache<V>> {
+    (table.cache.as_deref_mut()? as &mut dyn Any).downcast_mut()
+}
+
+const FOREIGN: &str = "a handle is used with the store that created it";
+
+impl<V: StateValue> ValueState<V> {
+    /// Opens the named table of a store. With a `ttl`, a value expires that long after its last write.
+    #[doc(hidden)]
+    pub fn open(store: &mut Store, name: &str, ttl: Option<Duration>) -> Result<Self> {
+        let (table, seed) = (store.open(name, Kind::Value, ttl)?, store.seed);
+        store.tables[table].cache.get_or_insert_with(|| Box::new(Cache::<V>::new(name, seed)));
+        cache::<V>(&mut store.tables[table]).ok_or_else(|| StateError::TypesDiffer { table: name.to_owned() })?;
+        Ok(Self { table, compact: is_primitive::<V>(), value: PhantomData })
+    }
+
+    /// Stores values without field names, which is smaller and faster. `V` must not use serde's `flatten`, `tag`,
+    /// `untagged` or `skip_serializing_if`, nor contain a `serde_json::Value`.
+    #[must_use]
+    pub fn compact(self) -> Self {
+        Self { compact: true, ..self }
+    }
+
+    /// Caches a key. Returns its cache, its bucket and the time of a write.
+    #[inline]
+    fn find<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<(&'a mut Cache<V>, usize, u64)> {
+        let (store, group) = keyed(out)?;
+        let table = &mut store.tables[self.table];
+        write_key(&mut store.key, group, table.id, key);
+        let found = cache::<V>(table).expect(FOREIGN).find(&store.key);
+        if found.is_some() {
+            store.cache_hits += 1;
+        } else {
+            store.make_room(self.table)?;
+        }
+        let (now_ms, table) = (store.write_time(self.table), &mut store.tables[self.table]);
+        let (horizon_ms, cache) = (table.horizon_ms, cache::<V>(table).expect(FOREIGN));
+        cache.compact = self.compact;
+        let bucket = found.map_or_else(|| cache.load(&store.tree, &store.key), Ok)?;
+        let slot = cache.slot(bucket);
+        if slot.written_ms <= horizon_ms && slot.value.is_some() {
+            cache.replace(bucket, now_ms, None);
+        }
+        Ok((cache, bucket, now_ms))
+    }
+
+    /// Returns a key's value.
+    #[inline]
+    pub fn get<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<Option<&'a V>> {
+        let (cache, bucket, _) = self.find(out, key)?;
+        Ok(cache.slot(bucket).value.as_ref())
+    }
+
+    /// Returns a key's value for a change. This counts as a write.
+    #[inline]
+    pub fn get_mut<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<Option<&'a mut V>> {
+        let (cache, bucket, now_ms) = self.find(out, key)?;
+        Ok(if cache.slot(bucket).value.is_some() { cache.change(bucket, now_ms).as_mut() } else { None })
+    }
+
+    /// Returns a key's value for a change, after inserting `value()` if it has none. This counts as a write.
+    #[inline]
+    pub fn get_or_insert_with<'a>(
+        &self,
+        out: &'a mut impl Scope,
+        key: &[Value],
+        value: impl FnOnce() -> V,
+    ) -> Result<&'a mut V> {
+        let (cache, bucket, now_ms) = self.find(out, key)?;
+        if cache.slot(bucket).value.is_none() {
+            cache.replace(bucket, now_ms, Some(value()));
+        }
+        Ok(cache.change(bucket, now_ms).as_mut().expect("the value exists or has just been inserted"))
+    }
+
+    /// Sets a key's value.
+    pub fn insert(&self, out: &mut impl Scope, key: &[Value], value: V) -> Result {
+        let (cache, bucket, now_ms) = self.find(out, key)?;
+        cache.replace(bucket, now_ms, Some(value));
+        Ok(())
+    }
+
+    /// Removes a key, and returns its value.
+    pub fn remove(&self, out: &mut impl Scope, key: &[Value]) -> Result<Option<V>> {
+        let (cache, bucket, now_ms) = self.find(out, key)?;
+        Ok(if cache.slot(bucket).is_stored { cache.replace(bucket, now_ms, None) } else { cache.discard(bucket) })
+    }
+
+    /// Visits all of the task's values, in no particular order. It needs no current key group. The task takes no rows
+    /// meanwhile, so avoid it on a large table.
+    pub fn for_each(&self, out: &mut impl Scope, mut visit: impl FnMut(KeyGroup, &[Value], &V)) -> Result {
+        let ((store, _), mut next) = (out.scope(), Some(0));
+        while let Some(group) = next {
+            next = self.scan(store, group, &mut |key, value| visit(KeyGroup::new(group), key, value))?;
+        }
+        Ok(())
+    }
+
+    /// Visits the values of the current key group, in no particular order.
+    pub fn for_each_in_group(&self, out: &mut impl Scope, mut visit: impl FnMut(&[Value], &V)) -> Result {
+        let (store, group) = keyed(out)?;
+        self.scan(store, group, &mut visit).map(drop)
+    }
+
+    /// Visits one key group. Returns the next group that may have values.
+    fn scan(&self, store: &mut Store, group: u16, visit: &mut dyn FnMut(&[Value], &V)) -> Result<Option<u16>> {
+        store.write_back()?;
+        let (table, mut next) = (&store.tables[self.table], None);
+        let prefix = header(group, table.id);
+        store.tree.scan(&prefix, None, &mut |key, value| {
+            if !key.starts_with(&prefix) {
+                next = group_of(key).checked_add(u16::from(table_of(key) > table.id));
+                return Ok(false);
+            }
+            if let Some(value) = value.filter(|value| written_ms(value) > table.horizon_ms) {
+                visit(&key_of(key).ok_or_else(StoredError::damaged)?, &decode(&table.name, value)?);
+            }
+            Ok(true)
+        })?;
+        Ok(next)
+    }
+}
