@@ -5,7 +5,7 @@ use clap::Command;
 /// Headings and their commands, in display order.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "new", "up"]),
-    ("Use topology files", &["run", "check", "test", "backtest", "schema", "connectors"]),
+    ("Use pipelines", &["run", "check", "test", "backtest", "schema", "connectors"]),
     ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
     ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "alerts", "events"]),
     ("Manage state", &["checkpoints", "savepoint"]),

@@ -27,7 +27,7 @@ use output::write_stderr;
 
 fn main() -> ExitCode {
     if demo::is_slot() {
-        // A worker started this process to run a topology file or the demo.
+        // A worker started this process to run a pipeline or the demo.
         return squall::slot_main(|config| {
             squall_pipeline::rebuild(config).unwrap_or_else(|| squall_demo::slot_topology(config))
         });
@@ -55,7 +55,7 @@ fn report(error: &CliError, output: Option<Output>) -> ExitCode {
     error.exit().into()
 }
 
-/// Formats each problem of a topology file as a line of JSON, with its place in the file.
+/// Formats each problem of a pipeline as a line of JSON, with its place in the file.
 fn problems_as_json(invalid: &squall_pipeline::InvalidFile) -> String {
     let line = |problem: &squall_pipeline::Problem| {
         let next = problem.help.clone().unwrap_or_else(|| format!("see `squall explain {}`", problem.code));

@@ -14,7 +14,7 @@ const KINDS: [&str; 3] = ["source", "sink", "table"];
 #[derive(Serialize)]
 struct Connector {
     kind: &'static str,
-    /// The value of `type` in a topology file.
+    /// The value of `type` in a pipeline.
     #[serde(rename = "type")]
     name: String,
     description: String,

@@ -62,17 +62,17 @@ pub enum Command {
     Worker(daemon::DaemonArgs<WorkerConfig>),
     /// Run a master and a worker in one process until SIGTERM or Ctrl-C
     Node(daemon::NodeArgs),
-    /// Create a Rust project, or a topology file for a sample of data
+    /// Create a Rust project, or a pipeline for a sample of data
     New(new::NewArgs),
-    /// Run a topology file in this process
+    /// Run a pipeline in this process
     Run(pipeline::RunArgs),
-    /// Check a topology file, and show its graph, column types and guarantees
+    /// Check a pipeline, and show its graph, column types and guarantees
     Check(pipeline::FileArgs),
-    /// Run a topology file's tests in simulated time
+    /// Run a pipeline's tests in simulated time
     Test(pipeline::FileArgs),
-    /// Run a topology file's alerts and patterns over recorded data
+    /// Run a pipeline's alerts and patterns over recorded data
     Backtest(pipeline::BacktestArgs),
-    /// Print the JSON Schema of topology files
+    /// Print the JSON Schema of pipeline files
     Schema,
     /// List the sources, sinks and lookup tables that this binary includes
     Connectors,

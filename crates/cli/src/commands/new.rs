@@ -1,4 +1,4 @@
-//! `squall new`: creates a Cargo project with a topology and its tests, or a topology file for a sample of data.
+//! `squall new`: creates a Cargo project with a topology and its tests, or a pipeline for a sample of data.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -24,7 +24,7 @@ pub struct NewArgs {
     /// Name of the topology, and of the folder or file to create
     #[arg(value_parser = project)]
     project: Project,
-    /// Write the topology file PROJECT.toml, with the fields of this file or folder, or of standard input for -
+    /// Write the pipeline file PROJECT.toml, with the fields of this file or folder, or of standard input for -
     #[arg(long, value_name = "SAMPLE", conflicts_with_all = ["path", "git"])]
     from: Option<PathBuf>,
     /// Use the SDK in this clone of Squall [default: the clone that contains this binary, or a copy in vendor/squall]
@@ -101,7 +101,7 @@ impl View for CreatedFile<'_> {
     }
 }
 
-/// Writes a topology file that reads `sample`. Fails if the file exists.
+/// Writes a pipeline that reads `sample`. Fails if the file exists.
 fn create_file(project: &Project, sample: &Path, output: Output) -> Result<ExitCode, CliError> {
     let file = project.folder.with_extension("toml");
     if file.symlink_metadata().is_ok() {

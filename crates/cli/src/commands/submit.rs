@@ -27,16 +27,16 @@ use crate::output::{Table, View, slot};
 /// The topology and options shared by `submit` and `plan submit`.
 #[derive(clap::Args)]
 pub struct TopologyArgs {
-    /// Topology file ending in .toml, or a binary that calls `squall::main`
+    /// Pipeline file ending in .toml, or a binary that calls `squall::main`
     #[arg(required_unless_present = "description")]
     program: Option<PathBuf>,
     /// Read the topology description from this JSON file; without a binary, the topology is placed but cannot run
     #[arg(long, value_name = "FILE", conflicts_with = "args")]
     description: Option<PathBuf>,
-    /// Override a parameter of a topology file
+    /// Override a parameter of a pipeline
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
-    /// The squall binary that runs a topology file on the workers [default: this binary]
+    /// The squall binary that runs a pipeline on the workers [default: this binary]
     #[arg(long, value_name = "BINARY")]
     runtime: Option<PathBuf>,
     /// Ship a file with the topology, under its own name or NAME; may be repeated
@@ -123,11 +123,11 @@ impl TopologyArgs {
         let wrong = |message| Err(PipelineError::WrongOption(message).into());
         let mut prepared = match self.program.as_deref().filter(|path| pipeline::is_topology_file(path)) {
             Some(_) if self.description.is_some() || !self.args.is_empty() => {
-                return wrong("--description and arguments after -- do not apply to a topology file");
+                return wrong("--description and arguments after -- do not apply to a pipeline");
             }
             Some(file) => pipeline::prepare(file, &self.params, self.runtime.as_deref(), session).await?,
             None if self.runtime.is_some() || !self.params.is_empty() => {
-                return wrong("--param and --runtime apply only to a topology file");
+                return wrong("--param and --runtime apply only to a pipeline");
             }
             None => Prepared::from(self.binary()?),
         };
@@ -219,7 +219,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: submission.has_program(), answer })
 }
 
-/// A plan and, for a topology file, the guarantee of each sink.
+/// A plan and, for a pipeline, the guarantee of each sink.
 struct Planned(v1::PlanResponse, BTreeMap<String, Guarantee>);
 
 impl View for Planned {

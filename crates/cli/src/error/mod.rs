@@ -54,10 +54,10 @@ pub enum CliError {
     /// The demo ended early.
     #[error(transparent)]
     Demo(#[from] DemoError),
-    /// A topology file has errors.
+    /// A pipeline has errors.
     #[error(transparent)]
     InvalidFile(#[from] InvalidFile),
-    /// A command for topology files failed.
+    /// A command for pipelines failed.
     #[error(transparent)]
     Pipeline(#[from] PipelineError),
     /// A daemon's configuration is wrong.

@@ -1,4 +1,4 @@
-//! Errors of the commands for topology files.
+//! Errors of the commands for pipelines.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use squall_types::Code;
 use super::Exit;
 use crate::output::Grouped;
 
-/// An error of `run`, `test`, `new --from`, or of `submit` with a topology file.
+/// An error of `run`, `test`, `new --from`, or of `submit` with a pipeline.
 #[derive(Debug, thiserror::Error)]
 pub enum PipelineError {
     /// The runtime refuses the topology.
@@ -28,7 +28,7 @@ pub enum PipelineError {
     /// The file has no fixtures.
     #[error("{} has no tests", .0.display())]
     NoTests(PathBuf),
-    /// No topology file can be made for a sample.
+    /// No pipeline can be made for a sample.
     #[error("cannot infer the fields of {}: {cause}", sample.display())]
     Sample {
         /// The sample's path.
@@ -77,7 +77,7 @@ impl PipelineError {
             Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
             Self::Sample { .. } => "pass a file or a folder of JSON, CSV, Parquet or lines of text".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
-            Self::WrongOption(_) => "remove the option; the name of a topology file ends in .toml".to_owned(),
+            Self::WrongOption(_) => "remove the option; the name of a pipeline file ends in .toml".to_owned(),
         }
     }
 }

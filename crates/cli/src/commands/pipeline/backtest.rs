@@ -1,4 +1,4 @@
-//! `squall backtest`: runs a topology file's alerts and patterns over recorded data.
+//! `squall backtest`: runs a pipeline's alerts and patterns over recorded data.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

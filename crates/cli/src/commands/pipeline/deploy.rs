@@ -1,4 +1,4 @@
-//! Turns a topology file into a submission.
+//! Turns a pipeline into a submission.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -18,7 +18,7 @@ use crate::error::CliError;
 /// A topology that is ready to be submitted or planned.
 pub struct Prepared {
     pub submission: Submission,
-    /// The guarantee of each sink of a topology file.
+    /// The guarantee of each sink of a pipeline.
     pub guarantees: BTreeMap<String, Guarantee>,
     /// The files that hold secret attachments. Only their owner can read them, and they are deleted on drop.
     _secrets: Vec<NamedTempFile>,
@@ -30,7 +30,7 @@ impl From<Submission> for Prepared {
     }
 }
 
-/// Returns `true` if `path` names a topology file rather than a binary.
+/// Returns `true` if `path` names a pipeline rather than a binary.
 pub fn is_topology_file(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
 }

@@ -1,4 +1,4 @@
-//! Commands for topology files: `run`, `check`, `test`, `backtest` and `schema`, and the file side of `submit`.
+//! Commands for pipelines: `run`, `check`, `test`, `backtest` and `schema`, and the file side of `submit`.
 
 mod backtest;
 mod deploy;
@@ -23,10 +23,10 @@ use crate::client::Output;
 use crate::error::CliError;
 use crate::output::{View, show, write};
 
-/// A topology file and its parameters.
+/// A pipeline and its parameters.
 #[derive(clap::Args)]
 pub struct FileArgs {
-    /// Topology file
+    /// Pipeline file
     file: PathBuf,
     /// Override a parameter of the file
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
@@ -39,7 +39,7 @@ pub fn pair(text: &str) -> Result<(String, String), &'static str> {
     parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
-/// Reads and checks a topology file.
+/// Reads and checks a pipeline.
 fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> {
     let mut contents = Vec::new();
     // One byte beyond the limit is enough for the check to refuse the file.
@@ -65,7 +65,7 @@ pub fn check(args: &FileArgs, output: Output) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the JSON Schema of topology files.
+/// Prints the JSON Schema of pipeline files.
 pub fn schema() -> Result<ExitCode, CliError> {
     write(&format!("{:#}\n", squall_pipeline::schema()))?;
     Ok(ExitCode::SUCCESS)

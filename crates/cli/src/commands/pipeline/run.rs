@@ -1,4 +1,4 @@
-//! `squall run`: runs a topology file in this process.
+//! `squall run`: runs a pipeline in this process.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

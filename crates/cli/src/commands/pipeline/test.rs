@@ -1,4 +1,4 @@
-//! `squall test`: runs the fixtures of a topology file.
+//! `squall test`: runs the fixtures of a pipeline.
 
 use std::process::ExitCode;
 
