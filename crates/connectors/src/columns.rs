@@ -2,7 +2,7 @@
 
 use squall::{Column, DataType, Rows, SinkError};
 
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// Returns the index of the column that `option` names. It must have one of `types`, unless that list is empty.
 pub(crate) fn find_column(

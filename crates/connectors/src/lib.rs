@@ -1,5 +1,15 @@
 //! Sources and sinks for files, S3, message brokers, databases and web protocols.
 
+#[cfg(any(
+    feature = "kafka",
+    feature = "mqtt",
+    feature = "nats",
+    feature = "redis",
+    feature = "s3",
+    feature = "sse",
+    feature = "websocket"
+))]
+mod backoff;
 #[cfg(feature = "bluesky")]
 pub mod bluesky;
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
@@ -14,6 +24,7 @@ mod broker;
     feature = "redis"
 ))]
 mod columns;
+mod connector;
 pub mod file;
 pub mod generator;
 #[cfg(feature = "http")]
@@ -49,6 +60,8 @@ mod pace;
 mod parquet;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(any(feature = "mqtt", feature = "nats", feature = "redis", feature = "sse", feature = "websocket"))]
+mod reconnect;
 #[cfg(feature = "redis")]
 pub mod redis;
 pub mod registry;
@@ -60,6 +73,7 @@ pub mod stdio;
 #[cfg(any(feature = "sse", feature = "websocket"))]
 mod subscription;
 pub mod table;
+mod tls;
 #[cfg(feature = "websocket")]
 pub mod websocket;
 

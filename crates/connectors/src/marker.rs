@@ -113,6 +113,22 @@ impl StagedRows {
         Cow::Owned(values)
     }
 
+    /// Like [`values`](Self::values), but appends the staged columns that `input` lacks and that hold a value. Returns
+    /// `None` if there are none.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn with_removed(&self, input: &[Column]) -> Option<(Vec<Column>, Vec<Value>)> {
+        let removed = self.successors(input).into_iter().enumerate().filter(|(_, successor)| successor.is_none());
+        let typed = |(index, _): (usize, _)| Some((index, common_type(self.rows().map(|row| &row[index]))?));
+        let removed: Vec<_> = removed.filter_map(typed).collect();
+        removed.first()?;
+        let more = removed.iter().map(|(index, data_type)| Column::new(self.columns[*index].clone(), *data_type));
+        let mut values = Vec::new();
+        for (current, staged) in self.values(input).chunks(input.len()).zip(self.rows()) {
+            values.extend(current.iter().chain(removed.iter().map(|(index, _)| &staged[*index])).cloned());
+        }
+        Some((input.iter().cloned().chain(more).collect(), values))
+    }
+
     /// Returns the rows with their own columns, or `None` if those are the columns of `input`.
     #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only PostgreSQL writes them as they are"))]
     pub(crate) fn of_earlier_version<'a>(&self, input: &'a [Column]) -> Option<EarlierRows<'a>> {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use squall::{Column, Value};
 use squall_formats::{DecodeOptions, read_all};
 
-use crate::registry::{OptionError, TableConnector};
+use crate::connector::{OptionError, TableConnector};
 
 /// A file counts as complete once it has not changed for this long.
 const QUIET: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use squall::{Column, Rewind, Secret, SourceSettings, SpoutDeclarer, Timestamp, T
 use squall_formats::{DecodeOptions, Pushdown};
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::registry::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector};
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
 use crate::subscription::{self, Chunk, Fault, Protocol, Target};

@@ -5,13 +5,14 @@ mod cursor;
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use squall::{Column, Secret, Source, SourceSettings, SpoutContext, SpoutDeclarer, Timestamp, TopologyBuilder};
 use squall_formats::{DecodeOptions, Field, FieldType, Fields, Format, Pushdown, TimeUnit, parse_timestamp};
 
 use self::cursor::{Overlap, Position, Verdict};
+pub use crate::OnLoss;
+use crate::connector::{OptionError, SourceConnector};
 use crate::loss::Losses;
-use crate::registry::{OptionError, SourceConnector};
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::socket::{Received, SCHEMES, Socket};
 use crate::subscription::{self, Chunk, Fault, Protocol, Subscription, Target};
@@ -50,18 +51,6 @@ pub struct BlueskyOptions {
     /// The credentials and the time limit.
     #[serde(flatten)]
     pub connection: ConnectionOptions,
-}
-
-/// The action when events may be missing between two connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum OnLoss {
-    /// Reads nothing and reports a fatal error.
-    #[default]
-    Fail,
-    /// Logs a warning and continues with the oldest event that the server has.
-    Skip,
 }
 
 impl BlueskyOptions {
@@ -202,7 +191,7 @@ impl Protocol for Jetstream {
     type Connection = (Socket, Overlap);
 
     fn open(&mut self, context: &SpoutContext<'_>) {
-        self.skipped = (self.on_loss == OnLoss::Skip).then(|| Losses::new(crate::OnLoss::Skip, context));
+        self.skipped = (self.on_loss == OnLoss::Skip).then(|| Losses::new(OnLoss::Skip, context));
     }
 
     fn start(&self, now: Timestamp) -> Position {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use squall::{Column, DataType, RecordBatch, Timestamp, Value};
 use squall_formats::{DecodeOptions, Decoder, Pushdown};
 
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// The options that decide a source's columns.
 pub(crate) struct Columns<'a> {

@@ -4,7 +4,7 @@ use squall::{Column, Value};
 use squall_formats::{EncodeOptions, Encoder, Format};
 
 use crate::columns::find_column;
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// Returns the indices of the columns that `option` names.
 pub(crate) fn find_columns(option: &str, names: &[String], input: &[Column]) -> Result<Vec<usize>, OptionError> {

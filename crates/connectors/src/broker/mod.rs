@@ -8,7 +8,6 @@ mod message;
 mod reader;
 mod sink;
 mod source;
-mod tls;
 mod watch;
 
 pub(crate) use chunk::{Chunk, Columns};
@@ -18,7 +17,6 @@ pub(crate) use message::{Destination, Payload};
 pub(crate) use reader::{Backlog, IDLE, Session, Task};
 pub(crate) use sink::{Delivery, Outcome, Publisher, add_sink};
 pub(crate) use source::add_source;
-pub use tls::Tls;
 pub(crate) use watch::Watch;
 
 use squall::Secret;

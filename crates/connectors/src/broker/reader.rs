@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::ops::ControlFlow::{Break, Continue};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,6 +15,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use squall::metrics::Gauge;
 use squall::{Clock, HealthReporter, Logger, RecordBatch};
 use squall_formats::pool::Jobs;
 use tokio::sync::{Notify, watch};
@@ -24,13 +26,13 @@ use super::{Chunk, Watch};
 use crate::OnLoss;
 use crate::loss::Losses;
 use crate::outage::Fault;
+use crate::reconnect::{Failure, reconnect};
 
 /// The time for which [`Session::read`] waits for a first message.
 pub(crate) const IDLE: Duration = Duration::from_millis(500);
 /// The time allowed for the last acknowledgements of a task that stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// A task stops reading at this many unacknowledged messages. With checkpoints, the runtime does not limit them.
 const MAX_UNACKED: usize = 1 << 18;
@@ -160,7 +162,10 @@ pub(super) struct Shared {
     pub ack_watch: Watch,
     pub health: HealthReporter,
     pub connected: AtomicBool,
-    pub lag: AtomicU64,
+    /// The thread sets this gauge, because back-pressure keeps the task from being polled.
+    pub lag: Gauge,
+    /// The messages that the thread has read, and the task has not handed to the runtime yet.
+    pub queued: AtomicU64,
     /// Whether the broker had no backlog when it was last measured.
     pub is_drained: AtomicBool,
     /// Notified when the queue of decoded chunks has more room.
@@ -184,8 +189,8 @@ pub(super) struct Control {
 
 /// A report from the thread to its task.
 pub(super) enum Event {
-    /// Records, and the position after them.
-    Records(RecordBatch, Position),
+    /// Records, the position after them, and their share of [`Shared::queued`].
+    Records(RecordBatch, Position, u64),
     CaughtUp,
 }
 
@@ -254,37 +259,30 @@ impl<S: Session> Reader<S> {
 
     async fn reconnect(&self) {
         let Shared { task, health, connected, .. } = &*self.shared;
-        let (mut backoff, mut was_setup) = (FIRST_BACKOFF, false);
-        loop {
-            let began = Instant::now();
+        let mut was_setup = false;
+        let attempt = async || {
             let session = tokio::select! {
                 session = Watch::connect(S::connect(&self.options, task)) => session,
-                () = self.stopped() => return,
+                () = self.stopped() => return Break(()),
             };
             let served = match session {
                 Ok(session) => self.serve(session, was_setup).await,
                 Err(fault) => Err(fault),
             };
             connected.store(false, Relaxed);
-            let Err(fault) = served.map_err(|fault| task.watch.locate(fault)) else { return };
+            let Err(fault) = served.map_err(|fault| task.watch.locate(fault)) else { return Break(()) };
             if task.losses.has_failed() {
-                return self.stopped().await;
+                self.stopped().await;
+                return Break(());
             }
             if self.control.borrow().stop {
-                return self.warn_of_repeats(&format!("the connection failed: {}", fault.message));
+                self.warn_of_repeats(&format!("the connection failed: {}", fault.message));
+                return Break(());
             }
             was_setup = fault.is_setup;
-            if was_setup {
-                health.fatal(&fault.message);
-            } else {
-                health.problem(&fault.message);
-            }
-            backoff = if began.elapsed() > MAX_BACKOFF { FIRST_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
-            tokio::select! {
-                () = sleep(backoff) => {}
-                () = self.stopped() => return,
-            }
-        }
+            Continue(Failure { message: fault.message, is_fatal: was_setup, has_worked: false, wait: Duration::ZERO })
+        };
+        reconnect(health, MAX_BACKOFF, attempt, async || self.stopped().await).await;
     }
 
     /// Uses a session until it fails or the task stops.
@@ -330,9 +328,11 @@ impl<S: Session> Reader<S> {
             if !is_quiet || cursor != self.position.borrow().cursor {
                 let position = Position { chunk: self.position.borrow().chunk + 1, cursor };
                 self.position.replace(position.clone());
+                let count = receipts.len() as u64;
+                self.shared.queued.fetch_add(count, Relaxed);
                 unacked.borrow_mut().push(position.chunk, receipts);
                 let decoder = chunk.decoder(self.shared.task.index);
-                self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(decoder), position));
+                self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(decoder), position, count));
             }
             if is_quiet && all_acked && self.shared.is_drained.load(Relaxed) {
                 self.jobs.send(Event::CaughtUp);
@@ -373,7 +373,10 @@ impl<S: Session> Reader<S> {
             if probe_at <= now {
                 probe_at = now + PROBE_INTERVAL;
                 let backlog = watch.answer(session.backlog(&self.shared.task)).await?;
-                self.shared.lag.store(backlog.unread, Relaxed);
+                // Every task sees the backlog of the whole source, and the gauge is their sum.
+                let unread = if self.shared.task.index == 0 { backlog.unread } else { 0 };
+                let lag = unread + self.shared.queued.load(Relaxed);
+                self.shared.lag.set(lag.try_into().unwrap_or(i64::MAX));
                 self.shared.is_drained.store(backlog == Backlog::default(), Relaxed);
             }
             if let Ok(Err(_)) = timeout_at(renew_at.map_or(probe_at, |it| it.min(probe_at)), control.changed()).await {

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 use super::chunk::Layout;
 use super::reader::{Control, Event, Position, Reader, Shared};
 use super::{Columns, Session, Task, Watch};
+use crate::connector::OptionError;
 use crate::loss::Losses;
-use crate::registry::OptionError;
 
 /// The number of records after which a declared field that none of them had is reported.
 const SAMPLE_RECORDS: usize = 1_000;
@@ -106,10 +106,11 @@ impl<S: Session> Source for BrokerSource<S> {
             losses: Losses::new(S::on_loss(&self.options), context),
             watch: new_watch(),
         };
-        let (connected, lag, is_drained, room) = Default::default();
+        let (connected, queued, is_drained, room) = Default::default();
+        let lag = context.summed_gauge("lag");
         let (ack_watch, health) = (new_watch(), context.health());
         self.open = Some(Open {
-            shared: Arc::new(Shared { task, ack_watch, health, connected, lag, is_drained, room }),
+            shared: Arc::new(Shared { task, ack_watch, health, connected, lag, queued, is_drained, room }),
             splits: splits.try_into()?,
             jobs: Some(jobs),
             events,
@@ -162,7 +163,8 @@ impl<S: Session> Source for BrokerSource<S> {
         {
             open.shared.room.notify_one();
             match event {
-                Event::Records(batch, position) => {
+                Event::Records(batch, position, count) => {
+                    open.shared.queued.fetch_sub(count, Relaxed);
                     open.records += batch.records();
                     open.caught_up = open.caught_up.filter(|_| batch.records() == 0);
                     out.batch(split, position, batch);
@@ -177,13 +179,11 @@ impl<S: Session> Source for BrokerSource<S> {
         if open.caught_up.take_if(|at| !is_healthy || at.elapsed() > CAUGHT_UP_FOR).is_some() {
             out.behind(split);
         }
-        // Every task sees the lag of the whole source, and the gauge is their sum.
-        out.lag(split, if open.shared.task.index == 0 { open.shared.lag.load(Relaxed) } else { 0 });
         self.layout.decoder.input_warnings().iter().for_each(|warning| open.shared.task.logger.warn(warning));
         if !sampled && open.records >= SAMPLE_RECORDS {
             open.warn_of_absent_fields(&self.layout);
         }
-        // The thread does not wake the task when its health or its lag changes.
+        // The thread does not wake the task when its health changes.
         Ok(if out.has_capacity() { Next::WaitFor(super::IDLE) } else { Next::More })
     }
 

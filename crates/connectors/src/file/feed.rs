@@ -7,6 +7,8 @@ use squall::{HealthReporter, Logger, Next, RecordBatch, SourceCollector, SplitHa
 use squall_formats::pool::{self, Jobs, Results};
 use squall_formats::{Chunk, Decoder};
 
+use super::lag::Lag;
+
 /// A live source warns about missing fields after this many records, or this long after its first record.
 const SAMPLE_RECORDS: usize = 1_000;
 const SAMPLE_TIME: Duration = Duration::from_secs(5);
@@ -14,8 +16,8 @@ const SAMPLE_TIME: Duration = Duration::from_secs(5);
 /// A report from the reading thread.
 pub(crate) enum Event<P> {
     Batch(SplitHandle, P, RecordBatch),
-    /// The bytes read and the size of a file.
-    Progress(SplitHandle, u64, u64),
+    /// The bytes read, the size of the file, and the [growth](Lag::growth) of the input at that time.
+    Progress(SplitHandle, u64, u64, u64),
     CaughtUp(SplitHandle),
     Behind(SplitHandle),
     Finished(SplitHandle),
@@ -28,6 +30,7 @@ pub(crate) enum Event<P> {
 pub(crate) struct Sender<P> {
     jobs: Jobs<Event<P>>,
     pub decoder: Decoder,
+    lag: Lag,
 }
 
 impl<P: Send + 'static> Sender<P> {
@@ -46,6 +49,11 @@ impl<P: Send + 'static> Sender<P> {
         self.jobs.submit(bytes, job)
     }
 
+    /// Returns the report that `done` bytes of a file have been read.
+    pub fn progress(&self, split: SplitHandle, done: u64, size: u64) -> Event<P> {
+        Event::Progress(split, done, size, self.lag.growth())
+    }
+
     pub fn send(&self, event: Event<P>) -> bool {
         self.jobs.send(event)
     }
@@ -57,6 +65,7 @@ pub(crate) struct Feed<P> {
     decoder: Decoder,
     health: HealthReporter,
     logger: Logger,
+    pub lag: Lag,
     /// Whether splits have no known end.
     live: bool,
     /// The number of assigned splits that have not finished.
@@ -75,13 +84,14 @@ impl<P: Send + 'static> Feed<P> {
             decoder: decoder.clone(),
             health: context.health(),
             logger: context.logger(),
+            lag: Lag::new(context),
             live,
             unfinished: 0,
             records: 0,
             first_record: None,
             warned: false,
         };
-        Ok((Sender { jobs, decoder: decoder.clone() }, feed))
+        Ok((Sender { jobs, decoder: decoder.clone(), lag: feed.lag.clone() }, feed))
     }
 
     /// Returns `true` if every chunk that was read has been handed over.
@@ -95,6 +105,9 @@ impl<P: Send + 'static> Feed<P> {
         while out.has_capacity() {
             let Some(event) = self.results.try_next() else {
                 next = Next::Wait;
+                if self.results.is_empty() {
+                    self.lag.set_current();
+                }
                 break;
             };
             match event {
@@ -103,8 +116,8 @@ impl<P: Send + 'static> Feed<P> {
                     out.batch(split, position, batch);
                     self.warn_of_inputs();
                 }
-                Event::Progress(split, done, total) => {
-                    out.lag(split, total.saturating_sub(done));
+                Event::Progress(split, done, total, growth) => {
+                    self.lag.set_unread(split, total.saturating_sub(done), growth);
                     if !self.live {
                         out.progress(split, done.min(total), total);
                     }

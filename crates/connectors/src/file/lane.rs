@@ -60,6 +60,13 @@ pub(crate) struct LanePosition<P> {
     covered: usize,
 }
 
+impl<P> LanePosition<P> {
+    /// Returns the IDs and positions of the last files.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&str, &P)> {
+        self.recent.iter().map(|file| (file.id.as_str(), &file.position))
+    }
+}
+
 impl<P> Default for LanePosition<P> {
     fn default() -> Self {
         Self { recent: VecDeque::new(), horizon: None, covered: 0 }

@@ -7,7 +7,9 @@ mod done;
 pub(crate) mod feed;
 pub(crate) mod folder;
 mod identity;
+pub(crate) mod lag;
 pub(crate) mod lane;
+mod lister;
 mod listing;
 pub(crate) mod losses;
 #[cfg(feature = "s3")]
@@ -29,7 +31,7 @@ pub use sink::{FileSinkOptions, IfExists};
 pub use source::FileSourceOptions;
 use squall_formats::FormatError;
 
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 pub(crate) fn option_error(error: FormatError) -> OptionError {
     OptionError::new(error.key, error.message)

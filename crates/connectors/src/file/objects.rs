@@ -15,9 +15,9 @@ use super::identity::parent;
 use super::output::{create_folder, sync_parent};
 use super::sink::io_error;
 use super::{FileSinkOptions, FileSourceOptions, listing};
+use crate::connector::OptionError;
 use crate::object::{Content, Object, Origin, SinkSettings, SourceFactory, Target, check_decoding};
 use crate::outage::Fault;
-use crate::registry::OptionError;
 
 const RELIST: Duration = Duration::from_secs(1);
 /// The number of final bytes that identify a version of a file. Unlike its times and inode, they survive a copy.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 use squall::{Discovery, Next, RecordBatch, Source, SourceCollector, SourceEvent, Split, SplitHandle, SpoutContext};
 
+use super::lag::Lag;
 use super::lane::{self, Lane, LanePosition, Listed};
 use super::losses::{FileLosses, Loss, LossOption};
 
@@ -28,7 +29,12 @@ impl Listing {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn set(&self, files: Arc<[Listed]>) {
+    /// Replaces the listing, and adds the growth since the last one to `lag`.
+    pub(crate) fn set(&self, files: Arc<[Listed]>, lag: &Lag) {
+        if let Some(before) = self.get() {
+            let size_before = |id| before.binary_search_by(|it| it.id.cmp(id)).map_or(0, |index| before[index].size);
+            lag.grow(files.iter().map(|file| file.size.saturating_sub(size_before(&file.id))).sum());
+        }
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(files);
     }
 }
@@ -39,6 +45,17 @@ pub(crate) trait FileSet: Source {
     const POSITION_BYTES: usize;
 
     fn listing(&self) -> &Listing;
+
+    /// Returns the lag of an open source.
+    fn lag(&self) -> Option<&Lag>;
+
+    /// Returns the part of an ID that all versions of a file share. One task reads all of them.
+    fn name(id: &str) -> &str {
+        id
+    }
+
+    /// Receives a saved position, before the first split is assigned.
+    fn recall(&mut self, _id: &str, _position: &Self::Position) {}
 
     /// Returns the position of a file that has not been read. `has_content` tells that losing it would lose records.
     fn start(&self, has_content: bool) -> Self::Position;
@@ -125,6 +142,10 @@ impl<S: FileSet> Pool<S> {
         }
     }
 
+    fn lane_of(id: &str) -> u32 {
+        (lane::hash(S::name(id)) % LANES) as u32
+    }
+
     /// Gives new files their own splits if all of them fit. Returns the IDs of the files that have one.
     fn admit(&mut self, files: &[Listed]) -> Vec<String> {
         if !self.is_sharing {
@@ -154,7 +175,7 @@ impl<S: FileSet> Pool<S> {
         files
             .iter()
             .filter(|file| !self.own.contains(&file.id))
-            .for_each(|file| shares[(file.hash() % LANES) as usize].push(file));
+            .for_each(|file| shares[Self::lane_of(&file.id) as usize].push(file));
         let overlooked = |it: &Assigned<S::Position>| it.lane.overlooked(&shares[it.number as usize]);
         let overlooked: usize = self.lanes.values().filter(|_| self.distributed.is_none()).map(overlooked).sum();
         if let Some(losses) = self.losses.as_ref().filter(|_| overlooked > 0) {
@@ -235,13 +256,11 @@ impl<S: FileSet> Pool<S> {
                 }
                 _ => {}
             }
-            if lane.has_queued() {
-                out.lag(split, lane.queued_bytes);
-            }
             if !self.settings.follow {
                 out.progress(split, lane.started_bytes, lane.started_bytes + lane.queued_bytes);
             }
         }
+        self.source.lag().inspect(|lag| lag.set_queued(self.lanes.values().map(|it| it.lane.queued_bytes).sum()));
         Ok(has_moved)
     }
 }
@@ -266,10 +285,15 @@ impl<S: FileSet> Source for Pool<S> {
         // Only separate splits let a bounded read keep name order, and hold the watermark for every unread file.
         self.may_share = self.settings.follow || is_durable && !self.settings.has_event_time;
         for (id, place) in positions {
-            let Place::Own(position) = place else {
-                self.is_sharing = true;
-                continue;
+            let position = match place {
+                Place::Own(position) => position,
+                Place::Lane(lane) => {
+                    self.is_sharing = true;
+                    lane.files().for_each(|(id, position)| self.source.recall(id, position));
+                    continue;
+                }
             };
+            self.source.recall(&id, &position);
             if self.source.needs_unlisted(&id, &position) {
                 self.unfinished.push(id.clone());
             }
@@ -284,8 +308,7 @@ impl<S: FileSet> Source for Pool<S> {
             self.splits = Some((files, ids));
         }
         // One task must decide whether a file has its own split or is in a lane, so both have the same ordinal.
-        let own =
-            |id: &String| Split::new(id, Place::Own(self.source.start(false))).ordinal((lane::hash(id) % LANES) as u32);
+        let own = |id: &String| Split::new(id, Place::Own(self.source.start(false))).ordinal(Self::lane_of(id));
         let lane =
             |number| Split::new(format!("{LANE_PREFIX}{number}"), Place::Lane(LanePosition::default())).ordinal(number);
         let lanes = (0..LANES as u32).filter(|_| self.is_sharing).map(lane);

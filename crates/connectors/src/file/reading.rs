@@ -1,20 +1,17 @@
-//! The thread of a file source task. It lists files and decides which one to read next.
+//! The thread that reads the files of a source task, and decides which one is next.
 
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use squall::{HealthReporter, RecordBatch, SplitHandle, SpoutWaker};
+use squall::{HealthReporter, RecordBatch, SplitHandle};
 
 use super::feed::{Event, Sender};
 use super::identity::{Locator, Position};
-use super::listing;
-use super::pool::Listing;
 use super::rotation::Watcher;
 use super::tail::{Outcome, Shared, Tail};
 
 const MAX_OPEN_FILES: usize = 128;
 const POLL: Duration = Duration::from_millis(50);
-const RELIST: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) enum Command {
@@ -42,15 +39,12 @@ struct Split {
 struct Stop;
 
 pub(super) struct Reading {
-    pub path: String,
     pub shared: Shared,
     /// `None` for a bounded read.
     pub watcher: Option<Watcher>,
     pub sender: Sender<Position>,
     pub commands: Receiver<Command>,
-    pub listing: Listing,
     pub health: HealthReporter,
-    pub waker: SpoutWaker,
 }
 
 impl Reading {
@@ -60,15 +54,11 @@ impl Reading {
 
     fn serve(&mut self) -> Result<std::convert::Infallible, Stop> {
         let mut splits = Vec::new();
-        let (mut listing_problem, mut relist) = self.list_and_plan()?;
         let (mut reported, mut wait, mut recheck) = (None, Duration::ZERO, Instant::now());
         loop {
             self.receive(&mut splits, wait)?;
             // Checking many files takes time, so they are checked less often.
             let slack = Duration::from_micros(200) * splits.len() as u32;
-            if self.shared.follow && Instant::now() >= relist + slack {
-                (listing_problem, relist) = self.list_and_plan()?;
-            }
             self.shared.locator = Locator::default();
             // A busy file must not wait for a check of all idle ones after each chunk.
             let (mut busy, checks_idle) = (false, Instant::now() >= recheck);
@@ -87,7 +77,7 @@ impl Reading {
                 recheck = Instant::now() + POLL + slack;
             }
             wait = if busy { Duration::ZERO } else { recheck.saturating_duration_since(Instant::now()) };
-            let problem = splits.iter().find_map(|it| Some(&it.failure.as_ref()?.0)).or(listing_problem.as_ref());
+            let problem = splits.iter().find_map(|it| Some(&it.failure.as_ref()?.0));
             if problem != reported.as_ref() {
                 match problem {
                     Some(problem) => self.health.problem(problem),
@@ -100,33 +90,6 @@ impl Reading {
 
     fn send(&self, event: Event<Position>) -> Result<(), Stop> {
         if self.sender.send(event) { Ok(()) } else { Err(Stop) }
-    }
-
-    /// Calls [`list`](Self::list), and also returns the time of the next listing. Listing takes a fifth of the time at most.
-    fn list_and_plan(&self) -> Result<(Option<String>, Instant), Stop> {
-        let began = Instant::now();
-        let problem = self.list()?;
-        Ok((problem, Instant::now() + RELIST.max(began.elapsed() * 4)))
-    }
-
-    /// Publishes the list of files. Returns the problem of a following source that has nothing to read.
-    fn list(&self) -> Result<Option<String>, Stop> {
-        let problem = match listing::list(&self.path) {
-            Ok(files) if !files.is_empty() => {
-                self.listing.set(files.into_iter().map(listing::describe).collect());
-                self.waker.wake();
-                return Ok(None);
-            }
-            // Files may be absent for a moment during rotation.
-            Ok(_) if self.listing.get().is_some() => return Ok(None),
-            Ok(_) => listing::no_match(&self.path),
-            Err(problem) => problem,
-        };
-        if self.shared.follow {
-            return Ok(Some(problem));
-        }
-        self.health.fatal(&problem);
-        Err(Stop)
     }
 
     /// Applies all pending commands, and waits at most `wait` for the first.
@@ -142,7 +105,7 @@ impl Reading {
                     for (handle, path, sent) in assigned {
                         let backlog = self.watcher.as_ref().map(|it| it.watch(&path)).unwrap_or_default();
                         let tail = Tail::new(path, sent, backlog);
-                        self.send(Event::Progress(handle, sent.size, tail.length))?;
+                        self.send(self.sender.progress(handle, sent.size, tail.length))?;
                         let (paused, caught_up, is_released, finished) = (false, false, false, false);
                         let position = tail.position;
                         let mut split =
@@ -214,20 +177,20 @@ impl Reading {
                 if !self.sender.chunk(handle, position, chunk) {
                     return Err(Stop);
                 }
-                self.send(Event::Progress(handle, position.size, length))?;
+                self.send(self.sender.progress(handle, position.size, length))?;
                 Ok(true)
             }
             Ok(Outcome::Finished) => {
                 split.finished = true;
                 self.move_to(split, position)?;
-                self.send(Event::Progress(handle, length, length))?;
+                self.send(self.sender.progress(handle, length, length))?;
                 self.send(Event::Finished(handle)).map(|()| true)
             }
             Ok(Outcome::Idle | Outcome::Moved | Outcome::Abandoned) => {
                 self.move_to(split, position)?;
                 split.caught_up = true;
                 if !was_caught_up {
-                    self.send(Event::Progress(handle, length, length))?;
+                    self.send(self.sender.progress(handle, length, length))?;
                     self.send(Event::CaughtUp(handle))?;
                 }
                 Ok(false)

@@ -18,7 +18,7 @@ use super::option_error;
 use super::patch::Patch;
 use super::segments::{self, Segments};
 use super::single::{Claims, OpenFile, SingleFile};
-use crate::registry::{Commits, OptionError, SinkConnector};
+use crate::connector::{Commits, OptionError, SinkConnector};
 
 pub(crate) const ROLL_SIZE: Size = Size(128 << 20);
 pub(crate) const ROLL_INTERVAL: Duration = Duration::from_secs(300);

@@ -14,6 +14,8 @@ use squall_formats::{DecodeOptions, Decoder, Pushdown};
 
 use super::feed::Feed;
 use super::identity::{Locator, Position};
+use super::lag::Lag;
+use super::lister::Lister;
 use super::losses::{FileLosses, LossOption};
 use super::pool::{FileSet, Listing, Pool, PoolSettings};
 use super::reading::{Command, Reading};
@@ -21,7 +23,7 @@ use super::rotation::Watcher;
 use super::tail::Shared;
 use super::{listing, option_error};
 use crate::OnLoss;
-use crate::registry::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector};
 
 /// Reads records from local files.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -149,13 +151,13 @@ struct FileSource {
     listing: Listing,
     /// The splits that the thread does not know yet. It gets them together, because rotated files move among them.
     assigned: Vec<(SplitHandle, String, Position)>,
-    /// Dropping this stops the thread. It is not joined, because a read from a lost mount can block without end.
-    running: Option<(Feed<Position>, crossbeam_channel::Sender<Command>)>,
+    /// Dropping this stops the threads. They are not joined, because a read from a lost mount can block without end.
+    running: Option<(Feed<Position>, crossbeam_channel::Sender<Command>, crossbeam_channel::Sender<()>)>,
 }
 
 impl FileSource {
     fn command(&self, command: Command) {
-        if let Some((_, commands)) = &self.running {
+        if let Some((_, commands, _)) = &self.running {
             // The thread has gone only after a fatal error, which is already reported.
             let _ = commands.send(command);
         }
@@ -167,6 +169,10 @@ impl FileSet for FileSource {
 
     fn listing(&self) -> &Listing {
         &self.listing
+    }
+
+    fn lag(&self) -> Option<&Lag> {
+        self.running.as_ref().map(|(feed, ..)| &feed.lag)
     }
 
     fn start(&self, has_content: bool) -> Position {
@@ -194,7 +200,6 @@ impl Source for FileSource {
         let (commands, receiver) = crossbeam_channel::unbounded();
         let (decoder, logger) = (self.decoder.clone(), context.logger());
         let reading = Reading {
-            path: self.path.clone(),
             shared: Shared {
                 decoder,
                 logger,
@@ -206,12 +211,20 @@ impl Source for FileSource {
             watcher: self.follow.then(Watcher::start).transpose()?,
             sender,
             commands: receiver,
+            health: context.health(),
+        };
+        let (stop, stopped) = crossbeam_channel::bounded(0);
+        let lister = Lister {
+            path: self.path.clone(),
+            follow: self.follow,
             listing: self.listing.clone(),
+            lag: feed.lag.clone(),
             health: context.health(),
             waker: context.waker(),
         };
+        thread::Builder::new().name("squall-list".to_owned()).spawn(move || lister.run(&stopped))?;
         thread::Builder::new().name("squall-file".to_owned()).spawn(move || reading.run())?;
-        self.running = Some((feed, commands));
+        self.running = Some((feed, commands, stop));
         Ok(())
     }
 
@@ -232,7 +245,7 @@ impl Source for FileSource {
         if count > 0 {
             self.command(Command::Assign(assigned));
         }
-        let Some((feed, _)) = &mut self.running else { return Ok(Next::Wait) };
+        let Some((feed, ..)) = &mut self.running else { return Ok(Next::Wait) };
         feed.unfinished += count;
         Ok(feed.poll(out))
     }

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::options::{GeneratedField, GeneratorOptions, Literal};
 use super::rules::{Piece, Rule, Rules};
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// The number of separate walks in one field. Their values are saved with the position.
 const MAX_WALKS: u128 = 10_000;

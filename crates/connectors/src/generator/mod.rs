@@ -14,7 +14,7 @@ use squall::{
 use squall_formats::Pushdown;
 
 use self::rules::{Position, Rules};
-use crate::registry::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector};
 
 const MAX_BATCH: f64 = 1024.0;
 

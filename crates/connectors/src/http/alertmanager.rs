@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request};
 use super::template::text;
 use crate::columns::{check_fields, find_column};
-use crate::registry::{OptionError, SinkConnector};
+use crate::connector::{OptionError, SinkConnector};
 
 /// The time after which Alertmanager resolves an alert that it no longer hears of.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);

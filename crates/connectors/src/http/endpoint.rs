@@ -15,7 +15,7 @@ use squall::{Secret, SinkError};
 use tokio::time::Instant;
 
 use super::upload::{self, Limit};
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait that `Retry-After` can cause.
@@ -78,18 +78,16 @@ impl EndpointOptions {
 
 /// Configures a client that sends `headers` to `url`.
 pub(crate) fn client(url: &Url, headers: HeaderMap, ca_file: Option<&Path>) -> Result<ClientBuilder, String> {
-    // This fails only if the process has already chosen a provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    crate::tls::pem::install_provider();
     let mut builder = Client::builder()
         .user_agent(concat!("squall/", env!("CARGO_PKG_VERSION")))
         .default_headers(headers)
         // A redirect would send the headers elsewhere, and can turn a POST into a GET that reports success.
         .redirect(redirect::Policy::none());
     if let Some(path) = ca_file {
-        let invalid = |cause: String| format!("cannot read ca_file {}: {cause}", path.display());
-        let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-        let authorities = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
-        builder = builder.tls_certs_only(authorities.ok_or_else(|| invalid("it has no PEM certificate".into()))?);
+        let authorities = Certificate::from_pem_bundle(&crate::tls::pem::read_bundle("ca_file", path)?);
+        builder =
+            builder.tls_certs_only(authorities.map_err(|error| format!("cannot use `ca_file` {path:?}: {error}"))?);
     } else if url.scheme() == "http" {
         // Plain HTTP must work on a system without certificates.
         builder = builder.tls_certs_only([]);

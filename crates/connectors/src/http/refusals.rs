@@ -1,16 +1,18 @@
 //! Decides whether refused rows are at fault, or the server refuses every row.
 //!
-//! A status does not tell, so a long run of refusals counts as a fault of the server. Its rows are held and sent again.
-//! The hold has a limit, because the rows may all be invalid.
+//! A status does not tell. A refused row is at fault if the server accepts a later one. Otherwise it is held and sent
+//! again. The hold has a limit, because the rows may all be invalid.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The number of consecutive refused rows from which the server is suspected.
+/// The number of consecutive refused rows that are sent once more although the server has accepted a later one.
 const MIN_RUN: u32 = 10;
 /// The time for which rows are held, for each row of the run.
 const HOLD_PER_ROW: Duration = Duration::from_secs(10);
+/// The same for a short run in a commit that had accepted rows, so that scattered invalid rows cost little time.
+const BRIEF_HOLD_PER_ROW: Duration = Duration::from_secs(1);
 
 /// The next step for the rows that were refused since the last accepted request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,13 +25,15 @@ pub(super) enum Verdict {
 pub(super) struct Refusals {
     max_hold: Duration,
     run: u32,
+    /// Whether the server has accepted a request of the current commit.
+    has_accepted: bool,
     /// The end of the current commit's hold.
     held_until: Option<Instant>,
 }
 
 impl Refusals {
     pub fn new(max_hold: Duration) -> Self {
-        Self { max_hold, run: 0, held_until: None }
+        Self { max_hold, run: 0, has_accepted: false, held_until: None }
     }
 
     /// Returns the number of consecutive refused rows.
@@ -54,22 +58,23 @@ impl Refusals {
     /// Records an accepted request. After a long run, the server may just have been repaired.
     pub fn accepted(&mut self) -> Verdict {
         let verdict = if self.suspects_server() { Verdict::Retry } else { Verdict::Reject };
-        (self.run, self.held_until) = (0, None);
+        (self.run, self.has_accepted, self.held_until) = (0, true, None);
         verdict
     }
 
     /// Records that a commit has ended with refused rows. [`Verdict::Retry`] starts a hold.
     pub fn ended(&mut self, now: Instant) -> Verdict {
-        if self.held_until.take().is_some() || !self.suspects_server() {
+        if self.held_until.take().is_some() || self.max_hold.is_zero() {
             return Verdict::Reject;
         }
-        self.held_until = Some(now + HOLD_PER_ROW.saturating_mul(self.run).min(self.max_hold));
+        let per_row = if self.has_accepted && self.run < MIN_RUN { BRIEF_HOLD_PER_ROW } else { HOLD_PER_ROW };
+        self.held_until = Some(now + per_row.saturating_mul(self.run).min(self.max_hold));
         Verdict::Retry
     }
 
     /// Records that a commit has succeeded.
     pub fn committed(&mut self) {
-        self.held_until = None;
+        (self.has_accepted, self.held_until) = (false, None);
     }
 }
 
@@ -84,20 +89,29 @@ mod tests {
     }
 
     #[test]
-    fn only_a_long_run_is_held_or_sent_again() {
+    fn only_a_long_run_is_sent_again_after_an_accepted_row() {
         for (count, max_hold, verdict) in
             [(9, 900, Verdict::Reject), (10, 900, Verdict::Retry), (99, 0, Verdict::Reject)]
         {
-            assert_eq!(after(count, max_hold).ended(Instant::now()), verdict);
             assert_eq!(after(count, max_hold).accepted(), verdict);
         }
+    }
+
+    #[test]
+    fn a_row_after_accepted_ones_is_held_briefly_unless_holds_are_off() {
+        let (start, mut refusals) = (Instant::now(), after(0, 900));
+        refusals.accepted();
+        refusals.refused();
+        assert_eq!(refusals.ended(start), Verdict::Retry);
+        assert!(refusals.is_holding(start) && !refusals.is_holding(start + Duration::from_secs(1)));
+        assert_eq!(after(99, 0).ended(start), Verdict::Reject);
     }
 
     #[test]
     fn a_hold_grows_with_the_run_and_each_commit_gets_one() {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        for (count, end) in [(10, 100), (500, 900)] {
+        for (count, end) in [(1, 10), (10, 100), (500, 900)] {
             let mut refusals = after(count, 900);
             assert_eq!(refusals.ended(start), Verdict::Retry);
             assert!(refusals.is_holding(at(end - 1)) && !refusals.is_holding(at(end)));

@@ -18,8 +18,8 @@ use super::endpoint::{Answer, Endpoint, EndpointOptions, Refusal, Request};
 use super::refusals::{Refusals, Verdict};
 use super::template::Template;
 use crate::columns::{check_fields, find_column};
+use crate::connector::{OptionError, SinkConnector};
 use crate::file::option_error;
-use crate::registry::{OptionError, SinkConnector};
 
 const DEFAULT_BATCH: usize = 500;
 const MAX_BATCH: usize = 100_000;

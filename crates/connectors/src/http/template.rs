@@ -5,7 +5,7 @@ use squall::{Column, Value};
 use squall_formats::write_json;
 
 use crate::columns::find_column;
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Escape {

@@ -15,8 +15,8 @@ use serde::Deserialize;
 use squall::{Column, Rewind, Secret, SourceSettings, SpoutDeclarer, TopologyBuilder};
 use squall_formats::{DecodeOptions, Decoder, Format, Pushdown, Size};
 
+use crate::connector::{OptionError, SourceConnector};
 use crate::file::option_error;
-use crate::registry::{OptionError, SourceConnector};
 
 const MAX_PENDING: Size = Size(1 << 30);
 

@@ -13,11 +13,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
+use squall::HealthReporter;
 use squall::metrics::Counter;
-use squall::{HealthReporter, Secret};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -29,6 +27,7 @@ use super::ServerTls;
 use super::admission::{Admission, MAX_REQUESTS, Refusal};
 use super::task::{Delivery, Receipt, Waiter};
 use crate::io_thread::Stop;
+use crate::tls::pem;
 
 /// Further clients wait in the listen backlog. The number exceeds that of waiting requests, so that 429 can be sent.
 const MAX_CONNECTIONS: usize = MAX_REQUESTS + 256;
@@ -42,12 +41,7 @@ const SHUTDOWN: Duration = Duration::from_secs(1);
 
 /// Reads the certificate and its key.
 pub(super) fn acceptor(ServerTls { cert_file, key_file }: &ServerTls) -> Result<TlsAcceptor, String> {
-    let chain: Vec<_> = CertificateDer::pem_file_iter(cert_file)
-        .and_then(Iterator::collect)
-        .map_err(|error| format!("cannot read `cert_file` {cert_file:?}: {error}"))?;
-    let pem = Secret::file(key_file).resolve().map_err(|error| error.to_string())?;
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())
-        .map_err(|_| format!("`key_file` {key_file:?} holds no unencrypted PEM private key"))?;
+    let (chain, key) = (pem::read_certificates("cert_file", cert_file)?, pem::read_key("key_file", key_file)?);
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

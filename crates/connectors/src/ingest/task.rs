@@ -16,9 +16,9 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use super::IngestOptions;
 use super::admission::{Admission, MAX_REQUESTS, Refusal};
 use super::server::{self, Server};
+use crate::connector::LISTEN_URL;
 use crate::file::feed::{Event, Feed, Sender};
 use crate::io_thread::IoThread;
-use crate::registry::LISTEN_URL;
 
 /// The body of a successful response.
 #[derive(Default, Serialize)]

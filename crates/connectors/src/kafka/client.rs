@@ -1,7 +1,6 @@
 //! The options that the source and the sink share, and the librdkafka configuration that they produce.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use rdkafka::ClientConfig;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
@@ -11,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use squall::Secret;
 
 use super::link::Link;
+use crate::connector::OptionError;
 use crate::outage::Fault;
-use crate::registry::OptionError;
+use crate::tls::Tls;
 
 const DEFAULTS: &[(&str, &str)] = &[
     ("client.id", "squall"),
@@ -61,18 +61,6 @@ pub struct ClientOptions {
     /// Further librdkafka properties, such as `{ "client.rack" = "eu-1" }`. A value may be a secret.
     #[serde(default)]
     pub properties: BTreeMap<String, Property>,
-}
-
-/// TLS settings. The broker's certificate and host name are verified.
-#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct Tls {
-    /// A PEM file of the certificate authorities to trust, instead of the system's.
-    pub ca_file: Option<PathBuf>,
-    /// A PEM file with the client's certificate.
-    pub cert_file: Option<PathBuf>,
-    /// A PEM file with the client's private key. It is read as a secret.
-    pub key_file: Option<PathBuf>,
 }
 
 /// SASL credentials.
@@ -148,9 +136,7 @@ impl ClientOptions {
         if !(1..=249).contains(&self.topic.len()) || !self.topic.chars().all(is_legal) {
             errors.push(OptionError::new("topic", "a topic name has 1 to 249 letters, digits, `.`, `_` or `-`"));
         }
-        if self.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some() != tls.key_file.is_some()) {
-            errors.push(OptionError::new("tls", "set both `cert_file` and `key_file`, or neither"));
-        }
+        errors.extend(self.tls.as_ref().and_then(Tls::check));
         let invalid = self.properties.iter().filter_map(|(name, value)| check_property(name, value).err());
         errors.extend(invalid.map(|message| OptionError::new("properties", message)));
         errors

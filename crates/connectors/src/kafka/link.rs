@@ -3,16 +3,18 @@
 //! A librdkafka request that fails reports only a timeout. The cause, such as a refused password, arrives separately
 //! as an error event.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use rdkafka::client::Client;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::ConsumerContext;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::ProducerContext;
-use rdkafka::{ClientContext, Message};
+use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 use tokio::sync::Notify;
 
 use crate::outage::{Fault, SLOW};
@@ -47,12 +49,21 @@ struct Topic {
     ids: Vec<String>,
 }
 
+/// A message that a broker has accepted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Placed {
+    pub row: usize,
+    pub partition: i32,
+    pub offset: i64,
+}
+
 /// The delivery reports of a producer's current round of messages.
 #[derive(Default)]
 struct Deliveries {
     /// Reports may arrive before their messages are counted, so this can be negative.
     outstanding: isize,
     failed: Vec<(usize, RDKafkaErrorCode)>,
+    placed: Vec<Placed>,
     /// Whether the producer asks for no acknowledgements, so that no report has an offset.
     without_acks: bool,
     /// The number of reports in all rounds.
@@ -62,6 +73,18 @@ struct Deliveries {
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the offsets in an answer. A partition without one is left out.
+pub(super) fn offsets(answer: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, i64>> {
+    let mut offsets = BTreeMap::new();
+    for partition in answer.elements() {
+        partition.error()?;
+        if let Offset::Offset(offset) = partition.offset() {
+            offsets.insert(partition.partition(), offset);
+        }
+    }
+    Ok(offsets)
 }
 
 impl Link {
@@ -106,9 +129,21 @@ impl Link {
         lock(&self.0.topic).ids.last().cloned()
     }
 
-    /// Returns the number of log lines and errors so far.
-    pub(super) fn events(&self) -> u64 {
-        self.0.events.load(Ordering::Relaxed)
+    /// Handles the log lines and errors of a consumer that fetches nothing, and whose context this is.
+    pub(super) fn drain(&self, consumer: &BaseConsumer<Self>) {
+        loop {
+            let before = self.0.events.load(Ordering::Relaxed);
+            // A poll without a timeout handles one event.
+            consumer.poll(Duration::ZERO);
+            if self.0.events.load(Ordering::Relaxed) == before {
+                return;
+            }
+        }
+    }
+
+    /// Returns the messages that were delivered since the last call.
+    pub(super) fn take_placed(&self) -> Vec<Placed> {
+        std::mem::take(&mut lock(&self.0.deliveries).placed)
     }
 
     /// Returns the number of delivery reports so far.
@@ -239,7 +274,14 @@ impl ProducerContext for Link {
             Ok(message) if message.offset() < 0 && !deliveries.without_acks => {
                 Some(RDKafkaErrorCode::OutOfOrderSequenceNumber)
             }
-            Ok(_) => None,
+            Ok(message) => {
+                deliveries.placed.push(Placed {
+                    row: number,
+                    partition: message.partition(),
+                    offset: message.offset(),
+                });
+                None
+            }
             Err((error, _)) => Some(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown)),
         };
         deliveries.failed.extend(failure.map(|code| (number, code)));

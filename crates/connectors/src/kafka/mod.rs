@@ -5,8 +5,9 @@ mod link;
 mod sink;
 mod source;
 
-pub use client::{ClientOptions, Mechanism, Property, Sasl, Tls};
+pub use client::{ClientOptions, Mechanism, Property, Sasl};
 pub use sink::{Compression, KafkaSinkOptions};
 pub use source::{KafkaSourceOptions, KeyType, Start};
 
 pub use crate::OnLoss;
+pub use crate::tls::Tls;

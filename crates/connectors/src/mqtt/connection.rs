@@ -79,7 +79,7 @@ async fn open(options: &ClientOptions) -> Result<(ReadHalf, WriteHalf), Fault> {
 }
 
 fn failed(error: io::Error) -> Fault {
-    Fault { message: error.to_string(), is_setup: Tls::is_cause(&error) }
+    Fault { message: error.to_string(), is_setup: crate::tls::client::is_tls_error(&error) }
 }
 
 fn closed() -> Fault {

@@ -12,9 +12,9 @@ use squall::Secret;
 
 pub use self::sink::MqttSinkOptions;
 pub use self::source::MqttSourceOptions;
-pub use crate::broker::Tls;
 use crate::broker::split_address;
-use crate::registry::OptionError;
+use crate::connector::OptionError;
+pub use crate::tls::Tls;
 
 /// The longest topic, in bytes.
 const MAX_TOPIC: usize = u16::MAX as usize;

@@ -13,8 +13,8 @@ use super::connection::{Receiver, Sender, connect};
 use super::packet::{Accepted, Incoming, Outgoing, PacketId, Verdict, too_large, unexpected};
 use super::{ClientOptions, MAX_TOPIC, is_allowed};
 use crate::broker::{Delivery, Destination, Outcome, Payload, Publisher, Watch, add_sink};
+use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::outage::Fault;
-use crate::registry::{Commits, OptionError, SinkConnector};
 
 /// The most messages that await the broker's answer. Their answers fit in the socket's buffer.
 const MAX_WINDOW: u16 = 1_024;

@@ -18,8 +18,8 @@ use super::subscriptions::Subscriptions;
 use super::{ClientOptions, MAX_TOPIC, Protocol, is_allowed};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, Columns, IDLE, Session, Task, add_source};
+use crate::connector::{OptionError, SourceConnector};
 use crate::outage::Fault;
-use crate::registry::{OptionError, SourceConnector};
 
 const DEFAULT_SESSION_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// A broker that has been silent for this long is pinged.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
 use tokio::sync::watch;
 
-use super::{ClientOptions, Tls};
+use super::ClientOptions;
 use crate::broker::resolve;
 use crate::outage::Fault;
 
@@ -93,7 +93,7 @@ fn login(options: &ClientOptions) -> Result<ConnectOptions, Fault> {
         login = login.require_tls(true).tls_client_config(tls.config()?);
     } else {
         // A server can demand TLS, and the client then needs a default provider. An error means that there is one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        crate::tls::pem::install_provider();
     }
     if let Some((username, password)) = options.username.as_ref().zip(options.password.as_ref()) {
         login = login.user_and_password(resolve(username)?, resolve(password)?);
@@ -117,7 +117,7 @@ fn refused(error: &ConnectError) -> Fault {
             Fault::setup("authentication failed; check the credentials".to_owned())
         }
         ConnectErrorKind::TimedOut => Fault::outage("the server has not answered".to_owned()),
-        _ => Fault { message: error.to_string(), is_setup: Tls::is_cause(error) },
+        _ => Fault { message: error.to_string(), is_setup: crate::tls::client::is_tls_error(error) },
     }
 }
 

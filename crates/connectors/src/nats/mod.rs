@@ -13,9 +13,9 @@ use squall::Secret;
 
 pub use self::sink::NatsSinkOptions;
 pub use self::source::{NatsSourceOptions, Start};
-pub use crate::broker::Tls;
 use crate::broker::split_address;
-use crate::registry::OptionError;
+use crate::connector::OptionError;
+pub use crate::tls::Tls;
 
 /// The longest subject, in bytes. A server closes the connection if a line of the protocol exceeds 4 KiB.
 const MAX_SUBJECT: usize = 2_048;

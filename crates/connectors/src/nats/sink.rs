@@ -17,8 +17,8 @@ use super::jetstream::REQUEST_TIMEOUT;
 use super::link::{Link, closed, failed};
 use super::{ClientOptions, MAX_SUBJECT, is_token};
 use crate::broker::{Delivery, Destination, Outcome, Payload, Publisher, Watch, add_sink};
+use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::outage::Fault;
-use crate::registry::{Commits, OptionError, SinkConnector};
 
 /// The size of the header block with a message's ID. It counts towards the server's limit.
 const HEADER_BYTES: usize = "NATS/1.0\r\nNats-Msg-Id: \r\n\r\n".len() + 32;

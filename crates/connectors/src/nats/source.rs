@@ -12,7 +12,7 @@ use super::subscriber::Subscriber;
 use super::{ClientOptions, MAX_SUBJECT, is_token};
 use crate::OnLoss;
 use crate::broker::{Columns, add_source};
-use crate::registry::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector};
 
 /// Reads a JetStream stream, or subscribes to a subject of core NATS. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

@@ -10,9 +10,9 @@ use squall::{Column, DataType, SinkError, Timestamp, Value};
 use squall_formats::{EncodeOptions, Encoder, Format};
 
 use crate::columns::find_column;
+use crate::connector::OptionError;
 use crate::file::folder::extension;
 use crate::file::option_error;
-use crate::registry::OptionError;
 
 const MICROS_PER_HOUR: i64 = 3_600_000_000;
 /// The years 0000 to 9999, in microseconds.

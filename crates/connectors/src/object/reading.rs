@@ -1,6 +1,8 @@
 //! The thread that reads the objects of a source task, in name order.
 
 use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,8 +10,10 @@ use squall::{HealthReporter, Logger, RecordBatch, SplitHandle};
 use squall_formats::{Cursor, Reader, Step};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::source::{Listing, Position, RETRY, name_of, report};
+use super::copies::{self, Fingerprint, Versions};
+use super::source::{Listing, Position, Text, name_of, report};
 use super::{Content, Origin};
+use crate::backoff::Backoff;
 use crate::file::feed::{Event, Sender};
 use crate::file::losses::{FileLosses, Loss};
 use crate::parquet::ParquetReader;
@@ -18,14 +22,18 @@ use crate::parquet::ParquetReader;
 const MAX_OPEN_OBJECTS: usize = 32;
 /// The delay before a following source reads a damaged object again.
 const RETRY_DAMAGED: Duration = Duration::from_secs(10);
+/// The interval at which an idle thread looks for splits whose delay has ended.
+const TICK: Duration = Duration::from_secs(1);
 
 pub(super) enum Command {
+    /// The name and the content of an object that has a saved position.
+    Recall(String, Fingerprint),
     Assign(SplitHandle, String, Position),
     Pause(SplitHandle, bool),
 }
 
 enum Records {
-    Text(Box<Reader>),
+    Text(Box<Reader>, Text),
     Parquet(Box<ParquetReader>),
 }
 
@@ -37,6 +45,8 @@ struct Split {
     /// The position after the last batch.
     position: Position,
     records: Option<Records>,
+    /// The position at which a text object was last opened. It is saved only with the first batch.
+    opened: Option<Text>,
     paused: bool,
     /// The last error and the time of the next attempt.
     failure: Option<(String, Instant)>,
@@ -57,6 +67,8 @@ pub(super) struct Reading<O> {
     pub commands: UnboundedReceiver<Command>,
     pub health: HealthReporter,
     pub logger: Logger,
+    pub versions: Versions,
+    pub backoff: Backoff,
 }
 
 impl<O: Origin> Reading<O> {
@@ -74,7 +86,7 @@ impl<O: Origin> Reading<O> {
             let is_ready = |it: &Split| !it.paused && it.failure.as_ref().is_none_or(|(_, retry)| now >= *retry);
             if let Some(index) = splits.iter().position(is_ready) {
                 self.step(&mut splits, index).await?;
-            } else if let Ok(command) = tokio::time::timeout(RETRY, self.commands.recv()).await {
+            } else if let Ok(command) = tokio::time::timeout(TICK, self.commands.recv()).await {
                 self.apply(&mut splits, command.ok_or(Stop)?)?;
             }
         }
@@ -84,8 +96,12 @@ impl<O: Origin> Reading<O> {
         if self.sender.send(event) { Ok(()) } else { Err(Stop) }
     }
 
-    fn apply(&self, splits: &mut VecDeque<Split>, command: Command) -> Result<(), Stop> {
+    fn apply(&mut self, splits: &mut VecDeque<Split>, command: Command) -> Result<(), Stop> {
         match command {
+            Command::Recall(name, content) => {
+                self.versions.add(&name, content);
+                Ok(())
+            }
             Command::Assign(handle, id, position) => {
                 let size = self.listing.get(&id).map_or(0, |object| object.size);
                 let split = Split {
@@ -94,15 +110,16 @@ impl<O: Origin> Reading<O> {
                     size,
                     position,
                     records: None,
+                    opened: None,
                     paused: false,
                     failure: None,
                     is_damaged: false,
                 };
-                if position == Position::End {
+                if position.is_end() {
                     return self.finish(&split);
                 }
                 splits.push_back(split);
-                self.send(Event::Progress(handle, 0, size))
+                self.send(self.sender.progress(handle, 0, size))
             }
             Command::Pause(handle, paused) => {
                 splits.iter_mut().filter(|it| it.handle == handle).for_each(|it| it.paused = paused);
@@ -120,15 +137,19 @@ impl<O: Origin> Reading<O> {
     }
 
     fn finish(&self, split: &Split) -> Result<(), Stop> {
-        if split.position != Position::End {
-            self.send(Event::Batch(split.handle, Position::End, RecordBatch::new(self.sender.decoder.width())))?;
+        if !split.position.is_end() {
+            let end = match split.records {
+                Some(Records::Text(_, text)) => Position::Text(Text { cursor: None, ..text }),
+                _ => Position::End,
+            };
+            self.send(Event::Batch(split.handle, end, RecordBatch::new(self.sender.decoder.width())))?;
         }
-        self.send(Event::Progress(split.handle, split.size, split.size))?;
+        self.send(self.sender.progress(split.handle, split.size, split.size))?;
         self.send(Event::Finished(split.handle))
     }
 
     /// Opens a split, or reads one batch of it.
-    async fn step(&self, splits: &mut VecDeque<Split>, index: usize) -> Result<(), Stop> {
+    async fn step(&mut self, splits: &mut VecDeque<Split>, index: usize) -> Result<(), Stop> {
         let is_open = splits[index].records.is_some();
         let outcome = if is_open {
             let outcome = self.read(&mut splits[index])?;
@@ -161,19 +182,28 @@ impl<O: Origin> Reading<O> {
     }
 
     /// Opens a split. Returns `None` after a failed request, and `Ok(false)` if the object no longer exists.
-    async fn open(&self, split: &mut Split) -> Option<Result<bool, String>> {
+    async fn open(&mut self, split: &mut Split) -> Option<Result<bool, String>> {
         let name = name_of(&split.id);
         let gone = || format!("{name} was deleted or replaced before it was read to its end");
-        let lost = |loss| Some(self.losses.apply(loss, &gone(), "put it back").map(|()| false));
-        let Some(object) = self.listing.get(&split.id) else {
+        let losses = &self.losses;
+        let lost = |loss| Some(losses.apply(loss, &gone(), "put it back").map(|()| false));
+        let successor = self.listing.named(name);
+        let missing = || {
             if split.is_damaged {
                 self.logger.warn(&format!("{}; skipping its damaged content", gone()));
                 return Some(Ok(false));
             }
-            let is_superseded = split.position == Position::Start && self.listing.has_name(name);
-            return lost(if is_superseded { Loss::Overtaken } else { Loss::Missing });
+            lost(if split.position == Position::Start && successor.is_some() { Loss::Overtaken } else { Loss::Missing })
         };
+        // A longer copy still has the rest of a partly read version.
+        let listed = self.listing.get(&split.id);
+        let known = match split.position {
+            Position::Text(text) if listed.is_none() && !split.is_damaged => Some(text.content),
+            _ => None,
+        };
+        let Some(object) = listed.or_else(|| known.and(successor.clone())) else { return missing() };
         let file = match self.origin.open(&object).await {
+            Ok(Content::Ready(file)) if known.is_some_and(|known| !known.is_prefix_of(&file)) => return missing(),
             Ok(Content::Ready(file)) => file,
             // A following source gives up only when the listing agrees.
             Ok(Content::Gone) if self.follow => return Some(Err(gone())),
@@ -183,7 +213,7 @@ impl<O: Origin> Reading<O> {
                 return Some(self.losses.apply(Loss::Overtaken, &cause, "restore it").map(|()| false));
             }
             Err(fault) => {
-                report(&self.health, &fault).await;
+                report(&self.health, &fault, self.backoff.delay()).await;
                 // Access may be denied to this object alone, so the others get their turn.
                 if fault.is_setup {
                     split.failure = Some((fault.message, Instant::now() + RETRY_DAMAGED));
@@ -191,31 +221,52 @@ impl<O: Origin> Reading<O> {
                 return None;
             }
         };
-        let (cursor, row) = match split.position {
-            Position::Cursor(cursor) => (cursor, 0),
-            Position::Row(row) => (Cursor::default(), row),
-            Position::Start | Position::End => (Cursor::default(), 0),
-        };
-        let decoder = &self.sender.decoder;
-        let records = match self.is_parquet {
-            true => ParquetReader::new(file, name, decoder, row).map(|reader| Records::Parquet(reader.into())),
-            false => Ok(Records::Text(Reader::resume(Arc::new(file), name, decoder, cursor).into())),
+        self.backoff.reset();
+        let records = if self.is_parquet {
+            let row = if let Position::Row(row) = split.position { row } else { 0 };
+            ParquetReader::new(file, name, &self.sender.decoder, row).map(|reader| Records::Parquet(reader.into()))
+        } else {
+            let unsent = split.opened.filter(|_| split.position == Position::Start);
+            self.open_text(file, name, unsent.map_or(split.position, Position::Text))
+                .map_err(|error| format!("cannot read {name}: {error}"))
         };
         split.is_damaged = records.is_err();
         Some(records.map(|records| {
+            split.opened = if let Records::Text(_, text) = records { Some(text) } else { None };
             split.records = Some(records);
             true
         }))
     }
 
+    fn open_text(&mut self, file: File, name: &str, position: Position) -> io::Result<Records> {
+        let text = match position {
+            Position::Text(text) => text,
+            _ => {
+                let content = Fingerprint::of(&file, u64::MAX)?;
+                let inherited = self.versions.replace(name, content, &file);
+                self.versions.prune(self.listing.len(), |name| self.listing.named(name).is_some());
+                let cursor = if let Position::Cursor(cursor) = position { cursor } else { Cursor::default() };
+                Text { content, inherited, cursor: Some(cursor) }
+            }
+        };
+        // The file is a private download. If it is a longer copy, its rest belongs to another split.
+        file.set_len(text.content.size)?;
+        let (file, decoder) = (Arc::new(file), &self.sender.decoder);
+        let reader = match text.cursor.filter(|cursor| *cursor != Cursor::default()) {
+            Some(cursor) => Reader::resume(file, name, decoder, cursor),
+            None => copies::read_after(file, name, decoder, text.inherited)?,
+        };
+        Ok(Records::Text(reader.into(), text))
+    }
+
     /// Hands over the next batch of an open split. Returns `Ok(false)` at its end.
     fn read(&self, split: &mut Split) -> Result<Result<bool, String>, Stop> {
         let (is_sent, done) = match &mut split.records {
-            Some(Records::Text(reader)) => match reader.next(false) {
+            &mut Some(Records::Text(ref mut reader, text)) => match reader.next(false) {
                 Ok(Step::Chunk(chunk)) => {
                     let end = chunk.end();
-                    self.begin(split, Position::Cursor(Cursor::default()))?;
-                    split.position = Position::Cursor(end);
+                    self.begin(split, Position::Text(text))?;
+                    split.position = Position::Text(Text { cursor: Some(end), ..text });
                     (self.sender.chunk(split.handle, split.position, chunk), end.offset)
                 }
                 Ok(Step::End) => return Ok(Ok(false)),
@@ -242,6 +293,6 @@ impl<O: Origin> Reading<O> {
         if !is_sent {
             return Err(Stop);
         }
-        self.send(Event::Progress(split.handle, done, split.size)).map(|()| Ok(true))
+        self.send(self.sender.progress(split.handle, done, split.size)).map(|()| Ok(true))
     }
 }

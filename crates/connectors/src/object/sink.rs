@@ -20,11 +20,11 @@ use super::layout::{FileFormat, Layout, Partitions};
 use super::pace::{MAX_AGE, Pace};
 use super::{Partition, Target};
 use crate::columns::check_fields;
+use crate::connector::OptionError;
 use crate::file::folder::time_in_name;
 use crate::file::sink::{ROLL_INTERVAL, ROLL_SIZE};
 use crate::marker::Marker;
 use crate::outage::{Fault, report_open};
-use crate::registry::OptionError;
 
 /// A segment is held in memory.
 const MAX_ROLL_SIZE: Size = Size(1 << 30);

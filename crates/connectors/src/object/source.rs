@@ -17,29 +17,51 @@ use squall_formats::{Cursor, DecodeOptions, Decoder, Format, Pushdown};
 use tokio::sync::{mpsc, watch};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::copies::Fingerprint;
 use super::reading::{Command, Reading};
 use super::{Object, Origin};
+use crate::backoff::Backoff;
+use crate::connector::OptionError;
 use crate::file::feed::Feed;
+use crate::file::lag::Lag;
 use crate::file::lane::Listed;
 use crate::file::losses::{FileLosses, LossOption};
 use crate::file::option_error;
 use crate::file::pool::{self, FileSet, Pool, PoolSettings};
 use crate::outage::Fault;
-use crate::registry::OptionError;
 
-/// The delay before a failed request is repeated.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
+/// Returns the delays before a failed request is repeated.
+pub(super) fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(500), Duration::from_secs(2))
+}
 
 /// A place in an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Position {
     Start,
-    /// A place in a text format.
+    /// A place in a text format, as release 0.2.0 saved it.
     Cursor(Cursor),
+    Text(Text),
     /// The number of rows of a Parquet file that were read.
     Row(u64),
     End,
+}
+
+/// A place in an object that has a text format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Text {
+    pub content: Fingerprint,
+    /// The number of first bytes whose records belong to an earlier version.
+    pub inherited: u64,
+    /// `None` at the end.
+    pub cursor: Option<Cursor>,
+}
+
+impl Position {
+    pub(super) fn is_end(self) -> bool {
+        matches!(self, Self::End | Self::Text(Text { cursor: None, .. }))
+    }
 }
 
 /// The latest list of objects.
@@ -55,27 +77,31 @@ impl Listing {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, objects: Vec<Object>) {
+    fn set(&self, objects: Vec<Object>, lag: &Lag) {
         let objects: BTreeMap<_, _> = objects.into_iter().map(|object| (split_id(&object), object)).collect();
         // The ID changes with the content.
         let split =
             |(id, it): (&String, &Object)| Listed { id: id.clone(), size: it.size, arrived: it.arrived, stamp: 0 };
         let splits = objects.iter().map(split).collect();
         *self.lock() = objects;
-        self.splits.set(splits);
+        self.splits.set(splits, lag);
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Object> {
         self.lock().get(id).cloned()
     }
 
-    /// Returns `true` if any version of the object `name` is listed.
-    pub(super) fn has_name(&self, name: &str) -> bool {
-        self.lock().range(format!("{name}@")..format!("{name}A")).any(|(_, object)| object.name == name)
+    /// Returns the listed version of the object `name`.
+    pub(super) fn named(&self, name: &str) -> Option<Object> {
+        self.lock().range(format!("{name}@")..format!("{name}A")).map(|(_, it)| it).find(|it| it.name == name).cloned()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lock().len()
     }
 }
 
-/// A replaced object gets a new ID, so it is read from its start.
+/// A replaced object gets a new ID, and so a position of its own.
 fn split_id(object: &Object) -> String {
     let version = format!("{}/{}", object.size, object.version.as_deref().unwrap_or_default());
     format!("{}@{:016x}", object.name, xxh3_64(version.as_bytes()))
@@ -170,42 +196,43 @@ fn spawn<F: Future<Output = ()>>(
     thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
-/// Reports a failed request, and waits until it may be repeated. A wrong setup ends a local run.
-pub(super) async fn report(health: &HealthReporter, fault: &Fault) {
+/// Reports a failed request, and waits for `delay`. A wrong setup ends a local run.
+pub(super) async fn report(health: &HealthReporter, fault: &Fault, delay: Duration) {
     if fault.is_setup {
         health.fatal(&fault.message);
     } else {
         health.problem(&fault.message);
     }
-    tokio::time::sleep(RETRY).await;
+    tokio::time::sleep(delay).await;
 }
 
 async fn keep_listing(
     origin: impl Origin,
     follow: Option<Duration>,
-    listing: Listing,
+    (listing, lag): (Listing, Lag),
     health: HealthReporter,
     waker: SpoutWaker,
 ) {
+    let mut backoff = backoff();
     loop {
         let began = Instant::now();
         let fault = match origin.list().await {
             Ok(objects) if objects.is_empty() && follow.is_none() => Fault::setup(origin.no_match()),
             Ok(objects) => {
-                listing.set(objects);
+                listing.set(objects, &lag);
+                backoff.reset();
                 health.clear();
                 waker.wake();
                 let Some(interval) = follow else { return };
                 // A long listing is repeated less often, but one that an outage has delayed is no reason to wait.
-                let per_object = Duration::from_micros(100) * u32::try_from(listing.lock().len()).unwrap_or(u32::MAX);
+                let per_object = Duration::from_micros(100) * u32::try_from(listing.len()).unwrap_or(u32::MAX);
                 tokio::time::sleep(interval.max(per_object.min(began.elapsed() * 4))).await;
                 continue;
             }
             Err(fault) => fault,
         };
-        report(&health, &fault).await;
         // Listings are billed, so a source that follows keeps to its interval.
-        tokio::time::sleep(follow.unwrap_or_default().saturating_sub(RETRY)).await;
+        report(&health, &fault, backoff.delay().max(follow.unwrap_or_default())).await;
     }
 }
 
@@ -219,10 +246,24 @@ impl<O: Origin> ObjectSource<O> {
 }
 
 impl<O: Origin> FileSet for ObjectSource<O> {
-    const POSITION_BYTES: usize = 60;
+    const POSITION_BYTES: usize = 180;
 
     fn listing(&self) -> &pool::Listing {
         &self.listing.splits
+    }
+
+    fn lag(&self) -> Option<&Lag> {
+        self.running.as_ref().map(|running| &running.feed.lag)
+    }
+
+    fn name(id: &str) -> &str {
+        name_of(id)
+    }
+
+    fn recall(&mut self, id: &str, position: &Position) {
+        if let Position::Text(text) = position {
+            self.command(Command::Recall(name_of(id).to_owned(), text.content));
+        }
     }
 
     fn start(&self, _: bool) -> Position {
@@ -247,7 +288,7 @@ impl<O: Origin> Source for ObjectSource<O> {
         let (commands, receiver) = mpsc::unbounded_channel();
         let (stop, stopped) = watch::channel(());
 
-        let (lister, listing) = (origin.reporting_to(context.health()), self.listing.clone());
+        let (lister, listing) = (origin.reporting_to(context.health()), (self.listing.clone(), feed.lag.clone()));
         let (health, waker) = (context.health(), context.waker());
         let list = move || keep_listing(lister, follow, listing, health, waker);
         spawn("squall-list", stopped.clone(), context.health(), list)?;
@@ -261,6 +302,8 @@ impl<O: Origin> Source for ObjectSource<O> {
             commands: receiver,
             health: context.health(),
             logger: context.logger(),
+            versions: Default::default(),
+            backoff: backoff(),
         };
         spawn("squall-read", stopped, context.health(), move || reading.run())?;
         self.running = Some(Running { feed, commands, _stop: stop });
@@ -291,7 +334,7 @@ impl<O: Origin> Source for ObjectSource<O> {
 
     fn needs_unlisted(&self, id: &str, position: &Position) -> bool {
         // An update may have changed the selection to leave the object out.
-        *position != Position::End && self.settings.origin.would_list(name_of(id))
+        !position.is_end() && self.settings.origin.would_list(name_of(id))
     }
 
     fn close(&mut self) {

@@ -23,7 +23,7 @@ use squall::Secret;
 pub use sink::PostgresSinkOptions;
 pub use table::{PostgresTableOptions, load_table};
 
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// Checks a literal URL. Other secrets are only available where the topology runs.
 fn check_url(url: &Secret) -> Result<(), OptionError> {

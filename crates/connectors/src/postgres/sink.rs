@@ -18,9 +18,9 @@ use super::target::{self, TableColumn};
 use super::write::{BEGIN, Writer, Written};
 use super::{check_url, encode, names};
 use crate::columns::find_column;
+use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_if_slow, report_open};
-use crate::registry::{Commits, OptionError, SinkConnector};
 
 /// Appends rows to a PostgreSQL table, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

@@ -14,7 +14,7 @@ use tokio_postgres::types::{FromSql, Type};
 
 use super::connection::{Connection, describe};
 use super::{check_url, names};
-use crate::registry::{OptionError, TableConnector};
+use crate::connector::{OptionError, TableConnector};
 
 const MAX_BYTES: usize = 256 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);

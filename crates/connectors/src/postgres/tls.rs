@@ -1,17 +1,17 @@
 //! Builds the TLS client for a PostgreSQL connection.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use squall::Secret;
+use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::tls::client;
 
 /// The checks applied to the server's certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,46 +35,20 @@ pub(super) struct TlsSettings {
 impl TlsSettings {
     /// Reads the certificate files and returns a connector.
     pub(super) fn connector(&self) -> Result<MakeRustlsConnect, String> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut roots = RootCertStore::empty();
-        if self.verify != Verify::Nothing {
-            roots.add_parsable_certificates(match &self.roots {
-                Some(path) => read_certificates("sslrootcert", path)?,
-                None => rustls_native_certs::load_native_certs().certs,
-            });
-        }
-        let verifier = Verifier { verify: self.verify, roots, algorithms: provider.signature_verification_algorithms };
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match self.cert.as_ref().zip(self.key.as_ref()) {
-            Some((cert, key)) => builder
-                .with_client_auth_cert(read_certificates("sslcert", cert)?, read_key(key)?)
-                .map_err(|error| format!("cannot use `sslcert` with `sslkey`: {error}"))?,
-            None => builder.with_no_client_auth(),
+        let roots = match self.verify {
+            Verify::Nothing => RootCertStore::empty(),
+            _ => client::roots(("sslrootcert", self.roots.as_deref()))?,
         };
+        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let verifier = Arc::new(Verifier { verify: self.verify, roots, algorithms });
+        let mut config = client::config(
+            |builder| builder.dangerous().with_custom_certificate_verifier(verifier),
+            ("sslcert", self.cert.as_deref()),
+            ("sslkey", self.key.as_deref()),
+        )?;
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(MakeRustlsConnect::new(config))
     }
-}
-
-fn read_certificates(parameter: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let certificates: Vec<_> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|error| format!("cannot read `{parameter}` {path:?}: {error}"))?;
-    if certificates.is_empty() {
-        return Err(format!("`{parameter}` {path:?} holds no PEM certificate"));
-    }
-    Ok(certificates)
-}
-
-/// Reads the key as a secret, so that the worker's allow-list applies.
-fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    let pem = Secret::file(path).resolve().map_err(|error| error.to_string())?;
-    PrivateKeyDer::from_pem_slice(pem.as_bytes())
-        .map_err(|_| format!("`sslkey` {path:?} holds no unencrypted PEM private key"))
 }
 
 #[derive(Debug)]

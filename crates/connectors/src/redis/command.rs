@@ -7,7 +7,7 @@ use squall_formats::EncodeOptions;
 use super::RedisSinkOptions;
 use crate::broker::{Destination, Payload, find_columns};
 use crate::columns::find_column;
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// The longest `ttl`. Redis refuses a time that overflows its clock.
 const MAX_TTL_MILLIS: u128 = 100 * 365 * 86_400_000;

@@ -6,6 +6,8 @@ mod sink;
 mod source;
 mod trimming;
 
+use std::path::PathBuf;
+
 use redis::aio::MultiplexedConnection;
 use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ErrorKind, IntoConnectionInfo, RedisConnectionInfo,
@@ -17,10 +19,11 @@ use squall::Secret;
 
 pub use self::sink::RedisSinkOptions;
 pub use self::source::{RedisSourceOptions, Start};
-pub use crate::broker::Tls;
 use crate::broker::{resolve, split_address};
+use crate::connector::OptionError;
 use crate::outage::Fault;
-use crate::registry::OptionError;
+pub use crate::tls::Tls;
+use crate::tls::pem;
 
 /// The options that connect to a Redis server.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -75,16 +78,12 @@ impl ClientOptions {
             let tcp = redis::io::tcp::TcpSettings::default().set_nodelay(true);
             address.into_connection_info().map(|info| info.set_redis_settings(login).set_tcp_settings(tcp))
         };
-        let client = match self.tls.as_ref().map(Tls::read).transpose()? {
+        let client = match self.tls.as_ref().map(certificates).transpose().map_err(Fault::setup)? {
             None => info(ConnectionAddr::Tcp(host, port)).and_then(Client::open),
-            Some(pem) => {
-                // The client uses the default provider. An error means that there is one.
-                let _ = rustls::crypto::ring::default_provider().install_default();
-                let client_tls =
-                    pem.identity.map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
-                info(ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None }).and_then(|info| {
-                    Client::build_with_tls(info, TlsCertificates { client_tls, root_cert: pem.authorities })
-                })
+            Some(certificates) => {
+                pem::install_provider();
+                info(ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None })
+                    .and_then(|info| Client::build_with_tls(info, certificates))
             }
         };
         client.map_err(|error| Fault::setup(error.to_string()))
@@ -109,7 +108,7 @@ fn failed(error: RedisError) -> Fault {
     match error.code() {
         Some(code) => refused(code, error.detail()),
         None => {
-            let is_setup = error.kind() == ErrorKind::InvalidClientConfig || Tls::is_cause(&error);
+            let is_setup = error.kind() == ErrorKind::InvalidClientConfig || crate::tls::client::is_tls_error(&error);
             Fault { message: error.to_string(), is_setup }
         }
     }
@@ -122,4 +121,16 @@ fn refused(code: &str, detail: Option<&str>) -> Fault {
         "MOVED" | "ASK" | "CROSSSLOT" => Fault::setup(format!("{message}; Redis Cluster is not supported")),
         _ => Fault { message, is_setup: matches!(code, "NOPERM" | "WRONGTYPE") },
     }
+}
+
+/// Reads the TLS files. The client takes them as PEM text.
+fn certificates(tls: &Tls) -> Result<TlsCertificates, String> {
+    let identity = |(cert, key): (&PathBuf, &PathBuf)| {
+        let client_key = Secret::file(key).resolve().map_err(|error| error.to_string())?.into_bytes();
+        Ok::<_, String>(ClientTlsConfig { client_cert: pem::read_bundle("cert_file", cert)?, client_key })
+    };
+    Ok(TlsCertificates {
+        root_cert: tls.ca_file.as_ref().map(|path| pem::read_bundle("ca_file", path)).transpose()?,
+        client_tls: tls.cert_file.as_ref().zip(tls.key_file.as_ref()).map(identity).transpose()?,
+    })
 }

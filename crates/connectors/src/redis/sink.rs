@@ -12,8 +12,8 @@ use squall_formats::EncodeOptions;
 use super::command::Commands;
 use super::{ClientOptions, failed, refused};
 use crate::broker::{Delivery, Outcome, Publisher, Watch, add_sink};
+use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::outage::Fault;
-use crate::registry::{Commits, OptionError, SinkConnector};
 
 /// Writes rows to a Redis stream, to hashes or to sorted sets. Set one of `stream`, `hash` and `sorted_set`.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

@@ -11,7 +11,7 @@ use super::ClientOptions;
 use super::consumer::Consumer;
 use crate::OnLoss;
 use crate::broker::{Columns, add_source};
-use crate::registry::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector};
 
 /// Reads a Redis stream as a consumer group. Each entry is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use object_store::Error;
 use object_store::path::Path;
-use object_store::{Certificate, Error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{HealthReporter, S3Client, S3Store, Secret};
 
+use crate::connector::OptionError;
 use crate::outage::{Fault, SLOW};
-use crate::registry::OptionError;
 
 /// The error codes with which a service refuses an access key.
 const BAD_KEY: [&str; 4] = ["SignatureDoesNotMatch", "InvalidAccessKeyId", "InvalidToken", "ExpiredToken"];
@@ -63,11 +63,7 @@ impl Bucket {
 
     /// Returns the content of `ca_file`.
     fn authorities(&self) -> Result<Option<Vec<u8>>, String> {
-        let Some(path) = &self.ca_file else { return Ok(None) };
-        let invalid = |cause: &str| format!("cannot read ca_file {}: {cause}", path.display());
-        let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
-        let has_certificate = Certificate::from_pem_bundle(&pem).is_ok_and(|found| !found.is_empty());
-        if has_certificate { Ok(Some(pem)) } else { Err(invalid("it has no PEM certificate")) }
+        self.ca_file.as_ref().map(|path| crate::tls::pem::read_bundle("ca_file", path)).transpose()
     }
 }
 

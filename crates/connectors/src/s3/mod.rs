@@ -16,9 +16,9 @@ use squall_formats::{DecodeOptions, EncodeOptions, Pushdown, Size};
 
 use self::client::Connection;
 use self::origin::Selection;
+use crate::connector::{Commits, OptionError, SinkConnector, SourceConnector};
 use crate::file::losses::LossOption;
 use crate::object::{SinkSettings, SourceFactory, check_decoding};
-use crate::registry::{Commits, OptionError, SinkConnector, SourceConnector};
 use crate::{OnLoss, Partition};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);

@@ -8,9 +8,9 @@ use squall::HealthReporter;
 
 use super::client::Connection;
 use super::requests;
+use crate::connector::OptionError;
 use crate::object::{Content, Object, Origin};
 use crate::outage::Fault;
-use crate::registry::OptionError;
 
 /// The objects below a prefix, optionally limited by a pattern.
 #[derive(Clone)]

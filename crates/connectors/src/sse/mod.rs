@@ -16,9 +16,9 @@ use squall_formats::{DecodeOptions, Pushdown};
 use self::parser::Parser;
 use self::sequence::{Gap, Numbering, Sequence};
 use crate::OnLoss;
+use crate::connector::{OptionError, SourceConnector};
 use crate::http::endpoint::{MAX_WAIT, root_cause};
 use crate::loss::Losses;
-use crate::registry::{OptionError, SourceConnector};
 pub use crate::subscription::ConnectionOptions;
 use crate::subscription::{self, Chunk, Fault, Protocol, Target};
 

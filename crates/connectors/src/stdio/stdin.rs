@@ -12,9 +12,9 @@ use squall::{
 };
 use squall_formats::{DecodeOptions, Decoder, Pushdown, Reader, Step};
 
+use crate::connector::{OptionError, SourceConnector};
 use crate::file::feed::{Event, Feed, Sender};
 use crate::file::option_error;
-use crate::registry::{OptionError, SourceConnector};
 
 /// Reads records from standard input until it ends.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use squall::{Batching, BoltDeclarer, Column, CommitId, OnError, Rejects, Rows, Sink, SinkError, TopologyBuilder};
 use squall_formats::{EncodeOptions, Encoder};
 
+use crate::connector::{OptionError, SinkConnector};
 use crate::file::option_error;
-use crate::registry::{OptionError, SinkConnector};
 
 static PIPE_CLOSED: AtomicBool = AtomicBool::new(false);
 

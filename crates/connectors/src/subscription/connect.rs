@@ -12,8 +12,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Secret, duration};
 
+use crate::connector::OptionError;
 use crate::http::endpoint::{self, MAX_WAIT};
-use crate::registry::OptionError;
 
 /// Twice this time is less than the default `idle_after`, so a dead WebSocket is noticed before it counts as idle.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -18,10 +18,10 @@ pub(crate) use self::chunk::Chunk;
 pub use self::connect::ConnectionOptions;
 pub(crate) use self::connect::{Fault, Schemes, Target};
 use self::reader::Reader;
+use crate::connector::OptionError;
 use crate::file::feed::{Feed, Sender};
 use crate::file::option_error;
 use crate::io_thread::IoThread;
-use crate::registry::OptionError;
 
 /// The client side of a streaming protocol.
 pub(crate) trait Protocol: Clone + Send + 'static {
@@ -137,7 +137,7 @@ impl<P: Protocol> Source for Subscription<P> {
         self.thread = Some(IoThread::spawn("squall-subscribe", |stop| async move {
             tokio::select! {
                 _ = stop => {}
-                _ = reader.run() => {}
+                () = reader.run() => {}
             }
         })?);
         Ok(())

@@ -1,21 +1,21 @@
 //! Keeps a connection open, and passes its messages to the decoding pool.
 
-use std::convert::Infallible;
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
 use squall::metrics::Counter;
 use squall::{HealthReporter, SplitHandle};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::{Chunk, Fault, Protocol};
 use crate::file::feed::{Event, Sender};
+use crate::reconnect::{Failure, reconnect};
 
 /// The time for which a message waits for others to share its batch.
 const LINGER: Duration = Duration::from_millis(2);
 /// A connection without a message for this long counts as caught up.
 const CAUGHT_UP: Duration = Duration::from_millis(100);
-/// The delay before a new connection. It doubles up to the maximum.
-const FIRST_DELAY: Duration = Duration::from_millis(100);
+/// The longest delay before a new connection.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Reports {
@@ -47,36 +47,29 @@ impl<P: Protocol> Reader<P> {
         Self { protocol, split, position, sender, reports, messages: 0 }
     }
 
-    /// Connects again after each failure, without limit.
-    pub async fn run(mut self) -> Result<Infallible, Closed> {
-        let (mut delay, mut has_connected) = (FIRST_DELAY, false);
-        loop {
-            let (fault, is_fatal) = match self.protocol.connect(&self.position).await {
-                Ok(connection) => {
-                    self.reports.health.clear();
-                    self.reports.reconnects.add(u64::from(std::mem::replace(&mut has_connected, true)));
-                    let (opened, before) = (Instant::now(), self.messages);
-                    let fault = self.receive(connection).await?;
-                    self.send(Event::Behind(self.split))?;
-                    // A server that accepts connections and drops them at once still gets the backoff.
-                    if self.messages > before || opened.elapsed() > MAX_DELAY {
-                        delay = FIRST_DELAY;
-                    }
-                    let is_fatal = fault.is_setup;
-                    (fault, is_fatal)
-                }
-                // A server that has worked before may refuse requests only while it is being deployed.
-                Err(fault) => (fault.clone(), fault.is_setup && !has_connected),
-            };
-            if is_fatal {
-                self.reports.health.fatal(&fault.message);
-                delay = MAX_DELAY;
-            } else {
-                self.reports.health.problem(&fault.message);
+    /// Connects again after each failure, until the task closes.
+    pub async fn run(mut self) {
+        let (health, mut has_connected) = (self.reports.health.clone(), false);
+        let attempt = async || self.attempt(&mut has_connected).await.map_or(Break(()), Continue);
+        reconnect(&health, MAX_DELAY, attempt, async || std::future::pending().await).await;
+    }
+
+    /// Opens a connection, and reads it until it fails.
+    async fn attempt(&mut self, has_connected: &mut bool) -> Result<Failure, Closed> {
+        let before = self.messages;
+        let (is_fatal, fault) = match self.protocol.connect(&self.position).await {
+            Ok(connection) => {
+                self.reports.health.clear();
+                self.reports.reconnects.add(u64::from(std::mem::replace(has_connected, true)));
+                let fault = self.receive(connection).await?;
+                self.send(Event::Behind(self.split))?;
+                (fault.is_setup, fault)
             }
-            sleep(delay.max(fault.wait)).await;
-            delay = (delay * 2).min(MAX_DELAY);
-        }
+            // A server that has worked before may refuse requests only while it is being deployed.
+            Err(fault) => (fault.is_setup && !*has_connected, fault),
+        };
+        let wait = if is_fatal { fault.wait.max(MAX_DELAY) } else { fault.wait };
+        Ok(Failure { message: fault.message, is_fatal, has_worked: self.messages > before, wait })
     }
 
     /// Reads until the connection fails, and returns the cause.

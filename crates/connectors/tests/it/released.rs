@@ -36,17 +36,35 @@ fn fresh(sink: Value) -> Job {
     job
 }
 
+/// Returns a job that resumes the checkpoint with no further input, so that it only repeats the commit.
+#[cfg(feature = "kafka")]
+pub fn repeating(sink: Value) -> Job {
+    let mut job = fresh(sink);
+    let input = fs::read_to_string(job.path("in.json")).unwrap();
+    fs::write(job.path("in.json"), String::from_iter(input.split_inclusive('\n').take(ROWS as usize / 2))).unwrap();
+    restore(&mut job);
+    job
+}
+
+/// Replaces a job's state with the checkpoint.
+pub fn restore(job: &mut Job) {
+    (job.spec.durable, job.spec.checkpoints) = (true, true);
+    for written in ["state", "rejected.json"].map(|name| job.path(name)) {
+        let _ = fs::remove_dir_all(&written).or_else(|_| fs::remove_file(&written));
+    }
+    copy(&released("postgres/state"), &job.path("state"));
+}
+
 /// Resumes the checkpoint, and writes the rest of the input to `sink`.
 fn resume(sink: Value) {
     let mut job = fresh(sink);
-    (job.spec.durable, job.spec.checkpoints) = (true, true);
-    copy(&released("postgres/state"), &job.path("state"));
+    restore(&mut job);
     job.run().unwrap();
     assert_eq!(job.metric("source.records"), Some(ROWS / 2), "the first half must come from the checkpoint");
 }
 
 /// Returns the writer, the checkpoint and the rejected rows that the release recorded with its commit.
-fn marker() -> [String; 3] {
+pub fn marker() -> [String; 3] {
     let text = fs::read_to_string(released("postgres/marker.txt")).unwrap();
     Vec::from_iter(text.trim_end().split('|').map(str::to_owned)).try_into().unwrap()
 }

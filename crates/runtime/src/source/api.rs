@@ -34,13 +34,16 @@ pub trait Source: Send + 'static {
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result;
 
     /// Returns `true` if the source needs [`saved_positions`](Self::saved_positions) to decide which splits to list.
+    ///
+    /// The start position of each of its splits must then be the same in every run.
     fn needs_saved_positions(&self) -> bool {
         false
     }
 
     /// Receives the saved positions of all tasks by split ID, once and before the first discovery.
     ///
-    /// `is_durable` tells whether positions outlive the process. They must then fit in 1 MiB together.
+    /// `is_durable` tells whether positions outlive the process. Without checkpoints, they must then fit in 1 MiB
+    /// together.
     fn saved_positions(&mut self, positions: Vec<(String, Self::Position)>, is_durable: bool) {
         let _ = (positions, is_durable);
     }
@@ -259,6 +262,9 @@ impl<'a, P> SourceCollector<'a, P> {
     }
 
     /// Sets the number of unread records or bytes in a split. The gauge `lag` is the sum over all splits.
+    ///
+    /// Back-pressure keeps a source from being polled. A source that measures its lag on another thread should instead
+    /// set the [summed gauge](SpoutContext::summed_gauge) `lag` from there.
     pub fn lag(&mut self, split: SplitHandle, lag: u64) {
         self.reports.gauges[split.0].lag = lag;
     }

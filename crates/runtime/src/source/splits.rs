@@ -152,7 +152,7 @@ impl Splits {
                     // They come first, so that a loss is reported before other splits are read.
                     splits = self.unlisted(source, &splits).into_iter().chain(splits).collect();
                 }
-                self.claim(splits)?;
+                self.claim(splits, source.needs_saved_positions())?;
                 self.discover_ns = (!complete).then_some(now_ns + OPEN_NS);
             }
         }
@@ -189,8 +189,9 @@ impl Splits {
         needed.collect()
     }
 
-    /// Starts loading the positions of this task's new splits.
-    fn claim(&mut self, splits: Vec<Split<Position>>) -> Result<(), Stop> {
+    /// Starts loading the positions of this task's new splits. `has_fixed_starts` tells that their start positions are
+    /// the same in every run.
+    fn claim(&mut self, splits: Vec<Split<Position>>, has_fixed_starts: bool) -> Result<(), Stop> {
         // An empty first listing is saved too, so that the splits after it count as added later.
         let must_save = self.known.is_none() && splits.is_empty() && self.index == 0;
         let known = self.known.get_or_insert_default();
@@ -218,6 +219,17 @@ impl Splits {
             Ok(Split { id, ordinal, start, beginning: beginning.map(|position| position.encode()).transpose()? })
         };
         let listed = splits.into_iter().map(encode_split).collect::<Result<Vec<_>, String>>().map_err(Stop::Fatal)?;
+        if has_fixed_starts && self.has_checkpoints {
+            // Nothing needs to be added to the cell, so its size does not limit the number of splits.
+            let mut starts: BTreeMap<_, _> = listed.into_iter().map(|split| (split.id, split.start)).collect();
+            self.load(Vec::new(), move |mut progress| {
+                let mut start = |id: &str| starts.remove(id).map(|position| Saved { position, event_time: None });
+                new.into_iter()
+                    .filter_map(|id| progress.remove(&id).or_else(|| start(&id)).map(|it| (id, it)))
+                    .collect()
+            });
+            return Ok(());
+        }
         self.load(listed, move |mut progress| new.iter().filter_map(|id| progress.remove_entry(id)).collect());
         Ok(())
     }

@@ -188,8 +188,8 @@ pub(super) struct Task {
     source_health: HealthReporter,
     replay_health: HealthReporter,
     fatal: HealthReporter,
-    /// `lag`, `progress_done` and `progress_total`.
-    gauges: [Gauge; 3],
+    /// `lag`, `progress_done` and `progress_total`, each with the sum to which it was last set.
+    gauges: [(Gauge, Option<u64>); 3],
     _saver: AbortOnDropHandle<()>,
 }
 
@@ -243,7 +243,7 @@ impl Task {
             source_health: context.health(),
             replay_health: context.health(),
             fatal: context.health(),
-            gauges: ["lag", "progress_done", "progress_total"].map(|name| context.summed_gauge(name)),
+            gauges: ["lag", "progress_done", "progress_total"].map(|name| (context.summed_gauge(name), None)),
             _saver: AbortOnDropHandle::new(saver),
         })
     }
@@ -505,9 +505,12 @@ impl Task {
     fn update(&mut self, now_ns: u64) -> u64 {
         self.update_ns = now_ns + UPDATE_NS;
         let values: [fn(&SplitGauges) -> u64; 3] = [|it| it.lag, |it| it.done, |it| it.total];
-        for (gauge, value) in self.gauges.iter().zip(values) {
+        for ((gauge, last), value) in self.gauges.iter_mut().zip(values) {
             let sum = self.reports.gauges.iter().map(value).fold(0, u64::saturating_add);
-            gauge.set(i64::try_from(sum).unwrap_or(i64::MAX));
+            // A source that reports nothing here may set the gauge itself.
+            if last.replace(sum) != Some(sum) {
+                gauge.set(i64::try_from(sum).unwrap_or(i64::MAX));
+            }
         }
         self.intake.late.report();
         self.update_event_time(now_ns)

@@ -7,7 +7,7 @@ use squall_formats::{EncodeOptions, Encoder, Format};
 
 use super::KafkaSinkOptions;
 use crate::columns::find_column;
-use crate::registry::OptionError;
+use crate::connector::OptionError;
 
 /// Encodes some of a row's columns.
 struct Part {

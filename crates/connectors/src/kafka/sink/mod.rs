@@ -1,6 +1,8 @@
 //! The Kafka sink.
 
+mod markers;
 mod message;
+mod outcome;
 mod producer;
 mod task;
 mod transaction;
@@ -15,7 +17,7 @@ use squall_formats::EncodeOptions;
 
 use self::message::Layout;
 use super::ClientOptions;
-use crate::registry::{Commits, OptionError, SinkConnector};
+use crate::connector::{Commits, OptionError, SinkConnector};
 
 /// Writes each row as one message to a Kafka topic.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

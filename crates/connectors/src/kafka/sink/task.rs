@@ -1,5 +1,6 @@
 //! Sends a task's batches, and waits for the brokers to acknowledge every message.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +12,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::KafkaSinkOptions;
+use super::markers::REQUEST_TIMEOUT;
 use super::message::{Buffers, Layout};
 use super::producer::{self, DEFAULT_MAX_BYTES, Producer, QUEUE_FULL_DELAY, SMALL_BATCH_BYTES, is_bad_row};
-use super::transaction::{CommitError, REQUEST_TIMEOUT, Refused, Transactor, transaction_timeout};
+use super::transaction::{CommitError, Refused, Transactor, transaction_timeout};
 use super::watchdog::{Step, Watchdog};
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_open};
@@ -33,9 +35,6 @@ pub(super) struct KafkaSink {
     uses_transactions: bool,
     /// The transactor of the last commit, and its writer's name. After a restore, a task also commits for others.
     transactor: Option<(String, Transactor)>,
-    /// The last commit that had rows. A broker that is killed just after it has acknowledged a commit can leave the
-    /// transaction open in its partitions, where the abort of the next one then removes its rows and its marker.
-    acknowledged: Option<(Marker, Arc<[Value]>)>,
     /// The values of the rows written since the last `stage`.
     rows: Vec<Value>,
 }
@@ -49,7 +48,6 @@ impl KafkaSink {
             producer: None,
             uses_transactions: false,
             transactor: None,
-            acknowledged: None,
             rows: Vec::new(),
         }
     }
@@ -61,10 +59,15 @@ impl KafkaSink {
     }
 
     /// Commits rows in transactions. A commit without rows only reads the marker, and only the first time.
-    async fn transact(&mut self, marker: Marker, values: &[Value], rejects: &mut Rejects) -> Result<(), SinkError> {
+    async fn transact(
+        &mut self,
+        marker: Marker,
+        (layout, values): (Arc<Layout>, &[Value]),
+        rejects: &mut Rejects,
+    ) -> Result<(), SinkError> {
         let shared = Arc::<[Value]>::from(values);
         let refused = loop {
-            match self.try_transact(marker.clone(), shared.clone()).await {
+            match self.try_transact(marker.clone(), layout.clone(), shared.clone()).await {
                 Ok(refused) => break refused,
                 Err(CommitError::BatchTooLarge) if producer::shrink_batches(Arc::make_mut(&mut self.options)) => {}
                 Err(CommitError::BatchTooLarge) => {
@@ -73,34 +76,28 @@ impl KafkaSink {
                 Err(CommitError::Failed(error)) => return Err(error),
             }
         };
-        if !values.is_empty() {
-            self.acknowledged = Some((marker, shared));
+        for (index, reason) in refused {
+            // A rejected row has the columns of the input, which come first.
+            rejects.push(&values[index * layout.input.len()..][..self.layout.input.len()], reason);
         }
-        let width = self.layout.input.len();
-        refused.into_iter().for_each(|(index, reason)| rejects.push(&values[index * width..][..width], reason));
         Ok(())
     }
 
-    /// Runs one attempt on a thread that is left behind if it is stuck. The next attempt fences its producer.
-    async fn try_transact(&mut self, marker: Marker, values: Arc<[Value]>) -> Result<Refused, CommitError> {
+    /// Runs one attempt on a thread. If it is stuck, the next attempt fences its producer, and the thread ends when its
+    /// current request times out.
+    async fn try_transact(
+        &mut self,
+        marker: Marker,
+        layout: Arc<Layout>,
+        values: Arc<[Value]>,
+    ) -> Result<Refused, CommitError> {
         // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
         let last = self.transactor.take().filter(|(writer, _)| *writer == marker.writer).map(|(_, it)| it);
         let new_watchdog = || Arc::new(Watchdog::new(&self.options.client.brokers));
         let watchdog = last.as_ref().map_or_else(new_watchdog, Transactor::watchdog);
-        let (options, layout, watched) = (self.options.clone(), self.layout.clone(), watchdog.clone());
-        let acknowledged = self.acknowledged.clone().filter(|(earlier, _)| earlier.writer == marker.writer);
+        let (options, watched) = (self.options.clone(), watchdog.clone());
         let commit = move || {
             let mut transactor = last.map_or_else(|| Transactor::open(&options, &marker.writer, watched), Ok)?;
-            if let Some((earlier, values)) = acknowledged.filter(|(earlier, _)| transactor.is_behind(earlier)) {
-                tracing::warn!(
-                    "Kafka has lost the acknowledged commit of checkpoint {} from `{}`; writing its rows again, which \
-                     can repeat some of them",
-                    earlier.checkpoint,
-                    earlier.writer
-                );
-                // The first commit has already rejected the rows that Kafka refuses.
-                transactor.commit(&earlier, &layout, &values)?;
-            }
             let refused = transactor.commit(&marker, &layout, &values)?;
             Ok::<_, CommitError>(((marker.writer, transactor), refused))
         };
@@ -114,6 +111,8 @@ impl KafkaSink {
 
         let delivery_timeout = transaction_timeout(&self.options);
         let is_stuck = |idle| match watchdog.step() {
+            // Nothing fences this request, so it must end before the next attempt starts. librdkafka gives up sooner.
+            Step::WriteMarker => idle >= 4 * REQUEST_TIMEOUT,
             _ if watchdog.link.has_failed() => idle >= RECOVERY_TIMEOUT,
             // A broker that enforces a quota stays connected, and can be silent until the messages expire.
             Step::Deliver => idle >= delivery_timeout + SLOW,
@@ -207,6 +206,7 @@ impl KafkaSink {
             }
             outcomes.insert(number, Outcome::Refused(code));
         }
+        link.take_placed();
         link.succeeded();
         Ok(outcomes)
     }
@@ -269,10 +269,15 @@ impl Sink for KafkaSink {
         staged: &StagedRows,
         rejects: &mut Rejects,
     ) -> Result<(), SinkError> {
-        let values = staged.values(&self.layout.input);
         if let Some(id) = id {
-            return self.transact(Marker::new(&id), &values, rejects).await;
+            // An update may have removed a column since the rows were staged.
+            let widened = staged.with_removed(&self.layout.input).and_then(|(columns, values)| {
+                Some((Arc::new(Layout::new(&self.options, &columns).ok()?), Cow::Owned(values)))
+            });
+            let (layout, values) = widened.unwrap_or_else(|| (self.layout.clone(), staged.values(&self.layout.input)));
+            return self.transact(Marker::new(&id), (layout, &values), rejects).await;
         }
+        let values = staged.values(&self.layout.input);
         // The producer is put back only after a success, so a retry sees no reports of this attempt.
         let (producer, watchdog) = match self.producer.take() {
             Some(producer) => producer,

@@ -1,38 +1,34 @@
 //! Commits the rows of a checkpoint in Kafka transactions. All calls block.
 //!
-//! The marker is the offset of a private consumer group on partition 0 of the sink's topic. No transaction stays open
-//! between commits, because librdkafka cannot resume one in another process.
+//! No transaction stays open between commits, because librdkafka cannot resume one in another process. A transaction
+//! counts as committed only once its [outcome](super::outcome) is visible in every partition. Until then, the rows stay
+//! in the latest checkpoint, and a [receipt](super::markers) tells a later attempt where to look.
 //!
 //! A commit is normally one transaction. Brokers abort a transaction at a fixed age, so a slow commit is divided into
 //! several, and the marker counts the rows that they have covered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerGroupMetadata};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::{Producer as _, PurgeConfig};
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::producer::{BaseRecord, Producer as _, PurgeConfig};
 use squall::{SinkError, Value};
 use tokio::runtime::Handle;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::KafkaSinkOptions;
+use super::markers::{Committed, Header, Markers, REQUEST_TIMEOUT, Receipt, spans};
 use super::message::{Buffers, Layout};
 use super::producer::{self, Producer, QUEUE_FULL_DELAY, SMALL_BATCH_BYTES, is_bad_row, is_too_large};
 use super::watchdog::{Step, Watchdog};
-use crate::kafka::client::Detached;
-use crate::kafka::link::Link;
+use super::{KafkaSinkOptions, outcome};
+use crate::kafka::link::Placed;
 use crate::marker::Marker;
 use crate::pace::Pace;
 
-/// The time limit of each request. After it, the commit continues with a new producer.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// A word of the marker's metadata if the brokers refused rows of its checkpoint.
-const HAS_REFUSED: &str = "refused";
-/// Precedes the number of committed rows in the metadata of an incomplete commit.
-const PARTIAL: &str = "rows-of-next=";
+/// The number of consecutive rows without a key that go to one partition.
+const KEYLESS_RUN: usize = 256;
 
 /// The reason for each refused row, by its index in the batch.
 pub(super) type Refused = BTreeMap<usize, String>;
@@ -55,37 +51,15 @@ pub(super) fn transaction_timeout(options: &KafkaSinkOptions) -> Duration {
     Duration::from_millis(options.client.number("transaction.timeout.ms").unwrap_or(60_000))
 }
 
-/// The content of a marker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Committed {
-    checkpoint: i64,
-    /// The number of rows that are committed or refused, unless all are.
-    rows: Option<usize>,
-    has_refused: bool,
-}
-
-impl Committed {
-    fn decode(offset: i64, metadata: &str) -> Self {
-        let rows = metadata.split(' ').find_map(|word| word.strip_prefix(PARTIAL)?.parse().ok());
-        let has_refused = metadata.split(' ').any(|word| word == HAS_REFUSED);
-        Self { checkpoint: offset + i64::from(rows.is_some()), rows, has_refused }
-    }
-
-    /// Returns the offset and the metadata. An incomplete commit has the offset before its checkpoint, so that an older
-    /// release would repeat its rows instead of skipping the rest.
-    fn encode(self) -> (i64, String) {
-        let words =
-            [self.rows.map(|rows| format!("{PARTIAL}{rows}")), self.has_refused.then(|| HAS_REFUSED.to_owned())];
-        (self.checkpoint - i64::from(self.rows.is_some()), Vec::from_iter(words.into_iter().flatten()).join(" "))
-    }
-}
-
 /// The producer of one sink task. Creating another for the same task fences it.
 pub(super) struct Transactor {
     client: Client,
-    group: ConsumerGroupMetadata,
-    /// The marker. It can change only through this producer, or after this producer is fenced.
+    markers: Markers,
     committed: Option<Committed>,
+    /// The receipt of an earlier producer, if the marker does not cover it.
+    unverified: Option<Receipt>,
+    /// The serial number of the latest receipt.
+    serial: u64,
     has_small_batches: bool,
     /// A transaction takes no further rows at this age.
     max_age: Duration,
@@ -100,49 +74,33 @@ struct Client {
 }
 
 impl Transactor {
-    /// Fences the task's earlier producers, ends their transaction, and then reads the marker.
+    /// Fences the task's earlier producers, ends their transaction, and then reads the marker and the receipt.
     pub(super) fn open(options: &KafkaSinkOptions, writer: &str, watchdog: Arc<Watchdog>) -> Result<Self, SinkError> {
         let producer = producer::create(options, ("transactional.id", writer), &watchdog.link);
         let producer = producer.map_err(|fault| SinkError::retry(fault.message))?;
+        let markers = Markers::new(&options.client, writer).map_err(|fault| SinkError::retry(fault.message))?;
         let client = Client { producer, watchdog, topic: options.client.topic.clone(), writer: writer.to_owned() };
         let fail = |error| client.failure(&error);
         client.enter(Step::InitTransactions).map_err(fail)?;
         client.producer.init_transactions(REQUEST_TIMEOUT).map_err(fail)?;
 
-        // Only `read_committed`, the default, waits for the offsets of a transaction that is being completed.
         client.enter(Step::ReadMarker).map_err(fail)?;
-        let mut reading = options.client.clone();
-        reading.properties.remove("isolation.level");
-        let settings = [("group.id", writer), ("enable.auto.commit", "false")];
-        let consumer = reading.create::<BaseConsumer<Link>>(&settings, Link::new(&reading.brokers, drop));
-        let consumer = Detached::new(consumer.map_err(|fault| SinkError::retry(fault.message))?);
-        let mut wanted = TopicPartitionList::new();
-        wanted.add_partition(&client.topic, 0);
-        let found = consumer.committed_offsets(wanted, REQUEST_TIMEOUT).map_err(fail)?;
-        let found =
-            found.find_partition(&reading.topic, 0).ok_or_else(|| SinkError::retry("Kafka returned no offset"))?;
-        found.error().map_err(fail)?;
-        let committed = match found.offset() {
-            Offset::Offset(offset) => Some(Committed::decode(offset, found.metadata())),
-            _ => None,
-        };
-        let group = consumer.group_metadata().ok_or_else(|| SinkError::fatal("the Kafka consumer has no group"))?;
+        let committed = markers.read_marker().map_err(fail)?;
+        let receipt = markers.read_receipt(client.watchdog.link.counts().1).map_err(fail)?;
+        let serial = receipt.as_ref().map_or(0, |it| it.header.serial);
+        let unverified = receipt.filter(|it| Some(it.header.marker.progress()) > committed.map(Committed::progress));
         // The last part of a transaction can take several times as long as the one before it.
         let max_age = transaction_timeout(options) / 6;
         let has_small_batches = producer::batch_size(options) <= SMALL_BATCH_BYTES;
-        Ok(Self { client, group, committed, has_small_batches, max_age, pace: Pace::new(max_age / 2) })
+        let pace = Pace::new(max_age / 2);
+        Ok(Self { client, markers, committed, unverified, serial, has_small_batches, max_age, pace })
     }
 
     pub(super) fn watchdog(&self) -> Arc<Watchdog> {
         self.client.watchdog.clone()
     }
 
-    /// Returns `true` if the marker is from before the end of this commit. A marker that has expired shows nothing.
-    pub(super) fn is_behind(&self, marker: &Marker) -> bool {
-        self.committed.is_some_and(|it| it.encode().0 < marker.checkpoint)
-    }
-
-    /// Writes the rows that the marker does not cover, and returns the rows that Kafka refuses.
+    /// Writes the rows that are not in the topic yet, and returns the rows that Kafka refuses.
     ///
     /// After an error, the transactor must be dropped.
     pub(super) fn commit(
@@ -152,14 +110,26 @@ impl Transactor {
         values: &[Value],
     ) -> Result<Refused, CommitError> {
         let target = format!("the Kafka topic `{}`", self.client.topic);
-        let has_begun = marker.is_committed(self.committed.map(|it| it.checkpoint), &target)?;
+        let receipt = self.unverified.take();
+        let latest = receipt.as_ref().map(|it| it.header.marker).or(self.committed);
+        let has_begun = marker.is_committed(latest.map(|it| it.checkpoint), &target)?;
+        let (begun, receipt) = (latest.filter(|_| has_begun), receipt.filter(|_| has_begun));
+
         let rows: Vec<_> = values.chunks(layout.input.len()).collect();
-        let mut batch = Batch { layout, rows: &rows, refused: Refused::new() };
-        let begun = self.committed.filter(|_| has_begun);
-        let mut done = begun.map_or(0, |it| it.rows.unwrap_or(usize::MAX).min(rows.len()));
+        let seed = xxh3_64_with_seed(marker.writer.as_bytes(), marker.checkpoint.cast_unsigned());
+        let mut batch = Batch { layout, rows: &rows, refused: Refused::new(), placed: Vec::new(), seed, partitions: 1 };
+        if !rows.is_empty() {
+            self.client.enter(Step::Connect).map_err(|error| self.client.failure(&error))?;
+            let count = self.client.watchdog.link.count_partitions(self.client.producer.client(), &self.client.topic);
+            batch.partitions = count.map_err(|fault| SinkError::retry(fault.message))?;
+        }
+        let mut done = begun.map_or(0, |it| it.progress().1.min(rows.len()));
         if begun.is_some_and(|it| it.has_refused) {
             // The rejected rows belong to the next checkpoint, so they were rolled back and must be found again.
             self.find_refused_again(&mut batch, done)?;
+        }
+        if let Some(receipt) = receipt {
+            done = self.settle(&mut batch, receipt, false).map_err(|error| self.client.failure(&error))?;
         }
         while done < rows.len() {
             match self.write(&mut batch, marker, done).map_err(|error| self.client.failure(&error))? {
@@ -173,7 +143,7 @@ impl Transactor {
     /// Runs one transaction, with as many rows from `start` on as it has time for.
     fn write(&mut self, batch: &mut Batch<'_>, marker: &Marker, start: usize) -> KafkaResult<Attempt> {
         let Self { client, pace, max_age, .. } = self;
-        let attempt = client.transaction(|| {
+        let attempt = client.transaction(batch, |batch| {
             let (began, mut end) = (Instant::now(), start);
             loop {
                 let (count, bytes) = pace.next_part(batch.rows[end..].iter().copied());
@@ -190,20 +160,94 @@ impl Transactor {
         })?;
         let Attempt::Committed(end) = attempt else { return client.abort().map(|()| attempt) };
         let rows = Some(end).filter(|end| *end < batch.rows.len());
-        let committed = Committed { checkpoint: marker.checkpoint, rows, has_refused: !batch.refused.is_empty() };
-        let ((offset, metadata), mut offsets) = (committed.encode(), TopicPartitionList::new());
-        let mut entry = offsets.add_partition(&client.topic, 0);
-        entry.set_offset(Offset::Offset(offset))?;
-        if !metadata.is_empty() {
-            entry.set_metadata(metadata);
+        let marker = Committed { checkpoint: marker.checkpoint, rows, has_refused: !batch.refused.is_empty() };
+        self.serial += 1;
+        let header = Header { serial: self.serial, start, marker, partitions: batch.partitions };
+        let receipt = Receipt { header, spans: spans(&batch.placed) };
+        self.end_transaction(&receipt)?;
+        self.settle(batch, receipt, true).map(Attempt::Committed)
+    }
+
+    fn end_transaction(&self, receipt: &Receipt) -> KafkaResult<()> {
+        self.client.enter(Step::WriteMarker)?;
+        self.markers.write_receipt(receipt.header, &receipt.spans)?;
+        self.client.enter(Step::EndTransaction)?;
+        self.client.producer.commit_transaction(REQUEST_TIMEOUT)
+    }
+
+    /// Verifies a transaction, and repairs it if it has committed in only some partitions. Returns the number of the
+    /// checkpoint's rows that are then committed.
+    ///
+    /// `is_acknowledged` tells that this producer has just committed it. No abort has followed, so its end is a commit.
+    fn settle(&mut self, batch: &mut Batch<'_>, mut receipt: Receipt, mut is_acknowledged: bool) -> KafkaResult<usize> {
+        let Header { start, marker, .. } = receipt.header;
+        let end = marker.progress().1.min(batch.rows.len());
+        loop {
+            self.client.enter(Step::Verify)?;
+            let has_ended = outcome::wait_until_ended(&self.markers, &receipt.spans)?;
+            if has_ended && is_acknowledged {
+                break;
+            }
+            is_acknowledged = false;
+            self.client.enter(Step::Verify)?;
+            let Some(outcomes) = outcome::read(&self.markers, &receipt.spans)? else {
+                self.client.close_open(batch, &receipt)?;
+                continue;
+            };
+            let lost = outcome::lost(&outcomes);
+            if lost.is_empty() {
+                break;
+            }
+            if lost.len() == outcomes.len() || !self.repair(batch, &mut receipt, &lost, start..end)? {
+                return Ok(start.min(end));
+            }
         }
-        client.enter(Step::EndTransaction)?;
-        client.producer.send_offsets_to_transaction(&offsets, &self.group, REQUEST_TIMEOUT)?;
-        client.enter(Step::EndTransaction)?;
-        client.producer.commit_transaction(REQUEST_TIMEOUT)?;
-        client.watchdog.link.succeeded();
-        self.committed = Some(committed);
-        Ok(attempt)
+        self.client.enter(Step::WriteMarker)?;
+        self.markers.write_marker(marker)?;
+        self.client.watchdog.link.succeeded();
+        self.committed = Some(marker);
+        Ok(end)
+    }
+
+    /// Commits those of a transaction's rows again that were in the `lost` partitions. Returns `false` if they cannot be
+    /// told from the others.
+    fn repair(
+        &self,
+        batch: &mut Batch<'_>,
+        receipt: &mut Receipt,
+        lost: &BTreeSet<i32>,
+        rows: Range<usize>,
+    ) -> KafkaResult<bool> {
+        let Self { client, .. } = self;
+        // Only librdkafka knows the partition of a key, so a transaction that is aborted finds it.
+        let partitions = std::mem::replace(&mut batch.partitions, receipt.header.partitions);
+        let refusal = client.transaction(batch, |batch| client.deliver(batch, rows.clone()))?;
+        client.abort()?;
+        let mut again: Vec<_> = batch.placed.iter().filter(|it| lost.contains(&it.partition)).copied().collect();
+        let found = spans(&again);
+        let is_same = |number| found.get(number).map(|it| it.rows) == receipt.spans.get(number).map(|it| it.rows);
+        let is_exact = refusal.is_none() && lost.iter().all(is_same);
+        tracing::warn!(
+            "Kafka has lost the commit of checkpoint {} from `{}` in the partitions {lost:?} of `{}`; {}",
+            receipt.header.marker.checkpoint,
+            client.writer,
+            client.topic,
+            match is_exact {
+                true => "writing their rows again",
+                false => "the rows now go to other partitions, so all are written again, and some are repeated",
+            }
+        );
+        if is_exact {
+            again.sort_unstable_by_key(|it| it.row);
+            let send = |batch: &mut Batch<'_>| client.deliver(batch, again.iter().map(|it| it.row));
+            if let Some(code) = client.transaction(batch, send)? {
+                return Err(KafkaError::MessageProduction(code));
+            }
+            receipt.spans.extend(spans(&batch.placed));
+            self.end_transaction(receipt)?;
+        }
+        batch.partitions = partitions;
+        Ok(is_exact)
     }
 
     /// Finds the rows for which the brokers have refused `part`.
@@ -237,6 +281,18 @@ struct Batch<'a> {
     layout: &'a Layout,
     rows: &'a [&'a [Value]],
     refused: Refused,
+    /// The messages of the current or last transaction.
+    placed: Vec<Placed>,
+    /// Chooses the first partition for rows without a key.
+    seed: u64,
+    partitions: usize,
+}
+
+impl Batch<'_> {
+    /// Returns the partition of a row that has no key. Unlike librdkafka's choice, it is the same in every attempt.
+    fn spread(&self, row: usize) -> i32 {
+        (self.seed.wrapping_add((row / KEYLESS_RUN) as u64) % self.partitions as u64) as i32
+    }
 }
 
 /// The outcome of a transaction.
@@ -282,28 +338,61 @@ impl Client {
     }
 
     /// Begins a transaction and calls `send`. The caller ends the transaction.
-    fn transaction<T>(&self, mut send: impl FnMut() -> KafkaResult<T>) -> KafkaResult<T> {
-        self.producer.begin_transaction()?;
-        match send() {
+    fn transaction<T>(
+        &self,
+        batch: &mut Batch<'_>,
+        mut send: impl FnMut(&mut Batch<'_>) -> KafkaResult<T>,
+    ) -> KafkaResult<T> {
+        let mut attempt = || {
+            batch.placed.clear();
+            self.producer.begin_transaction()?;
+            send(batch)
+        };
+        match attempt() {
             // An earlier refusal leaves a gap in a partition's sequence numbers. That fails the next transaction on the
             // partition, whose abort resets them.
             Err(KafkaError::MessageProduction(code)) if code != RDKafkaErrorCode::MessageTimedOut => {
                 self.abort()?;
-                self.producer.begin_transaction()?;
-                send()
+                attempt()
             }
             result => result,
         }
     }
 
+    /// Aborts a transaction in the partitions where it is still open, by aborting another one that includes them.
+    ///
+    /// The coordinator starts that one only after it has finished the first, so a commit that is merely slow is safe.
+    fn close_open(&self, batch: &mut Batch<'_>, receipt: &Receipt) -> KafkaResult<()> {
+        self.transaction(batch, |_| {
+            self.enter(Step::Deliver)?;
+            for partition in receipt.spans.keys() {
+                // A compacted topic needs a key.
+                let message = BaseRecord::with_opaque_to(&self.topic, 0).key(&self.writer).payload("");
+                self.producer.send(message.partition(*partition)).map_err(|(error, _)| error)?;
+            }
+            let failed = Handle::current().block_on(self.watchdog.link.delivered(receipt.spans.len()));
+            self.watchdog.link.take_placed();
+            failed.first().map_or(Ok(()), |(_, code)| Err(KafkaError::MessageProduction(*code)))
+        })?;
+        self.abort()
+    }
+
     /// Delivers the rows of `part` that are not known to be refused. Returns a broker's refusal of a message.
-    fn deliver(&self, batch: &mut Batch<'_>, part: Range<usize>) -> KafkaResult<Option<RDKafkaErrorCode>> {
+    fn deliver(
+        &self,
+        batch: &mut Batch<'_>,
+        part: impl Iterator<Item = usize>,
+    ) -> KafkaResult<Option<RDKafkaErrorCode>> {
         self.enter(Step::Deliver)?;
-        let (Batch { layout, rows, refused }, link) = (batch, &self.watchdog.link);
+        let (layout, rows, link) = (batch.layout, batch.rows, &self.watchdog.link);
         let (mut buffers, mut sent, mut stopped) = (Buffers::default(), 0, None);
         for number in part {
+            let (spread, refused) = (batch.spread(number), &mut batch.refused);
             while stopped.is_none() && !refused.contains_key(&number) {
-                let message = layout.message(rows[number], number, &mut buffers);
+                let mut message = layout.message(rows[number], number, &mut buffers);
+                if let Ok(BaseRecord { key: None, partition: partition @ None, .. }) = &mut message {
+                    *partition = Some(spread);
+                }
                 match message.map(|it| self.producer.send(it).map_err(|(error, _)| error.rdkafka_error_code())) {
                     Ok(Ok(())) => {
                         sent += 1;
@@ -327,6 +416,7 @@ impl Client {
             std::thread::sleep(QUEUE_FULL_DELAY);
         }
         let failed = Handle::current().block_on(link.delivered(0));
+        batch.placed.append(&mut link.take_placed());
         // The reports of an abandoned producer are incomplete.
         self.enter(Step::Deliver)?;
         // One refusal also fails the other messages of the transaction, with local codes, which are negative.
@@ -342,7 +432,7 @@ impl Client {
     fn find_refused(&self, batch: &mut Batch<'_>, rows: Range<usize>) -> KafkaResult<()> {
         let mut parts = Vec::from_iter(Some(rows));
         while let Some(part) = parts.pop() {
-            let refusal = self.transaction(|| self.deliver(batch, part.clone()))?;
+            let refusal = self.transaction(batch, |batch| self.deliver(batch, part.clone()))?;
             self.abort()?;
             let middle = part.start.midpoint(part.end);
             match refusal {
@@ -354,24 +444,5 @@ impl Client {
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_stored_form_of_a_marker_is_stable() {
-        for (offset, metadata, rows, has_refused) in [
-            (7, "", None, false),
-            (7, "refused", None, true),
-            (6, "rows-of-next=40", Some(40), false),
-            (6, "rows-of-next=40 refused", Some(40), true),
-        ] {
-            let committed = Committed { checkpoint: 7, rows, has_refused };
-            assert_eq!(Committed::decode(offset, metadata), committed);
-            assert_eq!(committed.encode(), (offset, metadata.to_owned()));
-        }
     }
 }

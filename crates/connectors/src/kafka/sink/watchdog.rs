@@ -1,7 +1,4 @@
 //! Reports and ends the calls of a producer that make no progress.
-//!
-//! The sink cannot rely on librdkafka's own time limits. In version 2.16, `send_offsets_to_transaction` may never return
-//! if the only broker is killed during the call, whatever its timeout.
 
 use std::pin::pin;
 use std::sync::Mutex;
@@ -22,7 +19,9 @@ pub(super) enum Step {
     InitTransactions,
     ReadMarker,
     Deliver,
+    WriteMarker,
     EndTransaction,
+    Verify,
 }
 
 /// The progress of one producer.
@@ -75,6 +74,11 @@ impl Watchdog {
             Step::InitTransactions => no_coordinator("transaction", "transaction.state.log.replication.factor"),
             Step::ReadMarker => no_coordinator("group", "offsets.topic.replication.factor"),
             Step::Deliver => unanswered("a batch of messages", ", their produce quotas"),
+            Step::WriteMarker => unanswered("a commit of offsets", ""),
+            Step::Verify => format!(
+                "Kafka at {brokers} has not answered whether a commit is visible; check the brokers, and whether \
+                 another producer keeps a transaction open on the topic (`kafka-transactions.sh find-hanging`)"
+            ),
             Step::EndTransaction => unanswered("the end of a transaction", ""),
         }
     }

@@ -22,7 +22,7 @@ use squall_formats::{DecodeOptions, Decoder, Pushdown, SchemaRegistryOptions};
 use self::chunk::{Extra, Layout};
 use super::ClientOptions;
 use crate::OnLoss;
-use crate::registry::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector};
 
 /// Reads a Kafka topic. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]

@@ -10,7 +10,7 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::Start;
 use super::task::{Found, Shared, Topic};
-use crate::kafka::link::{Link, lock};
+use crate::kafka::link::{Link, lock, offsets};
 use crate::outage::{Fault, SLOW};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -51,14 +51,7 @@ impl Monitor<'_> {
 
     /// Handles the probe's log lines and errors, which would otherwise pile up.
     fn drain_probe(&self) {
-        loop {
-            let before = self.probe.context().events();
-            // A poll without a timeout handles one event.
-            self.probe.poll(Duration::ZERO);
-            if self.probe.context().events() == before {
-                return;
-            }
-        }
+        self.probe.context().drain(self.probe);
     }
 
     /// Updates the topic's ID and number of partitions, and returns that number.
@@ -111,6 +104,7 @@ impl Monitor<'_> {
             partition.end = ends.get(number).copied().unwrap_or_default();
             partition.high = Some(highs.get(number).copied().unwrap_or_default());
         }
+        self.shared.report_lag(&assigned);
         Ok(())
     }
 
@@ -184,16 +178,4 @@ impl Monitor<'_> {
             }
         }
     }
-}
-
-/// Returns the offsets in an answer. A partition without one is left out.
-pub(super) fn offsets(answer: &TopicPartitionList) -> KafkaResult<Offsets> {
-    let mut offsets = Offsets::new();
-    for partition in answer.elements() {
-        partition.error()?;
-        if let Offset::Offset(offset) = partition.offset() {
-            offsets.insert(partition.partition(), offset);
-        }
-    }
-    Ok(offsets)
 }

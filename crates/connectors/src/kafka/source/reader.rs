@@ -17,15 +17,17 @@ use squall::RecordBatch;
 use squall_formats::pool::Jobs;
 
 use super::chunk::{Chunk, Layout};
-use super::monitor::{Monitor, PROBE_SETTINGS, offsets};
+use super::monitor::{Monitor, PROBE_SETTINGS};
 use super::position::{Fingerprint, Position};
 use super::task::{Event, Shared};
+use crate::backoff::Backoff;
 use crate::kafka::client::Detached;
-use crate::kafka::link::{Link, lock};
+use crate::kafka::link::{Link, lock, offsets};
 use crate::outage::Fault;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+const FIRST_DELAY: Duration = Duration::from_millis(500);
+const MAX_DELAY: Duration = Duration::from_secs(2);
 /// A fetch error is reported until it has not recurred for this long.
 const ERROR_SHOWN_FOR: Duration = Duration::from_secs(5);
 
@@ -53,8 +55,8 @@ pub(super) fn run(shared: &Arc<Shared>, layout: Arc<Layout>, jobs: Jobs<(i32, Ev
         if let Some(group) = &shared.options.group {
             scope.spawn(move || monitor.commit(group));
         }
-        let partitions = BTreeMap::new();
-        let mut reader = Reader { monitor, layout, jobs, partitions, chunk: None, failed_at: None };
+        let (partitions, backoff) = (BTreeMap::new(), Backoff::new(FIRST_DELAY, MAX_DELAY));
+        let mut reader = Reader { monitor, layout, jobs, partitions, chunk: None, failed_at: None, backoff };
         // The scope waits for the monitor threads, so a panic would otherwise go unnoticed until the task stops.
         if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run())).is_err() {
             shared.fetch_health.fatal("the thread that reads from Kafka has panicked; see the log");
@@ -75,6 +77,7 @@ fn create_clients(shared: &Arc<Shared>) -> Option<(BaseConsumer<Link>, BaseConsu
     probing.properties.retain(|name, _| PROBE_SETTINGS.iter().all(|(own, _)| own != name));
     // librdkafka needs a group name even if it never commits.
     let settings = [SETTINGS, &[("group.id", options.group.as_deref().unwrap_or("squall"))]].concat();
+    let mut backoff = Backoff::new(FIRST_DELAY, MAX_DELAY);
     loop {
         let reporter = shared.clone();
         let link = Link::new(&options.client.brokers, move |fault| reporter.report(Err(fault)));
@@ -83,7 +86,7 @@ fn create_clients(shared: &Arc<Shared>) -> Option<(BaseConsumer<Link>, BaseConsu
             Ok(clients) => return Some(clients),
             Err(fault) => shared.report(Err(fault)),
         }
-        if !shared.sleep(RETRY_DELAY) {
+        if !shared.sleep(backoff.delay()) {
             return None;
         }
     }
@@ -110,6 +113,7 @@ struct Reader<'a> {
     /// The open chunk, and the offset at which its partition stops.
     chunk: Option<(Chunk, i64)>,
     failed_at: Option<Instant>,
+    backoff: Backoff,
 }
 
 impl Reader<'_> {
@@ -141,6 +145,7 @@ impl Reader<'_> {
                 Some(error) => self.handle(&error),
                 None if self.failed_at.take_if(|at| at.elapsed() > ERROR_SHOWN_FOR).is_some() => {
                     shared.fetch_health.clear();
+                    self.backoff.reset();
                 }
                 None => {}
             }
@@ -199,6 +204,7 @@ impl Reader<'_> {
     /// Retries until the chunk's schemas are loaded. Returns `false` if the task stops first.
     fn wait_for_schemas(&self, chunk: &Chunk) -> bool {
         let (shared, mut delay) = (self.monitor.shared, Duration::ZERO);
+        let mut backoff = Backoff::new(FIRST_DELAY, MAX_DELAY);
         while shared.sleep(delay) {
             let outcome = chunk.load_schemas();
             if outcome.is_err() || !delay.is_zero() {
@@ -207,7 +213,7 @@ impl Reader<'_> {
             if outcome.is_ok() {
                 return true;
             }
-            delay = RETRY_DELAY;
+            delay = backoff.delay();
         }
         false
     }
@@ -313,7 +319,7 @@ impl Reader<'_> {
             self.jobs.send((number, Event::Blocked));
         }
         self.restart_fetching();
-        shared.sleep(RETRY_DELAY);
+        shared.sleep(self.backoff.delay());
     }
 
     fn restart_fetching(&mut self) {

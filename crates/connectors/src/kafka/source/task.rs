@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use squall::metrics::Counter;
+use squall::metrics::{Counter, Gauge};
 use squall::{
     Discovery, HealthReporter, Logger, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle,
     SpoutContext, SpoutWaker,
@@ -55,6 +55,8 @@ pub(super) struct Assigned {
     /// The offset at which a bounded read stops.
     pub stop: Option<i64>,
     pub paused: bool,
+    /// All messages before this offset have been handed to the runtime.
+    pub next: i64,
     /// All messages before this offset are acked.
     pub acked: i64,
     /// The end of what the consumer may read, when it was last measured.
@@ -84,6 +86,7 @@ pub(super) struct Shared {
     logger: Logger,
     /// The tombstones that were skipped.
     pub tombstones: Counter,
+    lag: Gauge,
     /// Each kind of problem has its own reporter, so that the end of one does not hide another.
     pub connection_health: HealthReporter,
     pub commit_health: HealthReporter,
@@ -117,6 +120,11 @@ impl Shared {
             Some(error) => self.registry_health.problem(&error.message),
         }
         self.waker.wake();
+    }
+
+    /// Updates the gauge `lag`. The monitor does so too, because back-pressure keeps the task from being polled.
+    pub(super) fn report_lag(&self, assigned: &BTreeMap<i32, Assigned>) {
+        self.lag.set(assigned.values().map(|it| (it.stop.unwrap_or(it.end) - it.next).max(0)).sum());
     }
 
     /// Returns `true` if the brokers and the schema registry answer.
@@ -210,9 +218,10 @@ impl Running {
     /// be reached.
     fn report_state(&mut self, out: &mut SourceCollector<'_, Position>) {
         let is_healthy = self.shared.is_healthy();
-        for (reported, assigned) in self.partitions.values_mut().zip(lock(&self.shared.assigned).values()) {
+        let mut all = lock(&self.shared.assigned);
+        for (reported, assigned) in self.partitions.values_mut().zip(all.values_mut()) {
+            assigned.next = reported.next;
             let distance = |from: i64, to: i64| (to - from).max(0).cast_unsigned();
-            out.lag(reported.split, distance(reported.next, assigned.stop.unwrap_or(assigned.end)));
             if let Some(stop) = assigned.stop {
                 let total = distance(assigned.from.offset, stop);
                 out.progress(reported.split, distance(assigned.from.offset, reported.next).min(total), total);
@@ -224,6 +233,7 @@ impl Running {
                 _ => {}
             }
         }
+        self.shared.report_lag(&all);
     }
 
     /// Bounds the memory between commits. The partition that has delivered most is the one that the runtime is reading.
@@ -265,6 +275,7 @@ impl Source for KafkaSource {
             stop: stop_signal,
             logger: context.logger(),
             tombstones: context.counter("tombstones"),
+            lag: context.summed_gauge("lag"),
             connection_health: context.health(),
             commit_health: context.health(),
             fetch_health: context.health(),
@@ -307,7 +318,8 @@ impl Source for KafkaSource {
         let end = lock(&shared.found).get(usize::try_from(number)?).ok_or("the partition has not been found")?.end;
         let stop = shared.options.bounded.then_some(end);
         let next = from.offset;
-        lock(&shared.assigned).insert(number, Assigned { from, stop, paused: false, acked: next, end, high: None });
+        lock(&shared.assigned)
+            .insert(number, Assigned { from, stop, paused: false, next, acked: next, end, high: None });
         let (drained, caught_up, batches, remembered) = Default::default();
         running.partitions.insert(number, Reported { split, next, drained, caught_up, batches, remembered });
         running.numbers.insert(split.index(), number);

@@ -57,6 +57,11 @@ impl Subject for Source<'_> {
         "source"
     }
 
+    /// MQTT does not tell.
+    fn measures_lag(&self) -> bool {
+        self.server.1 != "broker"
+    }
+
     fn create(&self, name: &str) -> Job {
         Job::reading(with((self.create)(&self.server.broker(), name), json!({ "fields": fields() })))
     }
@@ -199,6 +204,16 @@ fn nats() {
     let received = &|broker: &Broker, options: &Value| subjects(broker, options["subject"].as_str().unwrap());
     let stored = Sink { server, create: &|broker, name| create(broker, name, true), received };
     let core = Sink { server, create: &|broker, name| create(broker, name, false), received };
+    // A full stream refuses new messages.
+    super::faults::refusing_target_holds_rows(&[&stored], |job, is_broken| {
+        let (name, limit) = (job.spec.sink["subject"].as_str().unwrap(), if is_broken { 1 } else { -1 });
+        crate::brokers::nats::set_limit(
+            &server.broker(),
+            name,
+            limit,
+            async_nats::jetstream::stream::DiscardPolicy::New,
+        );
+    });
     check(Some(server), &[&source, &stored, &core]);
 }
 
@@ -275,5 +290,9 @@ fn redis() {
         },
         received: &|broker, options| words(cli(broker, &format!("ZRANGE {} 0 -1", options["sorted_set"]))),
     };
+    // A server that is out of memory refuses every write.
+    super::faults::refusing_target_holds_rows(&[&stream, &hash, &sorted_set], |_, is_broken| {
+        cli(&server.broker(), &format!("CONFIG SET maxmemory {}", u8::from(is_broken)));
+    });
     check(Some(server), &[&source, &stream, &hash, &sorted_set]);
 }

@@ -7,6 +7,7 @@
 mod brokers;
 mod checkpoints;
 mod deleted;
+mod faults;
 #[cfg(any(feature = "kafka", feature = "redis"))]
 pub mod idleness;
 #[cfg(any(feature = "kafka", feature = "nats", feature = "redis"))]
@@ -65,6 +66,16 @@ trait Subject {
     /// Returns `false` for a source that notices a frozen server only after it has read all that the server sent.
     fn probes_while_throttled(&self) -> bool {
         true
+    }
+
+    /// Returns `true` for a source whose input tells how much of it is unread.
+    fn measures_lag(&self) -> bool {
+        false
+    }
+
+    /// Returns the number of tasks for a source that can have several while it follows its input.
+    fn tasks(&self) -> Option<u32> {
+        None
     }
 
     /// Returns the options that log in with a password, if the connector has a server.
@@ -170,6 +181,7 @@ fn check(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
     slot_killed(server, subjects);
     checkpoints::check(server, subjects);
     back_pressure(server, subjects);
+    faults::lag_grows_under_back_pressure(subjects);
     if let Some(server) = server {
         wrong_password(server, subjects);
         server_absent_then_killed(server, subjects);

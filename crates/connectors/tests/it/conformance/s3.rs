@@ -58,6 +58,14 @@ impl Subject for Source<'_> {
         "source"
     }
 
+    fn measures_lag(&self) -> bool {
+        true
+    }
+
+    fn tasks(&self) -> Option<u32> {
+        Some(3)
+    }
+
     fn create(&self, name: &str) -> Job {
         let more = json!({ "fields": fields(), "follow": true, "poll_interval": "200ms" });
         Job::reading(options(&self.0.0.borrow(), &format!("{name}/"), more))
@@ -117,6 +125,9 @@ impl Subject for Sink<'_> {
 fn source_and_sink() {
     let service = Service(RefCell::new(S3::start()));
     super::deleted::check(&Source(&service, Cell::new(0)), |_| service.0.borrow().delete("deleted_input/0000.jsonl"));
+    super::faults::longer_copy_is_not_read_again(&Source(&service, Cell::new(0)), |job, lines| {
+        service.0.borrow().put(&format!("{}/log.jsonl", prefix(&job.spec.source)), lines);
+    });
     check(Some(&service), &[&Source(&service, Cell::new(0)), &Sink(Some(&service))]);
 }
 

@@ -24,6 +24,10 @@ impl Subject for Files {
         "source"
     }
 
+    fn measures_lag(&self) -> bool {
+        true
+    }
+
     fn create(&self, _: &str) -> Job {
         following(json!({ "type": "file", "path": "out.json", "if_exists": "append" }))
     }
@@ -32,6 +36,14 @@ impl Subject for Files {
 #[test]
 fn files() {
     check(None, &[&Files]);
+}
+
+#[test]
+fn replaced_file() {
+    super::faults::longer_copy_is_not_read_again(&Files, |job, lines| {
+        std::fs::write(job.path("copy"), lines).unwrap();
+        std::fs::rename(job.path("copy"), job.path("in.json")).unwrap();
+    });
 }
 
 #[test]
@@ -224,6 +236,15 @@ mod postgres {
     fn append_and_upsert() {
         let database = Database(RefCell::new(Postgres::start()));
         database.0.borrow().psql(&format!("CREATE ROLE writer LOGIN SUPERUSER PASSWORD '{}'", database.password()));
-        check(Some(&database), &[&Sink(&database, &[]), &Sink(&database, &["id"])]);
+        let sinks: [&dyn Subject; 2] = [&Sink(&database, &[]), &Sink(&database, &["id"])];
+        super::super::faults::refusing_target_holds_rows(&sinks, |job, is_broken| {
+            let change = match is_broken {
+                true => "ADD extra int NOT NULL DEFAULT 0; ALTER TABLE {} ALTER extra DROP DEFAULT",
+                false => "DROP extra",
+            };
+            let table = job.spec.sink["table"].as_str().unwrap();
+            database.0.borrow().psql(&format!("ALTER TABLE {table} {}", change.replace("{}", table)));
+        });
+        check(Some(&database), &sinks);
     }
 }

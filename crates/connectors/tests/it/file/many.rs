@@ -81,6 +81,22 @@ fn repeated_bounded_runs_read_only_the_new_files() {
     }
 }
 
+#[test]
+fn a_bounded_run_with_event_time_keeps_a_position_for_each_file() {
+    let mut job = folder(false, true);
+    job.spec.source["fields"]["at"] = json!({ "type": "timestamp", "path": "id", "unit": "s" });
+    job.spec.event_time = Some("at".to_owned());
+    // Three folders with long names make these positions take more than 1 MiB.
+    let deep = |id| format!("in/{0}/{0}/{0}/{id:04}", "x".repeat(250));
+    job.spec.source["path"] = "in/*/*/*/*".into();
+    fs::create_dir_all(job.path(&deep(0)).parent().unwrap()).unwrap();
+    deliver(&job, 0..1_400, deep);
+    for _ in 0..2 {
+        job.run().unwrap();
+        assert_eq!(ids(&job.rows()), Vec::from_iter(0..1_400));
+    }
+}
+
 mod soak {
     use super::*;
 

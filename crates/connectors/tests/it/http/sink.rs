@@ -111,6 +111,16 @@ fn rows_are_held_while_the_server_refuses_all_of_them() {
 }
 
 #[test]
+fn the_first_row_that_a_broken_server_refuses_is_held() {
+    let port = Port::reserve();
+    let server = Server::start(&port, |earlier, _| if earlier < 3 { 400 } else { 200 });
+    let mut job = job(&port, json!({ "id": "int" }), json!({}));
+    job.feed(&id_lines(0..1));
+    job.run().unwrap();
+    assert_eq!((server.accepted_ids(), job.rejected().len()), (vec![0], 0));
+}
+
+#[test]
 fn rows_that_were_refused_just_before_a_repair_are_sent_again() {
     let port = Port::reserve();
     let server = Server::start(&port, |earlier, _| if earlier < 40 { 422 } else { 200 });

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "avro")]
 mod avro;
+mod commits;
 mod losses;
 mod options;
 mod sink;
@@ -30,7 +31,7 @@ fn consume(kafka: &Kafka, topic: &str, format: &str) -> String {
 
 #[test]
 fn source_and_sink() {
-    let kafka = Kafka::start();
+    let mut kafka = Kafka::start();
     run_cases!(&kafka;
         source::reads_keys_headers_timestamps_and_positions,
         source::a_header_name_that_is_not_text_rejects_only_its_message,
@@ -61,12 +62,14 @@ fn source_and_sink() {
         losses::a_position_of_release_0_2_0_is_resumed,
         losses::reading_resumes_where_a_rewritten_log_diverges,
         losses::an_open_transaction_is_not_silence,
+        commits::a_column_that_an_update_has_removed_keeps_its_staged_values,
         sink::batches_shrink_to_the_limit_of_the_topic,
         sink::a_compacted_topic_holds_back_a_sink_without_a_key,
     );
     #[cfg(feature = "avro")]
     avro::a_registry_outage_delays_messages_and_rejects_none(&kafka);
     sink::retries_neither_repeat_nor_reorder(&kafka);
+    commits::a_commit_that_a_partition_has_lost_is_repaired_after_a_restart(&mut kafka);
 }
 
 /// Writes rows with the sink and reads them with the source, both with the options of `more`.

@@ -166,36 +166,3 @@ fn a_missing_transaction_coordinator_is_named() {
     cluster.clear_request_errors(RDKafkaApiKey::FindCoordinator);
     job.wait().unwrap();
 }
-
-/// The mock does not store the offsets of transactions, so its marker stays where the test has put it.
-#[test]
-fn a_commit_that_the_broker_has_undone_is_written_again() {
-    use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-
-    let cluster = MockCluster::new(1).unwrap();
-    cluster.create_topic("undone", 1, 1).unwrap();
-    let topic = json!({ "type": "kafka", "brokers": cluster.bootstrap_servers(), "topic": "undone" });
-    let mut job = Job::writing(json!({ "id": "int" }), topic.clone());
-    (job.spec.checkpoints, job.spec.durable, job.spec.source["follow"]) = (true, true, true.into());
-    let commit = |job: &Job, id: i64| {
-        cluster.request_errors(RDKafkaApiKey::EndTxn, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_TXN_STATE]);
-        job.feed(&id_lines([id]));
-        job.wait_until("a commit", |job| job.metric("sink.written") == Some(id + 1));
-    };
-    job.start();
-    commit(&job, 0);
-    let log = job.log();
-    let writer = log.split('`').find(|word| word.starts_with("squall-")).unwrap();
-    let mut config = rdkafka::ClientConfig::new();
-    config.set("bootstrap.servers", cluster.bootstrap_servers()).set("group.id", writer);
-    let mut offsets = rdkafka::TopicPartitionList::new();
-    offsets.add_partition_offset("undone", 0, rdkafka::Offset::Offset(0)).unwrap();
-    config.create::<BaseConsumer>().unwrap().commit(&offsets, CommitMode::Sync).unwrap();
-    commit(&job, 1);
-    assert!(job.log().contains("lost the acknowledged commit"), "{}", job.log());
-
-    // The mock also shows the messages of failed transactions.
-    let mut reader = Job::reading(with(topic, json!({ "fields": { "id": "int" }, "bounded": true })));
-    reader.run().unwrap();
-    assert!(ids(&reader.rows()).ends_with(&[1, 0, 1]), "{:?}", reader.rows());
-}

@@ -39,9 +39,6 @@ fn assert_exactly_once(kafka: &Kafka, job: &Job, count: i64) {
         if distinct as i64 >= count { Ok(written) } else { Err(distinct) }
     });
     written.sort_unstable();
-    if job.log().contains("lost the acknowledged commit") {
-        written.dedup();
-    }
     assert!(written.into_iter().eq(0..count), "{}", job.log());
 }
 

@@ -1,0 +1,153 @@
+//! The traits that the options of every connector implement.
+
+use std::path::Path;
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
+use squall_formats::Pushdown;
+
+/// The text metric in which a source that is a server publishes its URL. `squall describe` shows it.
+pub const LISTEN_URL: &str = "listen_url";
+
+/// An invalid connector option.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct OptionError {
+    /// The option's key.
+    pub key: String,
+    /// The cause and the next step.
+    pub message: String,
+}
+
+impl OptionError {
+    /// Creates an error about the option `key`.
+    pub fn new(key: impl Into<String>, message: impl ToString) -> Self {
+        Self { key: key.into(), message: message.to_string() }
+    }
+}
+
+/// The options of a source. No method does I/O.
+pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + 'static {
+    /// The value of `type` in a topology file.
+    const TYPE: &'static str;
+
+    /// Validates the options and returns the source's columns.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
+
+    /// Returns `true` if the source ends by itself.
+    fn is_bounded(&self) -> bool;
+
+    /// Returns `true` if the source can read again from a saved position.
+    fn is_replayable(&self) -> bool;
+
+    /// Returns `true` if the source relies on its server to send unacknowledged records again, instead of returning to
+    /// a position. Records can then be repeated even with checkpoints.
+    fn is_acked(&self) -> bool {
+        false
+    }
+
+    /// Returns `true` if the source must have exactly one task.
+    fn is_single_task(&self) -> bool {
+        false
+    }
+
+    /// Returns the local path or pattern that the source reads, if any.
+    fn local_path(&self) -> Option<&Path> {
+        None
+    }
+
+    /// Adds the source to a topology.
+    ///
+    /// # Errors
+    /// Fails if the options are invalid.
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        pushdown: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError>;
+}
+
+/// The behaviour of a sink in a topology with checkpoints. Each text is part of the printed guarantee.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Commits {
+    /// The sink commits exactly once, after each checkpoint. The text says when and for whom the rows are visible.
+    AfterCheckpoints(&'static str),
+    /// The sink commits at once, so a rollback repeats rows. The text is the reason.
+    Immediately(&'static str),
+}
+
+/// The options of a sink. No method does I/O.
+pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + 'static {
+    /// The value of `type` in a topology file.
+    const TYPE: &'static str;
+
+    /// Validates the options against the input's columns.
+    fn check(&self, input: &[Column]) -> Vec<OptionError>;
+
+    /// Returns the fields by which the input must be grouped, so that rows with one key stay in order.
+    fn key(&self) -> &[String] {
+        &[]
+    }
+
+    /// Returns `true` if writing a row twice has the same effect as writing it once.
+    fn is_idempotent(&self) -> bool {
+        false
+    }
+
+    /// Returns the way in which the sink commits a checkpoint's rows exactly once, or else the reason why it cannot.
+    fn commits(&self) -> Commits {
+        Commits::Immediately("the sink has no transactions")
+    }
+
+    /// Returns `true` if the sink must have exactly one task.
+    fn is_single_task(&self) -> bool {
+        false
+    }
+
+    /// Returns the local path that the sink writes, if any.
+    fn local_path(&self) -> Option<&Path> {
+        None
+    }
+
+    /// Adds the sink to a topology. The caller subscribes it to its input.
+    ///
+    /// # Errors
+    /// Fails if the options are invalid.
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        on_error: OnError,
+        input: &[Column],
+    ) -> Result<BoltDeclarer<'a>, OptionError>;
+}
+
+/// The options of a lookup table, which SQL can join with a stream.
+pub trait TableConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + 'static {
+    /// The value of `type` in a topology file.
+    const TYPE: &'static str;
+
+    /// Validates the options and returns the table's columns. Does no I/O.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
+
+    /// Returns the local file that holds the table, if any.
+    fn local_path(&self) -> Option<&Path> {
+        None
+    }
+
+    /// Reads all rows. The call runs on its own thread and may block.
+    ///
+    /// # Errors
+    /// Returns the cause if the table cannot be read.
+    fn load(&self) -> Result<Vec<Vec<Value>>, String>;
+}

@@ -1,0 +1,128 @@
+//! Finds the outcome of a transaction in the partitions that it has written. All calls block.
+//!
+//! The coordinator acknowledges a commit before it has written the commit marker to each partition. If it restarts in
+//! between, it can skip some of them. The transaction then stays open there, and the next abort removes its rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::{Message, Offset, TopicPartitionList};
+
+use super::markers::{Markers, REQUEST_TIMEOUT, Spans};
+use crate::kafka::link::Link;
+
+/// A transaction that stays open for this long after its end is taken to have lost its commit marker.
+const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const TIMED_OUT: KafkaError = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
+
+/// The fate of a transaction's messages in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Committed,
+    Aborted,
+    /// Retention or compaction has removed the evidence.
+    Unknown,
+}
+
+/// Returns the partitions whose rows must be written again.
+///
+/// A transaction nearly always has the same outcome everywhere, so a partition without evidence follows the others. If
+/// none has any, repeating rows is better than losing them.
+pub(super) fn lost(outcomes: &BTreeMap<i32, Outcome>) -> BTreeSet<i32> {
+    let is_committed = outcomes.values().any(|outcome| *outcome == Outcome::Committed);
+    let is_lost = |outcome| outcome == Outcome::Aborted || outcome == Outcome::Unknown && !is_committed;
+    outcomes.iter().filter(|(_, outcome)| is_lost(**outcome)).map(|(partition, _)| *partition).collect()
+}
+
+/// Waits until `read_committed` consumers can pass the spans. Returns `false` if their transaction stays open.
+///
+/// An older open transaction of another producer hides the outcome. The call then fails after [`REQUEST_TIMEOUT`].
+pub(super) fn wait_until_ended(markers: &Markers, spans: &Spans) -> KafkaResult<bool> {
+    let (began, mut waiting) = (Instant::now(), spans.clone());
+    loop {
+        let stable = ends(markers, &markers.committed, &waiting)?;
+        let stable = |partition: &i32| stable.get(partition).copied().unwrap_or_default();
+        waiting.retain(|partition, span| stable(partition) <= span.last);
+        if waiting.is_empty() {
+            return Ok(true);
+        }
+        if began.elapsed() >= PATIENCE {
+            // Messages that the broker has lost with the end of its log never become stable.
+            let high = ends(markers, &markers.uncommitted, &waiting)?;
+            let is_open = |partition: &i32| high.get(partition).is_some_and(|high| *high > stable(partition));
+            if !waiting.keys().any(is_open) || waiting.iter().any(|(number, span)| stable(number) == span.first) {
+                return Ok(false);
+            }
+        }
+        if began.elapsed() >= REQUEST_TIMEOUT {
+            return Err(TIMED_OUT);
+        }
+        std::thread::sleep((began.elapsed() / 2).min(MAX_POLL_INTERVAL));
+    }
+}
+
+/// Reads the outcome in each partition. Returns `None` if the transaction is still open in one of them.
+pub(super) fn read(markers: &Markers, spans: &Spans) -> KafkaResult<Option<BTreeMap<i32, Outcome>>> {
+    let (stable, high) = (ends(markers, &markers.committed, spans)?, ends(markers, &markers.uncommitted, spans)?);
+    let mut outcomes = BTreeMap::new();
+    for (&partition, span) in spans {
+        let [stable, high] = [&stable, &high].map(|ends| ends.get(&partition).copied().unwrap_or_default());
+        // Compaction is least likely to have removed the last message.
+        let has = |consumer| has_message(markers, consumer, partition, span.last);
+        let outcome = match stable > span.last {
+            false if stable < high => return Ok(None),
+            false => Outcome::Aborted,
+            true if has(&markers.committed)? => Outcome::Committed,
+            true if has(&markers.uncommitted)? => Outcome::Aborted,
+            true => Outcome::Unknown,
+        };
+        outcomes.insert(partition, outcome);
+    }
+    Ok(Some(outcomes))
+}
+
+/// Returns the end of what `consumer` may read in the partitions of `spans`.
+fn ends(markers: &Markers, consumer: &BaseConsumer<Link>, spans: &Spans) -> KafkaResult<BTreeMap<i32, i64>> {
+    let mut list = TopicPartitionList::new();
+    for partition in spans.keys() {
+        list.add_partition_offset(&markers.topic, *partition, Offset::End)?;
+    }
+    if spans.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let ends = crate::kafka::link::offsets(&consumer.offsets_for_times(list, REQUEST_TIMEOUT)?)?;
+    if ends.len() == spans.len() { Ok(ends) } else { Err(TIMED_OUT) }
+}
+
+/// Returns `true` if `consumer` sees a message at `offset`, which must be below the end of what it may read.
+fn has_message(markers: &Markers, consumer: &BaseConsumer<Link>, partition: i32, offset: i64) -> KafkaResult<bool> {
+    let mut list = TopicPartitionList::new();
+    list.add_partition_offset(&markers.topic, partition, Offset::Offset(offset))?;
+    consumer.assign(&list)?;
+    let found = match consumer.poll(REQUEST_TIMEOUT) {
+        Some(Ok(message)) if message.partition() == partition => Ok(message.offset() == offset),
+        Some(Err(KafkaError::PartitionEOF(number))) if number == partition => Ok(false),
+        Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AutoOffsetReset))) => Ok(false),
+        Some(Err(error)) => Err(error),
+        Some(Ok(_)) | None => Err(TIMED_OUT),
+    };
+    consumer.unassign().and(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Outcome::{Aborted, Committed, Unknown};
+    use super::*;
+
+    #[test]
+    fn a_partition_without_evidence_follows_the_others() {
+        let lost = |outcomes: [Outcome; 2]| Vec::from_iter(lost(&(0..).zip(outcomes).collect()));
+        assert_eq!(lost([Committed, Aborted]), [1]);
+        assert!(lost([Committed, Unknown]).is_empty());
+        assert_eq!(lost([Aborted, Unknown]), [0, 1]);
+        assert_eq!(lost([Unknown, Unknown]), [0, 1]);
+    }
+}
